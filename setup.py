@@ -1,4 +1,7 @@
-"""What is compiled; all else is in pyproject.toml. Without a compiler pip leaves it out."""
+"""Build configuration of the native extension. Everything else is in pyproject.toml.
+
+pip skips the extension if no compiler is available.
+"""
 
 from setuptools import Extension, setup
 

@@ -1,13 +1,15 @@
-"""Back-pressure: a source of more than 10 million records/s into a sink that takes 1,000/s.
+"""Backpressure benchmark: a source of over 10 million records/s into a 1,000 records/s sink.
 
     python benchmarks/backpressure.py [--seconds 60] [--warm-up 10]
 
-A standalone cluster of two TaskManagers with three slots each. The flooding job has parallelism 2;
-its sinks are in a slot sharing group of their own, so every record crosses between processes.
-Through the same connections a second pipeline of that job sends 1,000 records/s, on channels of its
-own, and meanwhile a second job runs on the same TaskManagers. Shown: how much each process of the
-cluster grows after the warm-up (resident memory), and how many records passed. Exit code 1 if a
-process grows by more than 32 MiB, or if the other channel or the other job do not get through.
+Runs on a standalone cluster of two TaskManagers with three slots each. The flooding job has
+parallelism 2. Its sinks have their own slot sharing group, so every record crosses a process
+boundary. A second pipeline of that job sends 1,000 records/s on separate channels over the same
+connections. A second job runs concurrently on the same TaskManagers.
+
+Prints the resident memory growth of each cluster process after the warm-up, and the record rates.
+Exits with code 1 if a process grows by more than 32 MiB, or if the other channel or the other job
+stalls.
 """
 
 from __future__ import annotations
@@ -23,7 +25,8 @@ from pathlib import Path
 SLOW_PER_S = 1000
 TRICKLE_PER_S = 1000
 GROWTH_MAX_BYTES = 32 << 20
-#: What the trickle must at least have of its rate: its sink shares a slot with one that sleeps.
+#: The minimum fraction of its rate that the low-rate pipeline must reach. Its sink shares a slot
+#: with a sink that sleeps.
 TRICKLE_PART_MIN = 0.8
 OTHER_RECORDS = 1_000_000
 OTHER_LIMIT_S = 30.0
@@ -34,7 +37,7 @@ PARALLELISM = 2
 
 
 def flood(env, directory: str) -> None:
-    """The job that floods, and its trickle."""
+    """Build the flooding job, including its low-rate pipeline."""
     import pyarrow as pa
 
     from flowyarn.common import Types, WatermarkStrategy
@@ -42,7 +45,7 @@ def flood(env, directory: str) -> None:
     from flowyarn.datastream.functions import SinkFunction, SourceFunction
 
     class Counting(SinkFunction):
-        """Counts into a file; `rest_s` makes it slow."""
+        """A sink that writes its record count to a file and sleeps `rest_s` per record."""
 
         def __init__(self, name, rest_s):
             self.name, self.rest_s = name, rest_s
@@ -58,7 +61,7 @@ def flood(env, directory: str) -> None:
             self.count += 1
             if time.monotonic() - self.shown > 0.5:
                 self.shown = time.monotonic()
-                # In one go: who reads it meanwhile must not find it empty.
+                # Replace the file atomically, so that readers never see it empty.
                 Path(f"{self.path}.new").write_text(str(self.count))
                 os.replace(f"{self.path}.new", self.path)
 
@@ -96,7 +99,7 @@ def flood(env, directory: str) -> None:
 
 
 def other(env, directory: str) -> None:
-    """Another job on the same TaskManagers."""
+    """Build the second job, which runs on the same TaskManagers."""
     from flowyarn.common import WatermarkStrategy
     from flowyarn.datastream.connectors.number_seq import NumberSequenceSource
     from flowyarn.io.discard import DiscardingSink
@@ -108,7 +111,7 @@ def other(env, directory: str) -> None:
 
 
 def run_job(name: str, directory: str) -> None:
-    """As a program of a job."""
+    """Build and execute the named job. This is the entry point under `flow run`."""
     from flowyarn.datastream import StreamExecutionEnvironment
 
     env = StreamExecutionEnvironment.get_execution_environment()
@@ -120,8 +123,8 @@ def run_job(name: str, directory: str) -> None:
 
 
 def tree(pids: list[int]) -> dict[int, str]:
-    """The processes and all their descendants, with what they are."""
-    found: dict[int, str] = {}
+    """Return the names of the processes and all their descendants, by PID."""
+    names: dict[int, str] = {}
     for pid in pids:
         try:
             command = Path(f"/proc/{pid}/cmdline").read_text().split("\0")
@@ -129,13 +132,13 @@ def tree(pids: list[int]) -> dict[int, str]:
         except OSError:
             continue
         modules = [part for part in command if part.startswith("flowyarn")]
-        found[pid] = modules[0].rpartition(".")[2] if modules else command[0]
-        found.update(tree([int(child) for child in children]))
-    return found
+        names[pid] = modules[0].rpartition(".")[2] if modules else command[0]
+        names.update(tree([int(child) for child in children]))
+    return names
 
 
 def resident_bytes(pid: int) -> int:
-    """What a process occupies now, without what it shares with files."""
+    """Return the resident memory of a process, excluding file-backed shared pages."""
     try:
         pages = Path(f"/proc/{pid}/statm").read_text().split()
     except OSError:
@@ -144,12 +147,12 @@ def resident_bytes(pid: int) -> int:
 
 
 def counted(directory: Path, name: str) -> int:
-    """How many records the sinks of that name have seen."""
+    """Return the total number of records that the named sinks have received."""
     return sum(int(file.read_text()) for file in directory.glob(f"{name}-[0-9]"))
 
 
 def submit(cluster, name: str, directory: Path, *options: str) -> subprocess.Popen[str]:
-    """`flow run` of this file."""
+    """Submit this file with `flow run`."""
     flow = Path(__file__).parent.parent / "scripts" / "flow"
     command = [str(flow), "run", "-m", cluster.rest, "-p", str(PARALLELISM), *options, __file__]
     return subprocess.Popen(
@@ -162,10 +165,10 @@ def submit(cluster, name: str, directory: Path, *options: str) -> subprocess.Pop
 
 
 def measure(cluster, directory: Path, seconds: float, warm_up: float) -> list[str]:
-    """Run both jobs; what was not as it should be."""
+    """Run both jobs, and return a description of each problem."""
     text, _ = submit(cluster, "flood", directory, "-d").communicate(timeout=60)
-    found = re.search(r"\b[0-9a-f]{32}\b", text)
-    if found is None:
+    job_id_match = re.search(r"\b[0-9a-f]{32}\b", text)
+    if job_id_match is None:
         return [f"the job was not submitted:\n{text}"]
     while not (counted(directory, "slow") and counted(directory, "trickle")):
         time.sleep(0.1)
@@ -175,27 +178,29 @@ def measure(cluster, directory: Path, seconds: float, warm_up: float) -> list[st
     before = {pid: resident_bytes(pid) for pid in processes}
     peak = dict(before)
     counts = [counted(directory, name) for name in ("slow", "trickle")]
-    began = time.monotonic()
+    start_s = time.monotonic()
     running, other_s, ended = submit(cluster, "other", directory), 0.0, False
-    while time.monotonic() < began + seconds:
+    while time.monotonic() < start_s + seconds:
         time.sleep(0.25)
         for pid in processes:
             peak[pid] = max(peak[pid], resident_bytes(pid))
         if not ended and running.poll() is not None:
-            other_s, ended = time.monotonic() - began, True
-    passed_s = time.monotonic() - began
+            other_s, ended = time.monotonic() - start_s, True
+    elapsed_s = time.monotonic() - start_s
     slow, trickle = (
-        (counted(directory, name) - start) / passed_s
+        (counted(directory, name) - start) / elapsed_s
         for name, start in zip(("slow", "trickle"), counts, strict=True)
     )
-    cluster.script("flow", "cancel", "-m", cluster.rest, found.group())
+    cluster.script("flow", "cancel", "-m", cluster.rest, job_id_match.group())
 
     problems = []
-    for pid, what in processes.items():
+    for pid, process_name in processes.items():
         grown = peak[pid] - before[pid]
-        print(f"  {what:24} {before[pid] / 2**20:7.1f} MiB, grew by {grown / 2**20:6.1f} MiB")
+        print(
+            f"  {process_name:24} {before[pid] / 2**20:7.1f} MiB, grew by {grown / 2**20:6.1f} MiB"
+        )
         if grown > GROWTH_MAX_BYTES:
-            problems.append(f"{what} ({pid}) grew by {grown / 2**20:.1f} MiB")
+            problems.append(f"{process_name} ({pid}) grew by {grown / 2**20:.1f} MiB")
     print(f"slow sinks: {slow:.0f} records/s, other channel: {trickle:.0f} records/s")
     if slow <= 0 or trickle < TRICKLE_PART_MIN * TRICKLE_PER_S:
         problems.append("records of the slow sink or of the other channel do not pass")

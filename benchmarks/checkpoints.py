@@ -1,19 +1,21 @@
-"""What checkpoints cost, and how long a failure lasts; beside the same job on Flink.
+"""Benchmark of checkpoint cost and recovery time, compared with the same job on Flink.
 
     scripts/bench checkpoints [throughput] [cost] [recovery] [--rounds 3] [--keys 1000000]
 
-A function counts numbers by key in ValueState; keys come in random order, and all of them have
-state before a clock starts. It writes down how many records it has seen, and when, from which all
-figures follow. Ours runs on a standalone cluster, Flink in its MiniCluster.
+A function counts numbers by key in ValueState. Keys arrive in random order, and every key has state
+before the measurement starts. The function logs its record count with timestamps, from which the
+results are derived. flowyarn runs on a standalone cluster, and Flink in its MiniCluster.
 
-throughput  A busy job without checkpoints, with one every 10 s, and one every minute: records for
-            each CPU second of the task's thread; ratios are taken within a round. The stall is the
-            longest time without a record in the second after a checkpoint began, less that of
-            any other second.
-cost        CPU of all processes, duration and size of a checkpoint, while there is next to nothing
-            else to do.
-recovery    The slot is killed (kill -9; on Flink the function raises); from then until records flow
-            again, with a restart delay of 1 ms. With a thousand keys, and with all.
+Suites:
+    throughput: Records per CPU second of the task thread, for a saturated job with no checkpoints,
+        one every 10 s, and one every minute. Ratios are computed within a round. The stall is the
+        longest gap between records in the second after a checkpoint starts, minus that of any other
+        second.
+    cost: The CPU time of all processes, the duration and the size of a checkpoint in a nearly idle
+        job.
+    recovery: The time from a failure until records flow again, with a restart delay of 1 ms, for
+        1,000 keys and for all keys. The slot is killed with kill -9. On Flink, the function throws
+        an exception.
 """
 
 from __future__ import annotations
@@ -43,26 +45,28 @@ from flowyarn.datastream.functions import SourceFunction
 from flowyarn.datastream.state import ValueStateDescriptor
 from flowyarn.io.discard import DiscardingSink
 
-#: The function writes a line down whenever it has seen so many records.
+#: The number of records between the function's progress log lines.
 LINE_RECORDS = 16_384
-#: It looks at the clock after so many: a longer time between two looks (s) is a gap.
+#: The number of records between clock checks. An interval longer than GAP_S seconds is logged as a
+#: gap.
 LOOK_RECORDS = 128
 GAP_S = 0.002
-#: Shares no factor with the number of keys: so each of the first numbers has a key of its own.
+#: Coprime to the number of keys, so that the first numbers all map to distinct keys.
 STEP = 514_229
 FEW_KEYS = 1_000
-#: What a job needs until only checkpoints are left to do: a JVM compiles for a while.
+#: The warm-up time until checkpoints are the only remaining work. The JVM needs it for JIT
+#: compilation.
 SETTLE_S = 5
 
 
 class Case(NamedTuple):
-    """A job.
+    """The configuration of a benchmark job.
 
     Attributes:
-        backend: "+incremental" behind it: with incremental checkpoints.
-        interval_s: between checkpoints; 0: there are none.
-        busy: records come as fast as they are taken; else a hundred a second, once all keys are
-            there.
+        backend: The state backend. The suffix "+incremental" enables incremental checkpoints.
+        interval_s: The checkpoint interval. 0 disables checkpoints.
+        busy: Whether the source runs at full speed. Otherwise it emits 100 records per second after
+            emitting every key once.
     """
 
     keys: int
@@ -75,7 +79,7 @@ class Case(NamedTuple):
 
 
 def keys_of(numbers: Any, keys: int) -> Any:
-    """The keys of an array of numbers: first each once, then any."""
+    """Map an array of numbers to keys: first every key once, then pseudo-random keys."""
     import numpy as np
 
     mixed = numbers.astype(np.uint64)
@@ -87,7 +91,7 @@ def keys_of(numbers: Any, keys: int) -> Any:
 
 
 class Trickle(SourceFunction):
-    """Each key once, and then a hundred records a second."""
+    """A source that emits every key once, and then 100 records per second."""
 
     def __init__(self, keys: int) -> None:
         self._keys = keys
@@ -105,7 +109,7 @@ class Trickle(SourceFunction):
 
 
 class Count(KeyedProcessFunction):
-    """Counts the records of each key, and writes down how it goes on."""
+    """Counts the records of each key and logs its progress."""
 
     def __init__(self, directory: str) -> None:
         self._directory = directory
@@ -132,7 +136,7 @@ class Count(KeyedProcessFunction):
 
 
 def build(env: StreamExecutionEnvironment, case: Case, directory: str) -> None:
-    """The job of a case."""
+    """Build the job for a benchmark case."""
     kind = Types.TUPLE([Types.LONG()])
     if case.busy:
         keys = case.keys
@@ -150,11 +154,11 @@ def build(env: StreamExecutionEnvironment, case: Case, directory: str) -> None:
     counted.sink_to(DiscardingSink())
 
 
-# ------------------------------------------------------------------------------- where it runs
+# ------------------------------------------------------------------------------------- job runners
 
 
 class Line(NamedTuple):
-    """How far a function was."""
+    """A progress entry from the function's log."""
 
     at_s: float
     seen: int
@@ -162,10 +166,10 @@ class Line(NamedTuple):
 
 
 class Job(ABC):
-    """A job that runs.
+    """A running benchmark job.
 
     Args:
-        directory: where its function writes, and its checkpoints are.
+        directory: The directory for the function's logs and the checkpoints.
     """
 
     def __init__(self, directory: Path) -> None:
@@ -173,30 +177,30 @@ class Job(ABC):
 
     @abstractmethod
     def statistics(self) -> Any:
-        """What the REST server says of its checkpoints."""
+        """Return the job's checkpoint statistics from the REST API."""
 
     @abstractmethod
     def cpu_s(self) -> float:
-        """CPU seconds so far of all processes."""
+        """Return the CPU seconds that all processes have used so far."""
 
     @abstractmethod
     def fail(self) -> float:
-        """Make it fail; when that was (monotonic, s)."""
+        """Trigger a failure, and return its monotonic time in seconds."""
 
     @abstractmethod
     def end(self) -> None:
-        """End it."""
+        """Stop the job."""
 
     def log(self, what: str) -> list[list[float]]:
-        """What its newest function wrote of that kind."""
+        """Return the entries of one kind from the log of the newest function instance."""
         logs = [log.read_text().splitlines() for log in (self.directory / "log").iterdir()]
-        begun = [log for log in logs if log]
-        newest = max(begun, key=lambda log: float(log[0].split()[1]), default=[])
+        nonempty_logs = [log for log in logs if log]
+        newest = max(nonempty_logs, key=lambda log: float(log[0].split()[1]), default=[])
         return [[float(word) for word in line.split()[1:]] for line in newest if what in line]
 
     def lines(self) -> list[Line]:
-        """How far the function was, again and again."""
-        return [Line(*one) for one in self.log("seen")]
+        """Return the function's progress entries."""
+        return [Line(*fields) for fields in self.log("seen")]
 
     def await_keys(self, keys: int) -> None:
         """Wait until each key has state."""
@@ -204,20 +208,27 @@ class Job(ABC):
         await_condition(lambda: (lines := self.lines()) and lines[-1].seen >= whole)
 
     def await_checkpoint(self) -> Any:
-        """Wait for one that begins from now on to be complete."""
+        """Wait until a checkpoint triggered after this call completes, and return it."""
         now_ms = time.time() * 1000
-        await_condition(lambda: any(one["trigger_timestamp"] > now_ms for one in self.completed()))
+        await_condition(
+            lambda: any(checkpoint["trigger_timestamp"] > now_ms for checkpoint in self.completed())
+        )
         return self.completed()[-1]
 
     def await_records(self, since_s: float) -> float:
-        """When a function that began since then had its first record (monotonic, s)."""
+        """Wait for a function started after `since_s`, and return the time of its first record.
+
+        Both times are monotonic, in seconds.
+        """
         await_condition(lambda: (lines := self.lines()) and lines[0].at_s > since_s)
         return self.lines()[0].at_s
 
     def completed(self) -> list[Any]:
-        """Its complete checkpoints, the oldest first."""
+        """Return the completed checkpoints, oldest first."""
         history = self.statistics()["history"]
-        return [one for one in reversed(history) if one["status"] == "COMPLETED"]
+        return [
+            checkpoint for checkpoint in reversed(history) if checkpoint["status"] == "COMPLETED"
+        ]
 
 
 def await_condition(condition: Callable[[], Any], timeout_s: float = 600) -> None:
@@ -228,7 +239,7 @@ def await_condition(condition: Callable[[], Any], timeout_s: float = 600) -> Non
 
 
 class OurJob(Job):
-    """On a standalone cluster."""
+    """A flowyarn job on a standalone cluster."""
 
     def __init__(self, directory: Path, case: Case, cluster: run.Cluster) -> None:
         super().__init__(directory)
@@ -268,7 +279,7 @@ class OurJob(Job):
 
 
 class FlinkJob(Job):
-    """In a JVM of its own."""
+    """A Flink job in its own JVM."""
 
     def __init__(self, directory: Path, case: Case) -> None:
         super().__init__(directory)
@@ -301,7 +312,7 @@ class FlinkJob(Job):
 
 @contextmanager
 def running(system: str, case: Case, cluster: run.Cluster) -> Iterator[Job]:
-    """A job, with each key in its state."""
+    """Start a job, and yield it once every key has state."""
     directory = Path(tempfile.mkdtemp(prefix="fy-bench-"))
     (directory / "log").mkdir()
     job = OurJob(directory, case, cluster) if system == "flowyarn" else FlinkJob(directory, case)
@@ -313,14 +324,17 @@ def running(system: str, case: Case, cluster: run.Cluster) -> Iterator[Job]:
         shutil.rmtree(directory, ignore_errors=True)  # the cluster removes checkpoints itself
 
 
-# ---------------------------------------------------------------------------------- the figures
+# ------------------------------------------------------------------------------------- the metrics
 
-#: By name, the figures of a round.
+#: The metrics of one round, by name.
 Figures = dict[str, float]
 
 
 def longest_gaps(job: Job, begun_s: float, seconds: Iterable[float]) -> list[float]:
-    """The longest gap (ms) in each of these seconds (monotonic), if it is not before."""
+    """Return the longest gap (ms) in the second after each of the monotonic times `seconds`.
+
+    Times before `begun_s` are skipped.
+    """
     gaps = [(at_s - length_s, length_s) for at_s, length_s in job.log("gap")]
     return [
         1000 * max((length for at_s, length in gaps if 0 <= at_s - second < 1), default=0)
@@ -332,14 +346,14 @@ def longest_gaps(job: Job, begun_s: float, seconds: Iterable[float]) -> list[flo
 def throughput(
     system: str, backend: str, keys: int, seconds: float, cluster: run.Cluster
 ) -> Figures:
-    """One round: the same job with different intervals."""
+    """Run one round of the same job with different checkpoint intervals."""
     figures: Figures = {}
     for interval_s in (0, 10, 60):
         name = f"{system}, {backend}, " + (f"every {interval_s} s" if interval_s else "without")
         with running(system, Case(keys, interval_s, backend), cluster) as job:
             long_s = max(seconds, interval_s)
             time.sleep(long_s)
-            if interval_s:  # of a checkpoint every minute, all of its writing is to be seen
+            if interval_s:  # include the full write of a checkpoint, even at 60 s
                 await_condition(job.completed)
             lines = job.lines()
             last = lines[-1]
@@ -349,23 +363,25 @@ def throughput(
             figures[f"{name}: records/s"] = records / (last.at_s - first.at_s)
             if interval_s:
                 past_s = time.time() - time.monotonic()
-                every = job.statistics()["history"]
-                cuts = [one["trigger_timestamp"] / 1000 - past_s for one in every]
+                history = job.statistics()["history"]
+                trigger_times = [item["trigger_timestamp"] / 1000 - past_s for item in history]
             else:
-                cuts = [first.at_s + number for number in range(int(seconds))]
-            figures[f"{name}: longest gap, ms"] = median(longest_gaps(job, first.at_s, cuts))
+                trigger_times = [first.at_s + number for number in range(int(seconds))]
+            figures[f"{name}: longest gap, ms"] = median(
+                longest_gaps(job, first.at_s, trigger_times)
+            )
             if completed := job.completed():
                 figures[f"{name}: duration, s"] = median(
-                    [one["end_to_end_duration"] / 1000 for one in completed]
+                    [item["end_to_end_duration"] / 1000 for item in completed]
                 )
-    without, *others = (one for name, one in figures.items() if "us/record" in name)
+    without, *others = (item for name, item in figures.items() if "us/record" in name)
     for name, cpu_us in zip(("10 s", "60 s"), others, strict=True):
         figures[f"{system}, {backend}, every {name}: throughput to that without"] = without / cpu_us
     return figures
 
 
 def cost(system: str, backend: str, keys: int, seconds: float, cluster: run.Cluster) -> Figures:
-    """One round: a job with little to do, without checkpoints and with some."""
+    """Run one round of a nearly idle job, with and without checkpoints."""
     used, done = [], []
     for interval_s in (0, 2):
         with running(system, Case(keys, interval_s, backend, busy=False), cluster) as job:
@@ -380,13 +396,15 @@ def cost(system: str, backend: str, keys: int, seconds: float, cluster: run.Clus
     name = f"{system}, {backend}"
     return {
         f"{name}: CPU s a checkpoint": (used[1] - used[0]) / count,
-        f"{name}: duration, s": median([one["end_to_end_duration"] / 1000 for one in done]),
+        f"{name}: duration, s": median(
+            [checkpoint["end_to_end_duration"] / 1000 for checkpoint in done]
+        ),
         f"{name}: size, MB": done[-1]["state_size"] / 1e6,
     }
 
 
 def recovery(system: str, backend: str, keys: int, seconds: float, cluster: run.Cluster) -> Figures:
-    """One round: a failure with little state, and one with all."""
+    """Run one round of failure and recovery, with small state and with full state."""
     figures: Figures = {}
     for count in (FEW_KEYS, keys):
         name = f"{system}, {backend}, {count} keys"
@@ -396,26 +414,26 @@ def recovery(system: str, backend: str, keys: int, seconds: float, cluster: run.
                 figures[f"{name}: copying the files, MB/s"] = size_mb / copying_s(job.directory)
             failed_s = job.fail()
             figures[f"{name}: s until records flow"] = job.await_records(failed_s) - failed_s
-    few, many = (one for name, one in figures.items() if "until" in name)
+    few, many = (value for name, value in figures.items() if "until" in name)
     figures[f"{name}: restored, MB/s"] = size_mb / (many - few)
     return figures
 
 
 def copying_s(directory: Path) -> float:
-    """Seconds that a plain copy of the newest checkpoint's files takes."""
+    """Return the seconds needed to copy the files of the newest checkpoint."""
     newest = max(
-        directory.glob("checkpoints/*/chk-*/_metadata"), key=lambda one: one.stat().st_mtime
+        directory.glob("checkpoints/*/chk-*/_metadata"), key=lambda path: path.stat().st_mtime
     )
-    begun = time.monotonic()
+    start_s = time.monotonic()
     shutil.copytree(newest.parent, directory / "copy")
-    return time.monotonic() - begun
+    return time.monotonic() - start_s
 
 
-SUITES = {one.__name__: one for one in (throughput, cost, recovery)}
+SUITES = {suite.__name__: suite for suite in (throughput, cost, recovery)}
 
 
 def main() -> None:
-    """Run the suites that were named, or all, and print their figures."""
+    """Run the selected suites (all by default) and print their results."""
     parser = argparse.ArgumentParser(
         description=__doc__, formatter_class=argparse.RawTextHelpFormatter
     )

@@ -1,11 +1,11 @@
-"""Deterministic input for the benchmarks, made once under benchmarks/data (not committed).
+"""Deterministic benchmark input, generated once in benchmarks/data (not committed).
 
-    words_<n>.txt       n million words, ten a line, of a vocabulary of 50,000 with Zipf frequencies
-    readings_<n>.csv    n million sensor readings: id,timestamp in ms,temperature
-    readings_<n>.parquet   the same
+    words_<n>.txt          n million Zipf-distributed words (50,000 distinct), ten per line
+    readings_<n>.csv       n million sensor readings: id,timestamp in ms,temperature
+    readings_<n>.parquet   the same readings as Parquet
 
-10,000 sensors; event time grows by 1 ms every ten records, less up to 2 s of disorder. The same
-arguments give the same bytes on every machine.
+There are 10,000 sensors. Event time advances by 1 ms every ten records, and records are up to 2 s
+out of order. The same arguments produce the same bytes on every machine.
 """
 
 from __future__ import annotations
@@ -25,7 +25,7 @@ MILLION = 1_000_000
 
 
 def _vocabulary(rng: np.random.Generator) -> np.ndarray:
-    """50,000 distinct lower-case words of 2 to 10 letters (longer where those are used up)."""
+    """Return 50,000 distinct lowercase words of 2 to 10 letters (longer after collisions)."""
     letters = np.frombuffer(b"abcdefghijklmnopqrstuvwxyz", dtype="S1")
     words: dict[str, None] = {}
     for length in rng.integers(2, 11, size=VOCABULARY).tolist():
@@ -39,7 +39,7 @@ def _vocabulary(rng: np.random.Generator) -> np.ndarray:
 
 
 def words(millions: float) -> Path:
-    """A text of that many million words."""
+    """Return the path of a text file with `millions` million words, creating it if needed."""
     path = DIRECTORY / f"words_{millions:g}.txt"
     if path.exists():
         return path
@@ -48,22 +48,22 @@ def words(millions: float) -> Path:
     vocabulary = _vocabulary(rng)
     weights = 1.0 / np.arange(1, VOCABULARY + 1)
     cumulative = np.cumsum(weights / weights.sum())
-    left = round(millions * MILLION)
+    remaining = round(millions * MILLION)
     part = path.with_suffix(".part")
     with part.open("w") as out:
-        while left > 0:
-            count = min(left, MILLION)
+        while remaining > 0:
+            count = min(remaining, MILLION)
             drawn = np.searchsorted(cumulative, rng.random(count))
             chosen = vocabulary[np.minimum(drawn, VOCABULARY - 1)].tolist()
             for start in range(0, count, 10):
                 out.write(" ".join(chosen[start : start + 10]) + "\n")
-            left -= count
+            remaining -= count
     part.rename(path)
     return path
 
 
 def readings(millions: float) -> tuple[Path, Path]:
-    """(CSV, Parquet) of that many million readings."""
+    """Return the CSV and Parquet paths of `millions` million readings, created if needed."""
     csv, parquet = (DIRECTORY / f"readings_{millions:g}.{kind}" for kind in ("csv", "parquet"))
     if csv.exists() and parquet.exists():
         return csv, parquet
@@ -90,11 +90,12 @@ def readings(millions: float) -> tuple[Path, Path]:
 
 
 def auctions(millions: float) -> Path:
-    """A text of that many million events of Nexmark's auction house, a line each.
+    """Return the path of a file with `millions` million Nexmark events, created if needed.
 
-    `P,id,name,city,state,ms`, `A,id,seller,category,expires,ms`, `B,auction,bidder,price,ms`: of 50
-    events one is a person, three are auctions. 10,000 events a second; half of the bids go to a hot
-    auction, three quarters come from a hot bidder, as Nexmark's generator has it.
+    Each line is a person (`P,id,name,city,state,ms`), an auction
+    (`A,id,seller,category,expires,ms`) or a bid (`B,auction,bidder,price,ms`). Every 50 events
+    include one person and three auctions. There are 10,000 events per second. As in Nexmark's
+    generator, half of the bids are for a hot auction, and three quarters are from a hot bidder.
     """
     path = DIRECTORY / f"auctions_{millions:g}.txt"
     if path.exists():
@@ -103,13 +104,13 @@ def auctions(millions: float) -> Path:
     rng = np.random.default_rng(13)
     count = round(millions * MILLION)
     number = np.arange(count)
-    epoch, place = np.divmod(number, 50)
+    epoch, offset = np.divmod(number, 50)
     ms = 1_700_000_000_000 + number // 10
-    person = epoch  # the newest one, and the newest auction
-    auction = epoch * 3 + np.clip(place - 1, 0, 2)
+    person = epoch  # newest person; next line: newest auction
+    auction = epoch * 3 + np.clip(offset - 1, 0, 2)
     hot_person = np.where(rng.random(count) < 0.75, person // 100 * 100, -1)
     any_person = np.maximum(0, person - rng.integers(0, 1000, count))
-    who = np.where(hot_person >= 0, hot_person, any_person) + 1000
+    actor = np.where(hot_person >= 0, hot_person, any_person) + 1000
     any_auction = np.maximum(0, auction - rng.integers(0, 100, count))
     bid_on = np.where(rng.random(count) < 0.5, auction // 100 * 100, any_auction) + 1000
     price = (10 ** (rng.random(count) * 6) * 100).astype(np.int64)
@@ -117,12 +118,12 @@ def auctions(millions: float) -> Path:
     expires = ms + rng.integers(1, 400, count)
     cities = rng.integers(0, 10, count)
     states = np.array(["AZ", "CA", "ID", "OR", "WA", "WY"])[rng.integers(0, 6, count)]
-    kind = np.where(place == 0, 0, np.where(place < 4, 1, 2))
+    kind = np.where(offset == 0, 0, np.where(offset < 4, 1, 2))
     part = path.with_suffix(".part")
-    columns = (kind, person, auction, who, bid_on, price, category, expires, cities, states, ms)
+    columns = (kind, person, auction, actor, bid_on, price, category, expires, cities, states, ms)
     with part.open("w") as out:
         for k, p, a, w, b, cost, group, end, city, state, time in zip(
-            *(one.tolist() for one in columns), strict=True
+            *(column.tolist() for column in columns), strict=True
         ):
             if k == 2:
                 out.write(f"B,{b},{w},{cost},{time}\n")

@@ -1,13 +1,13 @@
-"""How many rows a second of CPU copies, and how many changes it reads, of each database.
+"""CDC reader throughput per database: snapshot rows and log changes per CPU second.
 
     for name in postgresql mariadb mysql; do
         scripts/services start $name; eval "$(scripts/services env $name)"
     done
     .venv/bin/python benchmarks/database_changes.py --rows 300000
 
-Counted is the reader of `postgres-cdc` and `mysql-cdc`, from the server's bytes to batches of Rows;
-not what a job does with them. The changes are updates: each has an old and a new row of eight
-columns.
+Only the reader of `postgres-cdc` and `mysql-cdc` is measured, from the server's bytes to batches of
+Rows. Downstream processing is excluded. The changes are updates, each with an old and a new row of
+eight columns.
 """
 
 from __future__ import annotations
@@ -48,7 +48,7 @@ RECORDS: Final = RowRecords(Types.ROW_NAMED(list(TYPES), list(TYPES.values())), 
 
 
 def database_of(kind: str) -> tuple[Database, Callable[[str], Any]]:
-    """A database, and what executes statements there."""
+    """Return the `Database` for `kind` and a function that executes SQL statements on it."""
     password = os.environ[f"{kind.upper()}_PASSWORD"]
     port = int(os.environ.get(f"{kind.upper()}_PORT", PORTS[kind]))
     address = "127.0.0.1", port, "flow", password

@@ -1,4 +1,4 @@
-"""Jobs that copy a table of a database and read its log, here and in Flink CDC.
+"""Compare CDC jobs (table snapshot and log reading) on flowyarn and Flink CDC.
 
     benchmarks/peers/install flink
     for name in postgresql mariadb; do
@@ -6,10 +6,12 @@
     done
     .venv/bin/python benchmarks/database_jobs.py [--rounds 3] [--rows 300000]
 
-Both execute the same statements at parallelism 1, and take turns. What counts is CPU of the job's
-processes, less that of the same job with next to no rows; Flink's is its third, warm run in one
-JVM. A copy ends by itself; the log is read until a row arrives that was written after all updates.
-MySQL is not among them: Flink CDC 3.5 asks for SHOW MASTER STATUS, which MySQL 8.4 has no more.
+Both systems execute the same statements at parallelism 1, in alternation. The metric is the CPU
+time of the job's processes, minus that of the same job with almost no rows. For Flink, the third
+(warm) run in one JVM is measured. A snapshot job is bounded. A log job runs until it reads a marker
+row that was inserted after all updates.
+
+MySQL is excluded because Flink CDC 3.5 uses SHOW MASTER STATUS, which MySQL 8.4 removed.
 """
 
 from __future__ import annotations
@@ -43,7 +45,10 @@ _KINDS = ("postgresql", "mariadb")
 
 
 def statements(kind: str, what: str, **options: str) -> str:
-    """A file with the statements of a job, for both sides; {file} in them is the input."""
+    """Write a job's SQL script for both systems and return its path.
+
+    In the script, `{file}` is a placeholder for the input.
+    """
     options |= {
         "connector": "postgres-cdc" if kind == "postgresql" else "mysql-cdc",
         "password": os.environ[f"{kind.upper()}_PASSWORD"],
@@ -59,27 +64,31 @@ def statements(kind: str, what: str, **options: str) -> str:
         "{options}", ", ".join(f"'{name}' = '{value}'" for name, value in options.items())
     )
     path = data.DIRECTORY / f"{kind}_{what}.sql"
-    path.touch(0o600)  # it has the password
+    path.touch(0o600)  # contains the password
     path.write_text(table + (_COPY if what == "copy" else _FOLLOW))
     return str(path)
 
 
 def changed(kind: str, execute: Callable[[str], Any], rows: int) -> tuple[str, str]:
-    """Update all rows; the place in the log before that, and the one behind it."""
+    """Update all rows, insert a marker, and return the log positions around the updates."""
     before = place(kind, execute, "bench_log")
     for low in range(0, rows, _UPDATES_AT_ONCE):
         high = low + _UPDATES_AT_ONCE
         execute(f"UPDATE bench SET price = price + 1 WHERE id > {low} AND id <= {high}")
-    behind = place(kind, execute, "bench_end")
+    after = place(kind, execute, "bench_end")
     execute(
         "INSERT INTO bench SELECT -1, customer, amount, at, name, city, price, note "
         "FROM bench WHERE id = 1"
     )
-    return before, behind
+    return before, after
 
 
 def place(kind: str, execute: Callable[[str], Any], name: str) -> str:
-    """Where the log ends: a slot of this name, or the offset in the current file."""
+    """Return the current end of the log.
+
+    For PostgreSQL, this is a new replication slot called `name`. For MariaDB, it is the offset in
+    the current binlog file.
+    """
     if kind == "postgresql":
         execute(f"SELECT pg_create_logical_replication_slot('{name}', 'pgoutput')")
         return name
@@ -87,14 +96,14 @@ def place(kind: str, execute: Callable[[str], Any], name: str) -> str:
 
 
 def log_end(execute: Callable[[str], Any]) -> tuple[str, int]:
-    """The current file of MariaDB's log, and its size."""
+    """Return the name and size of MariaDB's current binlog file."""
     execute("SHOW MASTER STATUS")
     file, offset, *_ = execute.__self__.fetchone()  # type: ignore[attr-defined]
     return file, offset
 
 
 def compare(what: str, script: str, rows: int, inputs: tuple[str, str], rounds: int) -> None:
-    """Print CPU a row of both sides, and the ratio."""
+    """Print the CPU time per row of both systems, and their ratio."""
     command = (sys.executable, str(run.HERE / "sql.py"), "--job", script)
     directories = os.pathsep.join(map(str, (run.HERE, run.HERE.parent, run.HERE.parent / "engine")))
     ours = run.process(
@@ -102,16 +111,18 @@ def compare(what: str, script: str, rows: int, inputs: tuple[str, str], rounds: 
     )
     flink = run.flink(script, Path(inputs[0]), Path(inputs[1]), 1, rows, "Sql")
     contenders = [ours, replace(flink, name="Flink CDC 3.5")]
-    measured: dict[str, list[tuple[float, float]]] = {one.name: [] for one in contenders}
+    measured: dict[str, list[tuple[float, float]]] = {
+        contender.name: [] for contender in contenders
+    }
     for _ in range(rounds):
-        for one in contenders:
-            measured[one.name].append(one.run())
+        for contender in contenders:
+            measured[contender.name].append(contender.run())
     print(f"\n{what}", flush=True)
     run.report(contenders, measured)
 
 
 def main() -> None:
-    """Print it for each database that has a password in the environment."""
+    """Run the comparison for each database whose password is set in the environment."""
     parser = argparse.ArgumentParser(
         description=__doc__, formatter_class=argparse.RawTextHelpFormatter
     )
@@ -142,8 +153,8 @@ def main() -> None:
             log["scan.startup.mode"] = "specific-offset"
             log |= {"scan.startup.specific-offset.file": log_end(execute)[0]}
             log |= {"scan.startup.specific-offset.pos": "{file}"}
-        script, places = statements(kind, "log", **log), changed(kind, execute, rows)
-        compare(f"{kind}: updates read", script, rows, places, arguments.rounds)
+        script, positions = statements(kind, "log", **log), changed(kind, execute, rows)
+        compare(f"{kind}: updates read", script, rows, positions, arguments.rounds)
 
 
 if __name__ == "__main__":

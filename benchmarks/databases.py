@@ -1,11 +1,12 @@
-"""How fast `JdbcSink` writes, beside the driver's own bulk loop.
+"""Write throughput of `JdbcSink`, compared with a bulk insert loop on the bare driver.
 
     for name in postgresql mariadb; do
         scripts/services start $name; eval "$(scripts/services env $name)"
     done
     .venv/bin/python benchmarks/databases.py --rows 500000
 
-Both write the same rows to an empty table, 5,000 at a time. The job makes its rows, too.
+Both write the same rows to an empty table in batches of 5,000. The job's time includes generating
+the rows.
 """
 
 from __future__ import annotations
@@ -39,8 +40,8 @@ def row(number: int) -> tuple[int, str, float]:
 
 
 def batches(rows: Iterable[Any]) -> Iterator[list[Any]]:
-    left = iter(rows)
-    while batch := list(islice(left, BATCH)):
+    iterator = iter(rows)
+    while batch := list(islice(iterator, BATCH)):
         yield batch
 
 
@@ -62,7 +63,7 @@ def by_job(options: JdbcConnectionOptions, rows: int) -> None:
 
 
 def measured(work: Callable[[], None], rows: int) -> str:
-    """Rows a second, and how long this process computed for it."""
+    """Run `work` and return its rows per second and this process's CPU time, formatted."""
     started, before = time.perf_counter(), resource.getrusage(resource.RUSAGE_SELF)
     work()
     seconds, after = time.perf_counter() - started, resource.getrusage(resource.RUSAGE_SELF)
@@ -74,7 +75,7 @@ def main() -> None:
     parser = argparse.ArgumentParser()
     parser.add_argument("--rows", type=int, default=200_000)
     parser.add_argument("--tries", type=int, default=3)
-    wanted = parser.parse_args()
+    arguments = parser.parse_args()
     for kind, url in URLS.items():
         builder = JdbcConnectionOptions.JdbcConnectionOptionsBuilder().with_url(url)
         options = (
@@ -84,15 +85,15 @@ def main() -> None:
         )
         connection = Database(options, OutputError).connect()
         cursor = connection.cursor()
-        for _ in range(wanted.tries):
+        for _ in range(arguments.tries):
             for name, work in (
-                ("driver", partial(by_driver, connection, wanted.rows)),
-                ("JdbcSink", partial(by_job, options, wanted.rows)),
+                ("driver", partial(by_driver, connection, arguments.rows)),
+                ("JdbcSink", partial(by_job, options, arguments.rows)),
             ):
                 cursor.execute("DROP TABLE IF EXISTS bench")
                 cursor.execute("CREATE TABLE bench (id BIGINT, name VARCHAR(20), value FLOAT)")
                 connection.commit()
-                print(f"{kind:<11} {name:<9} {measured(work, wanted.rows)}")
+                print(f"{kind:<11} {name:<9} {measured(work, arguments.rows)}")
         connection.close()
 
 

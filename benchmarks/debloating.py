@@ -26,7 +26,7 @@ def run_job(on: Cluster, enabled: bool, *program: str) -> tuple[float, float]:
 
 
 def main() -> None:
-    """Print the ratios of each workload."""
+    """Print the wall time and CPU time ratios of each workload."""
     parser = argparse.ArgumentParser(description=__doc__.splitlines()[0])
     parser.add_argument("--rounds", type=int, default=7)
     parser.add_argument("--millions", type=float, default=5, help="records, in millions")

@@ -1,18 +1,19 @@
-"""The exchange between two slot processes: CPU of both sides a record, and GB/s.
+"""Data exchange between two slot processes: CPU time per record, and GB/s.
 
     python benchmarks/exchange.py [--rounds 5] [--ways unix tcp tls] [--only rows|columns]
 
-A producer and a consumer process, each set up as a slot's is, with its DataPlane. `unix` is how
-slots of one machine meet; `tls` is how those of two do, and `tcp` the same with encryption turned
-off: the two then have different addresses of this machine, so that no memory is shared.
+A producer process and a consumer process are each set up like a slot process, with a DataPlane.
+`unix` is the transport between slots on one machine. `tls` is the transport between machines, and
+`tcp` is the same without encryption. For `tls` and `tcp`, the processes have different local
+addresses, so that they do not use shared memory.
 
-Columns are (string key, int64, double), 32 bytes a record; the consumer sums one column. Rows are
-the same as Python tuples; the consumer gets lists of tuples and sums a field.
-CPU is user and system time of both processes, all threads, from before the first record is
-emitted to after the last is read.
+Columnar batches have the schema (string key, int64, double), 32 bytes per record, and the consumer
+sums one column. Row batches hold the same data as Python tuples, and the consumer sums one field.
+CPU time is the user and system time of all threads of both processes, from before the first record
+is emitted until the last record is read.
 
-Columns have a floor beside them, in turns: a loop that writes the same batches to a blocking
-socket, as Arrow IPC messages behind their length, and one that reads them.
+Columnar runs alternate with a baseline ("floor"). The baseline writes the same batches to a
+blocking socket as length-prefixed Arrow IPC messages and reads them in a plain loop.
 """
 
 from __future__ import annotations
@@ -55,7 +56,7 @@ def cpu_s() -> float:
     return usage.ru_utime + usage.ru_stime
 
 
-#: Where slots listen, and with what they encrypt. 127.2 is 127.0.0.2, and not seen to be loopback.
+#: Bind host and certificates per transport. 127.2 is 127.0.0.2 but is not detected as loopback.
 WAYS: dict[str, dict[str, Any]] = {
     "unix": {"bind_host": "127.0.0.1"},
     "tcp": {"bind_host": "127.2"},
@@ -83,7 +84,7 @@ def edge() -> Any:
 
 
 def consume(address: Any, work_dir: str, way: str, touch: Callable[[Any], Any]) -> bytes:
-    """The consumer process: reads to the end; its CPU seconds and records, packed."""
+    """Read all input in the consumer process; return its CPU seconds and record count, packed."""
     data_plane = plane("consumer", "elsewhere", work_dir, way)
     channel = pb.InputChannel(producer_attempt="a", edge=0, address=address)
     deployment = pb.TaskDeployment(
@@ -113,7 +114,7 @@ def consume(address: Any, work_dir: str, way: str, touch: Callable[[Any], Any]) 
 def measure(
     batches: Sequence[RecordBatch], touch: Callable[[Any], Any], way: str
 ) -> tuple[float, float, float]:
-    """Send batches, one after the other: (wall seconds, producer's CPU seconds, consumer's)."""
+    """Send the batches and return (wall seconds, producer CPU seconds, consumer CPU seconds)."""
     with tempfile.TemporaryDirectory() as work_dir:
         address_in, address_out = os.pipe()
         result_in, result_out = os.pipe()
@@ -132,21 +133,21 @@ def measure(
         mailbox = SlotMailbox(data_plane.io)
         partition.on_available(mailbox.wake)
         os.write(address_out, data_plane.address.SerializeToString())
-        begun, before = time.perf_counter(), cpu_s()
+        start_s, before = time.perf_counter(), cpu_s()
         for batch in batches:
             while not partition.available():
                 mailbox.wait(None)
             partition.emit(batch)
         partition.broadcast(EndOfInput())
         partition.close(discard=False)
-        # What the socket has not taken yet leaves as in a slot: while its main thread waits.
+        # As in a slot process, buffered data is flushed to the socket while the main thread waits.
         finished: list[bool] = []
         data_plane.io.add_reader(result_in, lambda: finished.append(True))
         while not finished:
             mailbox.wait(None)
         data_plane.io.remove_reader(result_in)
         consumed_s, records = _RESULT.unpack(os.read(result_in, 1000))
-        wall_s, produced_s = time.perf_counter() - begun, cpu_s() - before
+        wall_s, produced_s = time.perf_counter() - start_s, cpu_s() - before
         data_plane.close()
         os.waitpid(pid, 0)
         for fd in (address_in, address_out, result_in, result_out):
@@ -158,7 +159,7 @@ def measure(
 def measure_bare(
     batches: Sequence[RecordBatch], touch: Callable[[Any], Any], way: str
 ) -> tuple[float, float, float]:
-    """The floor: the same as `measure`, without a data plane."""
+    """Measure the baseline: the same transfer as `measure`, without a data plane."""
     if way != "unix":
         with socket.create_server(("127.0.0.1", 0)) as listener:
             ours = socket.create_connection(listener.getsockname())
@@ -173,14 +174,14 @@ def measure_bare(
         os.write(result_out, consume_bare(theirs, touch))
         os._exit(0)
     theirs.close()
-    begun, before = time.perf_counter(), cpu_s()
+    start_s, before = time.perf_counter(), cpu_s()
     for batch in batches:
         message = batch.columns().serialize()
         ours.sendall(_LENGTH.pack(len(message)))
         ours.sendall(message)
     ours.close()
     consumed_s, records = _RESULT.unpack(os.read(result_in, 1000))
-    wall_s, produced_s = time.perf_counter() - begun, cpu_s() - before
+    wall_s, produced_s = time.perf_counter() - start_s, cpu_s() - before
     os.waitpid(pid, 0)
     os.close(result_in)
     os.close(result_out)
@@ -189,7 +190,7 @@ def measure_bare(
 
 
 def consume_bare(sock: socket.socket, touch: Callable[[Any], Any]) -> bytes:
-    """The floor's consumer process."""
+    """Run the consumer process of the baseline."""
     schema = make_columns(1).schema
     records = 0
     before = cpu_s()
@@ -226,7 +227,7 @@ def sum_field(batch: RecordBatch) -> float:
 def report(name: str, results: Sequence[tuple[float, float, float]], records: int, size: int):
     cpu_ns = [(produced + consumed) / records * 1e9 for _, produced, consumed in results]
     speed = [size / wall / 1e9 for wall, _, _ in results]
-    sides = [statistics.median(one[i] / records * 1e9 for one in results) for i in (1, 2)]
+    sides = [statistics.median(result[i] / records * 1e9 for result in results) for i in (1, 2)]
     print(
         f"{name:28} {statistics.median(cpu_ns):8.1f} [{min(cpu_ns):.1f}..{max(cpu_ns):.1f}] "
         f"CPU-ns/record ({sides[0]:.1f} + {sides[1]:.1f})   {statistics.median(speed):5.2f} "
@@ -241,7 +242,7 @@ def main() -> None:
     parser.add_argument("--ways", nargs="+", choices=WAYS, default=list(WAYS))
     parser.add_argument("--only", choices=["rows", "columns"])
     options = parser.parse_args()
-    if "PYTHONHASHSEED" not in os.environ:  # no slot's environment yet
+    if "PYTHONHASHSEED" not in os.environ:  # re-execute with a slot's environment
         os.execve(sys.executable, [sys.executable, *sys.argv], child_environment())
     gc.set_threshold(GC_THRESHOLD, *gc.get_threshold()[1:])
     pa.set_cpu_count(1)
@@ -251,11 +252,11 @@ def main() -> None:
             columns = RecordBatch.from_columns(make_columns(kib * 1024 // 32), TYPE)
             cases.append((f"columns {kib} KiB", [columns] * ((256 << 10) // kib), sum_column))
     if options.only != "columns":
-        # Distinct objects: a pickle refers back to objects that it has seen.
+        # Use distinct objects, because pickle encodes repeated objects as back-references.
         tuples = list(zip(*(c.to_pylist() for c in make_columns(65_536).columns), strict=True))
         for size in (1, 64, 256, 1024, 4096, 65_536):
-            cut = [tuples[at : at + size] for at in range(0, len(tuples), size)]
-            batches = [RecordBatch.from_rows(rows) for rows in cut] * 6
+            chunks = [tuples[offset : offset + size] for offset in range(0, len(tuples), size)]
+            batches = [RecordBatch.from_rows(rows) for rows in chunks] * 6
             cases.append((f"rows {size}", batches, sum_field))
     for name, batches, touch in cases:
         records = sum(map(len, batches))

@@ -1,13 +1,14 @@
-"""How long a job stands still when its JobManager dies, and when it gets another parallelism.
+"""Job downtime during JobManager failover and during rescaling.
 
     scripts/bench failover [takeover] [rescale] [--rounds 3] [--keys 1000000]
 
-A function counts numbers by key in ValueState, on a standalone cluster; all keys have state, and a
-checkpoint is complete. What is measured ends when each task has had a record again.
+The job counts numbers per key in ValueState on a standalone cluster. The measurement starts after
+all keys have state and a checkpoint has completed. It ends when every task has received a record
+again.
 
-takeover   The leading JobManager is killed (kill -9). Another one stands by; ZooKeeper's sessions
-           last 2 s, which is what the next one waits for first.
-rescale    `flow rescale` from 2 to 3 and back. Beside it: until the command says that it is done.
+    takeover   Kill the leading JobManager (kill -9). The standby JobManager first has to
+               wait for the ZooKeeper session timeout of 2 s.
+    rescale    Rescale from parallelism 2 to 3 and back, as `flow rescale` does.
 """
 
 from __future__ import annotations
@@ -36,15 +37,15 @@ from services import Service, service_directory
 from standalone import StandaloneCluster
 
 PARALLELISM: Final = (2, 3)
-#: Shares no factor with a round number of keys: so each of the first numbers has one of its own.
+#: Coprime with any round number of keys, so the first `keys` numbers map to distinct keys.
 STEP: Final = 514_229
-#: After all keys have state the source rests between so many records: a cluster is not to be busy.
+#: Once all keys have state, the source pauses after this many records to keep the load low.
 CALM_RECORDS: Final = 50
 RETRY_TIMEOUT_S: Final = 120.0
 
 
 class Numbers(SourceFunction):
-    """Keys without an end: first each once, as fast as they are taken."""
+    """An unbounded source of keys that first emits each key once at full speed."""
 
     def __init__(self, keys: int) -> None:
         self.keys = keys
@@ -63,7 +64,7 @@ class Numbers(SourceFunction):
 
 
 class Count(KeyedProcessFunction):
-    """Counts, and notes when each attempt gets its first record."""
+    """Counts records per key and creates a marker file on each attempt's first record."""
 
     def __init__(self, directory: Path) -> None:
         self.directory = directory
@@ -84,12 +85,12 @@ class Count(KeyedProcessFunction):
 
 
 class Job:
-    """The job, on a cluster that is there.
+    """The benchmark job, submitted to a running cluster.
 
     Args:
-        options: what clients of the cluster are configured with.
-        keys: how many have state.
-        directory: where its tasks note what they do.
+        options: The client configuration for the cluster.
+        keys: The number of keys with state.
+        directory: The directory for the tasks' marker files.
     """
 
     def __init__(self, options: dict[str, str], keys: int, directory: Path) -> None:
@@ -105,10 +106,10 @@ class Job:
         self.id = str(env.execute_async("counts").get_job_id())
         self._await(lambda: self._counted() >= keys)
         seen = self._completed()
-        self._await(lambda: self._completed() > seen + 1)  # it began when all had state
+        self._await(lambda: self._completed() > seen + 1)  # one started after all keys had state
 
     def ask(self, path: str = "") -> Any:
-        """Something of the job, by REST."""
+        """Return the response of the job's REST endpoint at `path`."""
         return connect(self._options).get(f"/jobs/{self.id}{path}")
 
     def _counted(self) -> int:
@@ -118,15 +119,17 @@ class Job:
         return int(self.ask("/checkpoints")["counts"]["completed"])
 
     def await_records(self, since_s: float, parallelism: int) -> float:
-        """Seconds until each task of a newer attempt has had a record."""
-        found: list[Path] = []
+        """Return the seconds from `since_s` until every restarted task has received a record."""
+        markers: list[Path] = []
 
         def flow() -> bool:
-            found[:] = [one for one in self._directory.iterdir() if one.stat().st_mtime > since_s]
-            return len(found) >= parallelism
+            markers[:] = [
+                marker for marker in self._directory.iterdir() if marker.stat().st_mtime > since_s
+            ]
+            return len(markers) >= parallelism
 
         self._await(flow)
-        return max(one.stat().st_mtime for one in found) - since_s
+        return max(marker.stat().st_mtime for marker in markers) - since_s
 
     def _await(self, condition: Any) -> None:
         deadline = time.monotonic() + RETRY_TIMEOUT_S
@@ -135,28 +138,28 @@ class Job:
                 if condition():
                     return
             except FlowyarnError:
-                pass  # no JobManager leads at this moment
+                pass  # no JobManager is the leader at the moment
             assert time.monotonic() < deadline, "that takes too long"
             time.sleep(0.005)
 
 
 @contextmanager
 def cluster(options: dict[str, str]) -> Iterator[tuple[StandaloneCluster, Path]]:
-    """Three slots, and a directory for what tasks note."""
+    """Yield a cluster with three slots and a directory for the tasks' marker files."""
     with tempfile.TemporaryDirectory(prefix="fy-bench-") as directory:
         lines = "\n".join(f"{key}: {value}" for key, value in options.items())
-        kept = f"high-availability.storageDir: {directory}/ha\n"
-        started = StandaloneCluster(3, 1, kept + lines)
-        notes = Path(directory, "notes")
-        notes.mkdir()
+        storage_option = f"high-availability.storageDir: {directory}/ha\n"
+        started = StandaloneCluster(3, 1, storage_option + lines)
+        markers = Path(directory, "notes")
+        markers.mkdir()
         try:
-            yield started, notes
+            yield started, markers
         finally:
             started.stop()
 
 
 def takeover(keys: int) -> dict[str, float]:
-    """One round: the leader is killed."""
+    """Run one round that kills the leading JobManager."""
     with service_directory() as directory:
         zookeeper = Service("zookeeper", directory)
         zookeeper.start()
@@ -166,10 +169,10 @@ def takeover(keys: int) -> dict[str, float]:
             "high-availability.zookeeper.client.session-timeout": "2 s",
         }
         try:
-            with cluster(options) as (started, notes):
+            with cluster(options) as (started, markers):
                 leader = started.job_manager
                 started.start_job_manager("-D", f"rest.port={free_port()}")
-                job = Job(secret(started, options), keys, notes)
+                job = Job(secret(started, options), keys, markers)
                 killed_s = time.time()
                 leader.kill()
                 return {"until records flow": job.await_records(killed_s, PARALLELISM[0])}
@@ -178,28 +181,30 @@ def takeover(keys: int) -> dict[str, float]:
 
 
 def rescale(keys: int) -> dict[str, float]:
-    """One round: one subtask more, and one less."""
-    figures = {}
-    with cluster({}) as (started, notes):
+    """Run one round that adds a subtask and then removes it."""
+    results = {}
+    with cluster({}) as (started, markers):
         options = secret(started, started.client_options)
-        job = Job(options, keys, notes)
+        job = Job(options, keys, markers)
         for before, after in (PARALLELISM, PARALLELISM[::-1]):
-            asked_s = time.time()
+            requested_s = time.time()
             connect(options).patch(f"/jobs/{job.id}/rescaling?parallelism={after}")
-            figures[f"{before} to {after}, until records flow"] = job.await_records(asked_s, after)
-    return figures
+            results[f"{before} to {after}, until records flow"] = job.await_records(
+                requested_s, after
+            )
+    return results
 
 
 def secret(started: StandaloneCluster, options: dict[str, str]) -> dict[str, str]:
-    """Options for clients, with where the cluster's secret is."""
+    """Return the client options with the path of the cluster's secret file added."""
     return {**options, "security.internal.secret-file": f"{started.directory}/secret"}
 
 
-SUITES = {one.__name__: one for one in (takeover, rescale)}
+SUITES = {suite_function.__name__: suite_function for suite_function in (takeover, rescale)}
 
 
 def main() -> None:
-    """Run the suites that were named, or all, and print their figures."""
+    """Run the selected suites (all by default) and print their results."""
     parser = argparse.ArgumentParser(
         description=__doc__, formatter_class=argparse.RawTextHelpFormatter
     )

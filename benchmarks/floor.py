@@ -1,10 +1,11 @@
-"""The floors: bare Python loops that call the same functions on the same input, no framework.
+"""Baselines: plain Python loops that call the workloads' functions on the same input.
 
     python benchmarks/floor.py w1_lambdas|w1_dict|w1_tokenise|w2_reduce|w3_lambdas FILE
 
-Each prints how many results it made and a checksum. `w3_lambdas` reads CSV through pyarrow and
-Parquet alike, as the job does: rows as tuples, the same four functions, one dict, the results
-handed on in lists. `w1_numpy` is W1 on columns with nothing but pyarrow and numpy.
+Each baseline runs without a framework and prints its number of results and a checksum. `w3_lambdas`
+reads both CSV and Parquet through pyarrow, as the job does. It converts rows to tuples, calls the
+same four functions, stores state in one dict and collects the results in lists. `w1_tokenise` only
+reads and tokenizes the input of the vectorized W1.
 """
 
 from __future__ import annotations
@@ -33,7 +34,7 @@ BLOCK_BYTES = 1 << 20
 
 
 def w1_lambdas(path: str) -> tuple[int, int]:
-    """One updated (word, count) for every word, by the lambdas of the job."""
+    """Compute an updated (word, count) for every word, using the job's lambdas."""
     state: dict[str, tuple[str, int]] = {}
     results = 0
     with open(path) as lines:
@@ -53,15 +54,15 @@ def w1_lambdas(path: str) -> tuple[int, int]:
 
 
 def w1_dict(path: str) -> tuple[int, int]:
-    """The same without any function: the least that Python can do."""
+    """Count words without calling user functions, as a lower bound for pure Python."""
     state: dict[str, int] = {}
     results = 0
     with open(path) as lines:
         out: list[tuple[str, int]] = []
         for line in lines:
-            for one in line.split():
-                count = state[one] = state.get(one, 0) + 1
-                out.append((one, count))
+            for token in line.split():
+                count = state[token] = state.get(token, 0) + 1
+                out.append((token, count))
             if len(out) > 10_000:
                 results += len(out)
                 out = []
@@ -85,7 +86,7 @@ def _batches(path: str) -> Iterator[pa.RecordBatch]:
 
 
 def w3_lambdas(path: str) -> tuple[int, float]:
-    """map, filter, key_by, reduce by the lambdas of the job."""
+    """Run map, filter, key_by and reduce, using the job's lambdas."""
     state: dict[str, tuple[str, float]] = {}
     results = 0
     for batch in _batches(path):
@@ -104,7 +105,7 @@ def w3_lambdas(path: str) -> tuple[int, float]:
 
 
 def w2_reduce(path: str) -> tuple[int, float]:
-    """Windows of 10 s by the lambdas of the job: a dict a window, emitted once it is 2 s past."""
+    """Reduce 10 s windows with the job's lambdas, emitting each window 2 s after its end."""
     windows: dict[int, dict[str, tuple[str, float, float, int]]] = {}
     greatest = results = 0
     checksum = 0.0
@@ -134,15 +135,15 @@ def w2_reduce(path: str) -> tuple[int, float]:
 
 
 def w1_tokenise(path: str) -> tuple[int, int]:
-    """Only the reading and the user's tokeniser of W1 on columns: what no engine can leave out."""
+    """Only read and tokenize the input of the vectorized W1, which every engine must do."""
     words = 0
     with open(path, "rb", buffering=0) as file:
         tail = b""
         while block := file.read(BLOCK_BYTES):
-            cut = block.rfind(b"\n") + 1
-            lines = pa.array([(tail + block[:cut]).decode()], pa.large_string())
+            end = block.rfind(b"\n") + 1
+            lines = pa.array([(tail + block[:end]).decode()], pa.large_string())
             words += len(tokenise(pa.record_batch([lines], ["line"])).column(0))
-            tail = block[cut:]
+            tail = block[end:]
     return words, words
 
 

@@ -1,13 +1,13 @@
-"""What incremental checkpoints of the backend rocksdb cost, and store; without a cluster.
+"""CPU cost and size of incremental RocksDB checkpoints, measured without a cluster.
 
     scripts/bench incremental [cpu] [stored] [--keys 1000000] [--checkpoints 20]
 
-cpu     Of the task's thread: to take all state as files, or as entries, and to restore it from
-        either. A twentieth of the keys changes in between.
-stored  1 % of the keys, any of them, get another value of 100 random bytes between two checkpoints.
-        How much those store together, in multiples of what has changed.
+    cpu     CPU time of the task thread to snapshot and restore all state, as files and as
+            entries. 5% of the keys change between snapshots.
+    stored  Total size of the checkpoints, as a multiple of the changed data. Between two
+            checkpoints, a random 1% of the keys get a new value of 100 random bytes.
 
-CPU time and bytes hardly depend on what else the machine does.
+CPU time and sizes are largely independent of other load on the machine.
 """
 
 from __future__ import annotations
@@ -32,12 +32,12 @@ from flowyarn_engine.state.snapshot import Piece
 
 T = TypeVar("T")
 OPTIONS = {"execution.checkpointing.incremental": "true"}
-#: What RocksDB gets to merge files between two checkpoints (s).
+#: Seconds that RocksDB gets for compaction between two checkpoints.
 PAUSE_S = 0.3
 
 
 class State:
-    """A value for each key."""
+    """A RocksDB state backend with one value per key."""
 
     def __init__(self, directory: Path) -> None:
         self.backend = RocksDBStateBackend(128, SystemClock(), OPTIONS, str(directory))
@@ -53,15 +53,15 @@ class State:
 
 
 def timed(what: str, call: Callable[[], T]) -> T:
-    """Print the CPU time of this thread."""
-    begun_s = time.thread_time()
-    made = call()
-    print(f"| {what} | {time.thread_time() - begun_s:.3f} s |", flush=True)
-    return made
+    """Run `call`, print this thread's CPU time for it, and return its result."""
+    start_s = time.thread_time()
+    result = call()
+    print(f"| {what} | {time.thread_time() - start_s:.3f} s |", flush=True)
+    return result
 
 
 def cpu(directory: Path, keys: int, checkpoints: int) -> None:
-    """What it takes to cut and to restore."""
+    """Measure the CPU time of taking and restoring snapshots."""
     state, rng = State(directory), random.Random(1)
     timed(f"{keys:,} counts written", lambda: state.put(range(keys), int))
 
@@ -84,16 +84,18 @@ def cpu(directory: Path, keys: int, checkpoints: int) -> None:
 
 
 def stored(directory: Path, keys: int, checkpoints: int) -> None:
-    """How much is stored of a change."""
+    """Measure the size of incremental checkpoints relative to the changed data."""
     state, rng, files = State(directory), random.Random(1), StoredFiles(0)
     state.put(range(keys), lambda _: rng.randbytes(100))
     new_bytes = []
     state_bytes = 0
     for number in range(1, checkpoints + 2):
-        taken = next(iter(state.backend.snapshot(as_files=True))).files
-        assert isinstance(taken, LinkedFiles)
-        sizes = {name: os.path.getsize(path) for name, path in taken.paths.items()}
-        new_bytes.append(sum(sizes[one] for one in files.take(number, number - 1, sizes).new))
+        linked_files = next(iter(state.backend.snapshot(as_files=True))).files
+        assert isinstance(linked_files, LinkedFiles)
+        sizes = {name: os.path.getsize(path) for name, path in linked_files.paths.items()}
+        new_bytes.append(
+            sum(sizes[file_name] for file_name in files.take(number, number - 1, sizes).new)
+        )
         state_bytes = state_bytes or sum(sizes.values())
         state.put((rng.randrange(keys) for _ in range(keys // 100)), lambda _: rng.randbytes(100))
         time.sleep(PAUSE_S)
@@ -107,7 +109,7 @@ SUITES = {"cpu": cpu, "stored": stored}
 
 
 def main() -> None:
-    """Run the suites that were named, or all."""
+    """Run the selected suites (all by default)."""
     parser = argparse.ArgumentParser(
         description=__doc__, formatter_class=argparse.RawTextHelpFormatter
     )

@@ -1,9 +1,9 @@
-"""JSON -> window -> JSON from Kafka to Kafka: the highest temperature of each sensor in every 10 s.
+"""Kafka-to-Kafka JSON job: the maximum temperature per sensor in 10 s windows.
 
     json_window.py SERVERS SOURCE TARGET PARALLELISM [--functions]
 
-Keys, times and the highest are named by fields, which only flowyarn can; with `--functions`
-functions tell them, as PyFlink's programs have it.
+By default, the key, the timestamp and the maximum are specified by field name, which only flowyarn
+supports. With `--functions`, they are computed by functions, as in PyFlink programs.
 """
 
 import sys
@@ -52,8 +52,8 @@ def main():
     env.enable_checkpointing(1000)
     ten_seconds = TumblingEventTimeWindows.of(Time.seconds(10))
     if "--functions" in sys.argv:
-        # PyFlink asks functions for timestamps behind the source only, where partitions are mixed:
-        # one may be far ahead of the other.
+        # PyFlink applies timestamp assigners only downstream of the source, where partitions are
+        # interleaved and one partition may be far ahead of another.
         strategy = WatermarkStrategy.for_bounded_out_of_orderness(Duration.of_hours(1))
         strategy = strategy.with_timestamp_assigner(EventTime())
         readings = env.from_source(reader.build(), WatermarkStrategy.no_watermarks(), "Kafka")

@@ -1,23 +1,21 @@
-"""Kafka to Kafka: records per CPU second beside a bare confluent-kafka loop, and latency.
+"""Kafka-to-Kafka throughput and latency, compared with a bare confluent-kafka loop.
 
     scripts/bench kafka [--records 2000000] [--rounds 5] [--parallelism 1 2]
         [--only latency|copy|window]
 
-One broker on this machine. Every record of a topic, a text of 100 bytes, is read, given to a
-function and written to another topic, by
+One broker runs on this machine. Each record of a topic (a 100-byte string) is read, passed to a
+function and written to another topic. The baseline ("floor") runs one process per subtask. Each
+process loops over `consume(1000)`, the function and `produce_batch`, without state or commits.
+flowyarn runs with at-least-once and with exactly-once delivery, and checkpoints every second.
 
-* **the floor**: as many processes as there are subtasks, each a loop of `consume(1000)`, the
-  function, `produce_batch`; no state, nothing committed;
-* **flowyarn, at least once**, and **exactly once**, with a checkpoint a second.
+CPU time covers the whole process tree except the broker, minus the same run with ten records. The
+contenders alternate within each round, and ratios are computed per round.
 
-CPU is that of the whole process tree without the broker, less that of the same with ten records.
-Contenders take turns in rounds; ratios are taken round by round.
+Latency: one process writes 1,000 timestamped records per second, an at-least-once job copies them,
+and another process reads the copies. The first 40% of a run is warm-up. The job alternates with a
+copy loop on the bare client, which shows the latency of the machine and the broker.
 
-Latency: a process writes 1,000 records a second that hold their time; a job copies them at least
-once, another process reads the copies. The first 40 % of a run is warm-up. A loop that copies by
-the bare client takes turns with it, and shows what the machine and the broker take.
-
-Windows: see kafka_window.py. Flink is installed for it.
+Windows: see kafka_window.py. That benchmark installs Flink.
 """
 
 from __future__ import annotations
@@ -33,7 +31,7 @@ import time
 from pathlib import Path
 from typing import Any
 
-#: As the sink sets them.
+#: The same producer settings as the sink uses.
 PRODUCER = {
     "enable.idempotence": True,
     "delivery.report.only.error": True,
@@ -45,12 +43,12 @@ COPIES = ("at-least-once", "exactly-once")
 
 
 def change(text: str) -> str:
-    """The user's function."""
+    """Swap the case of a string; this is the user function of every contender."""
     return text.swapcase()
 
 
 def copy_bare(servers: str, source: str, target: str, partitions: list[int]) -> None:
-    """The floor: one process."""
+    """Copy the partitions with the bare client, as one process of the baseline."""
     from confluent_kafka import Consumer, KafkaError, Producer, TopicPartition
 
     producer = Producer({"bootstrap.servers": servers, **PRODUCER})
@@ -59,24 +57,24 @@ def copy_bare(servers: str, source: str, target: str, partitions: list[int]) -> 
     ended = 0
     while ended < len(partitions):
         messages = consumer.consume(1000, 0.1)
-        made = []
+        outputs = []
         for message in messages:
             if message.error() is None:
-                made.append({"value": change(message.value().decode())})
+                outputs.append({"value": change(message.value().decode())})
             else:
                 assert message.error().code() == KafkaError._PARTITION_EOF, message.error()
                 ended += 1
         while len(producer) > 90_000:
             producer.poll(0.05)
-        taken = producer.produce_batch(target, made)
-        assert taken == len(made), made
+        accepted = producer.produce_batch(target, outputs)
+        assert accepted == len(outputs), outputs
         producer.poll(0)
     assert producer.flush(60) == 0
     consumer.close()
 
 
 def copy(servers: str, source: str, target: str, guarantee: str, parallelism: int) -> None:
-    """flowyarn's job; without an end if the guarantee is `endless`."""
+    """Run the flowyarn copy job, which is unbounded if `guarantee` is `endless`."""
     from flowyarn.common import SimpleStringSchema, Types, WatermarkStrategy
     from flowyarn.datastream import StreamExecutionEnvironment
     from flowyarn.datastream.connectors.base import DeliveryGuarantee
@@ -107,7 +105,7 @@ def copy(servers: str, source: str, target: str, guarantee: str, parallelism: in
 
 
 def contend(kafka: Any, name: str, topic: str, parallelism: int) -> tuple[float, float]:
-    """One run in processes of its own: CPU and wall seconds."""
+    """Run a contender once in separate processes and return its CPU and wall seconds."""
     import measure
 
     target = kafka.new_topic(2)
@@ -119,47 +117,47 @@ def contend(kafka: Any, name: str, topic: str, parallelism: int) -> tuple[float,
 
 
 def count(kafka: Any, topic: str) -> int:
-    """How many committed records there are."""
+    """Return the number of committed records in a topic."""
     from confluent_kafka import Consumer, TopicPartition
 
     consumer = Consumer({"bootstrap.servers": kafka.address, **TO_THE_END})
     consumer.assign([TopicPartition(topic, number, 0) for number in (0, 1)])
-    found = ended = 0
+    total = ended = 0
     while ended < 2:
-        ends = [one.error() is not None for one in consumer.consume(10_000, 0.1)]
-        found += ends.count(False)
+        ends = [message.error() is not None for message in consumer.consume(10_000, 0.1)]
+        total += ends.count(False)
         ended += ends.count(True)
     consumer.close()
-    return found
+    return total
 
 
 def compare_copies(kafka: Any, records: int, rounds: int, parallelisms: list[int]) -> None:
     import measure
 
-    topic, few = kafka.new_topic(2), kafka.new_topic(2)
+    topic, small_topic = kafka.new_topic(2), kafka.new_topic(2)
     text = "".join(random.Random(1).choices("abcdefgh", k=88))
-    for target, count in ((topic, records), (few, 10)):
+    for target, count in ((topic, records), (small_topic, 10)):
         for number in range(2):
             half = (f"{i:012}{text}" for i in range(count // 2))
             kafka.write(target, half, partition=number)
     for parallelism in parallelisms:
         names = ("floor", *COPIES)
-        found: dict[str, list[tuple[float, float]]] = {name: [] for name in names}
+        timings: dict[str, list[tuple[float, float]]] = {name: [] for name in names}
         for _ in range(rounds):
             for name in names:
-                base = contend(kafka, name, few, parallelism)
+                base = contend(kafka, name, small_topic, parallelism)
                 full = contend(kafka, name, topic, parallelism)
-                found[name].append((full[0] - base[0], full[1] - base[1]))
+                timings[name].append((full[0] - base[0], full[1] - base[1]))
         for name in names:
-            for what, index in (("CPU", 0), ("wall", 1)):
-                spent = [one[index] / records * 1e6 for one in found[name]]
+            for metric, index in (("CPU", 0), ("wall", 1)):
+                spent = [timing[index] / records * 1e6 for timing in timings[name]]
                 against = "floor" if name != "exactly-once" else "at-least-once"
                 ratios = [
                     theirs[index] / ours[index]
-                    for theirs, ours in zip(found[against], found[name], strict=True)
+                    for theirs, ours in zip(timings[against], timings[name], strict=True)
                 ]
                 print(
-                    f"p{parallelism} {name:14} {what:4} {measure.spread(spread_of(spent))} "
+                    f"p{parallelism} {name:14} {metric:4} {measure.spread(spread_of(spent))} "
                     f"us/record; speed / that of {against}: {measure.spread(ratios)}",
                     flush=True,
                 )
@@ -173,11 +171,11 @@ def spread_of(values: list[float]) -> list[float]:
 
 
 def write_paced(servers: str, topic: str, rate: int, seconds: float) -> None:
-    """Write records that hold the time at which they are due."""
+    """Write records at a fixed rate, each containing its scheduled send time."""
     from confluent_kafka import Producer
 
-    # With few requests on their way, records that are late go together. Else the broker, which
-    # takes one request of a connection after the other, would never catch up.
+    # With few requests in flight, delayed records are batched together. Otherwise the broker, which
+    # handles a connection's requests sequentially, would never catch up.
     producer = Producer({"bootstrap.servers": servers, "linger.ms": 0, **PRODUCER})
     begin = time.perf_counter_ns()
     for number in range(int(rate * seconds)):
@@ -189,7 +187,7 @@ def write_paced(servers: str, topic: str, rate: int, seconds: float) -> None:
 
 
 def relay_bare(servers: str, source: str, target: str) -> None:
-    """The floor for latency: one message after the other, as they come, without an end."""
+    """Copy messages one at a time indefinitely, as the latency baseline."""
     from confluent_kafka import Consumer, Producer, TopicPartition
 
     producer = Producer({"bootstrap.servers": servers, "linger.ms": 2, **PRODUCER})
@@ -203,7 +201,7 @@ def relay_bare(servers: str, source: str, target: str) -> None:
 
 
 def latencies(kafka: Any, name: str, rate: int, seconds: float) -> list[float]:
-    """Milliseconds from when each record was due until its copy was read."""
+    """Return the milliseconds from each record's scheduled time until its copy was read."""
     from confluent_kafka import Consumer, TopicPartition
 
     source, target = kafka.new_topic(1), kafka.new_topic(1)
@@ -217,33 +215,33 @@ def latencies(kafka: Any, name: str, rate: int, seconds: float) -> list[float]:
             target=write_paced, args=(kafka.address, source, rate, seconds)
         )
         writer.start()
-        found: list[float] = []
-        while len(found) < int(rate * seconds):
+        latencies_ms: list[float] = []
+        while len(latencies_ms) < int(rate * seconds):
             message = consumer.poll(20)
-            assert message is not None, f"{len(found)} records only"
-            found.append((time.perf_counter_ns() - int(message.value())) / 1e6)
+            assert message is not None, f"{len(latencies_ms)} records only"
+            latencies_ms.append((time.perf_counter_ns() - int(message.value())) / 1e6)
         writer.join()
         consumer.close()
         job.terminate()
-    return found[len(found) * 4 // 10 :]
+    return latencies_ms[len(latencies_ms) * 4 // 10 :]
 
 
 def measure_latency(kafka: Any, rounds: int, seconds: float) -> None:
     names = {"relay": "bare loop", "endless": "flowyarn"}
-    all_found: dict[str, list[tuple[float, float]]] = {name: [] for name in names}
+    percentiles: dict[str, list[tuple[float, float]]] = {name: [] for name in names}
     for _ in range(rounds):
-        for name, shown in names.items():
-            found = sorted(latencies(kafka, name, 1000, seconds))
-            middle, high = found[len(found) // 2], found[len(found) * 99 // 100]
-            all_found[name].append((middle, high))
+        for name, label in names.items():
+            sorted_ms = sorted(latencies(kafka, name, 1000, seconds))
+            p50, p99 = sorted_ms[len(sorted_ms) // 2], sorted_ms[len(sorted_ms) * 99 // 100]
+            percentiles[name].append((p50, p99))
             print(
-                f"  {shown}: p50 {middle:.2f}, p99 {high:.2f}, max {found[-1]:.1f} ms", flush=True
+                f"  {label}: p50 {p50:.2f}, p99 {p99:.2f}, max {sorted_ms[-1]:.1f} ms", flush=True
             )
-    for name, shown in names.items():
-        middles, highs = zip(*all_found[name], strict=True)
+    for name, label in names.items():
+        p50s, p99s = zip(*percentiles[name], strict=True)
         print(
-            f"1000 records/s, {shown}: p50 {statistics.median(middles):.2f} ms, "
-            f"p99 best {min(highs):.2f} ms (median {statistics.median(highs):.2f})"
+            f"1000 records/s, {label}: p50 {statistics.median(p50s):.2f} ms, "
+            f"p99 best {min(p99s):.2f} ms (median {statistics.median(p99s):.2f})"
         )
 
 
@@ -251,7 +249,7 @@ def measure_latency(kafka: Any, rounds: int, seconds: float) -> None:
 
 
 def run(name: str, servers: str, source: str, target: str, parallelism: int) -> None:
-    """One contender, in a process that was started for it."""
+    """Run one contender in the process that was started for it."""
     if name == "relay":
         relay_bare(servers, source, target)
     if name != "floor":
@@ -260,7 +258,12 @@ def run(name: str, servers: str, source: str, target: str, parallelism: int) -> 
     loops = [
         multiprocessing.Process(
             target=copy_bare,
-            args=(servers, source, target, [one for one in (0, 1) if one % parallelism == index]),
+            args=(
+                servers,
+                source,
+                target,
+                [partition for partition in (0, 1) if partition % parallelism == index],
+            ),
         )
         for index in range(parallelism)
     ]

@@ -1,6 +1,7 @@
-"""JSON -> window -> JSON, Kafka to Kafka, beside Flink Java and PyFlink; see kafka_copy.py.
+"""Kafka-to-Kafka JSON window job, compared with Flink Java and PyFlink.
 
-All have the same broker, the same input and a checkpoint a second, and must give the same results.
+Run this benchmark through kafka_copy.py. All contenders use the same broker and input, checkpoint
+every second, and must produce the same results.
 """
 
 from __future__ import annotations
@@ -18,31 +19,31 @@ from run import JAVA_OPENS, PYFLINK, pyflink_environ
 
 HERE = Path(__file__).parent
 SENSORS = 1_000
-#: Readings that come within a second of event time.
+#: Readings per second of event time.
 PER_SECOND = 1_000
 
-#: CPU and wall seconds of a run, and the topic of its results.
+#: CPU seconds, wall seconds and output topic of a run.
 Run = tuple[float, float, str]
 
 
 def readings(count: int, partition: int) -> Any:
-    """Every other reading, in the order of time."""
-    some = random.Random(partition)
+    """Yield the readings of a partition (every second reading) in timestamp order."""
+    rng = random.Random(partition)
     for number in range(partition, count, 2):
         yield json.dumps(
             {
-                "id": f"sensor_{some.randrange(SENSORS)}",
+                "id": f"sensor_{rng.randrange(SENSORS)}",
                 "ts": 1_700_000_000_000 + number * 1000 // PER_SECOND,
-                "temp": round(some.gauss(20, 8), 2),
+                "temp": round(rng.gauss(20, 8), 2),
             }
         )
 
 
 def compare_windows(kafka: Any, records: int, rounds: int, parallelisms: list[int]) -> None:
-    """Print what each contender takes for a record, round by round."""
+    """Print the CPU time and wall time per record of each contender."""
     subprocess.run([HERE / "peers" / "install", "flink", "pyflink"], check=True)
     topic, few = kafka.new_topic(2), kafka.new_topic(2)
-    for target, count in ((topic, records), (few, 1000)):  # a few, but read as many are
+    for target, count in ((topic, records), (few, 1000)):  # small, but read like a large input
         for partition in range(2):
             kafka.write(target, readings(count, partition), partition=partition)
 
@@ -65,7 +66,7 @@ def compare_windows(kafka: Any, records: int, rounds: int, parallelisms: list[in
         return run
 
     def java(parallelism: int) -> Run:
-        """The third run in one JVM, which is warm."""
+        """Measure the third run in one JVM, which is warm by then."""
         pairs = [(source, kafka.new_topic(2)) for _ in range(3) for source in (few, topic)]
         libraries = f"{HERE}/peers/flink/target/classes:{HERE}/peers/flink/target/lib/*"
         command = ["java", *JAVA_OPENS, "-Xmx1g", "-cp", libraries, "bench.KafkaWindow"]
@@ -86,24 +87,28 @@ def compare_windows(kafka: Any, records: int, rounds: int, parallelisms: list[in
         ),
     }
     for parallelism in parallelisms:
-        found: dict[str, list[Run]] = {name: [] for name in contenders}
+        runs_by_name: dict[str, list[Run]] = {name: [] for name in contenders}
         results = None
         for _ in range(rounds):
             for name, run in contenders.items():
-                found[name].append(run(parallelism))
-                made = sorted(
-                    (one["id"], one["temp"])
-                    for one in map(json.loads, (m.value() for m in kafka.read(found[name][-1][2])))
+                runs_by_name[name].append(run(parallelism))
+                actual = sorted(
+                    (reading["id"], reading["temp"])
+                    for reading in map(
+                        json.loads, (m.value() for m in kafka.read(runs_by_name[name][-1][2]))
+                    )
                 )
-                results = results or made
-                assert made == results, f"{name}: {len(made)} results, not {len(results)}"
-        ours = found["flowyarn, fields"]
-        for name, runs in found.items():
-            for what, index in (("CPU", 0), ("wall", 1)):
+                results = results or actual
+                assert actual == results, f"{name}: {len(actual)} results, not {len(results)}"
+        ours = runs_by_name["flowyarn, fields"]
+        for name, runs in runs_by_name.items():
+            for metric, index in (("CPU", 0), ("wall", 1)):
                 spent = [run[index] / records * 1e6 for run in runs]
-                ratios = [run[index] / own[index] for run, own in zip(runs, ours, strict=True)]
+                ratios = [
+                    run[index] / our_run[index] for run, our_run in zip(runs, ours, strict=True)
+                ]
                 print(
-                    f"p{parallelism} {name:20} {what:4} {measure.spread(spent)} us/record; "
+                    f"p{parallelism} {name:20} {metric:4} {measure.spread(spent)} us/record; "
                     f"as many times as ours: {measure.spread(ratios)}",
                     flush=True,
                 )

@@ -1,4 +1,4 @@
-"""A cluster on Kubernetes: how long from its pods to a running job, and the JobManager's memory.
+"""Kubernetes cluster: time from pod start to a running job, and JobManager memory.
 
 scripts/kubernetes start && eval "$(scripts/kubernetes env)" && scripts/bench kubernetes
 """
@@ -22,7 +22,7 @@ JOB = HERE.parent / "examples" / "transforms" / "partitioning.py"
 
 
 def started_s(pod: dict[str, Any]) -> float:
-    """When a pod's process was started, by Kubernetes, which tells whole seconds."""
+    """Return a pod's container start time, which Kubernetes reports in whole seconds."""
     [container] = pod["status"]["containerStatuses"]
     return datetime.fromisoformat(container["state"]["running"]["startedAt"]).timestamp()
 
@@ -41,19 +41,19 @@ def main() -> None:
         assert session.returncode == 0, session.stderr
         up.append(time.monotonic() - begin)
         begin = time.monotonic()
-        done = cluster.flow("run", str(JOB))
-        assert done.returncode == 0, done.stderr
+        result = cluster.flow("run", str(JOB))
+        assert result.returncode == 0, result.stderr
         submitted.append(time.monotonic() - begin)
-        job = re.findall(r"JobID (\w+)", done.stdout)[0]
+        job = re.findall(r"JobID (\w+)", result.stdout)[0]
         workers = kubectl("get", "pods", *cluster.pods("taskmanager"), "-o", "json")
         [master] = cluster.pods("jobmanager")
-        ask = (
+        script = (
             "import urllib.request as r, glob; "
             f"print(r.urlopen('http://localhost:18081/jobs/{job}').read().decode()); "
             "print(open('/sys/fs/cgroup/memory/memory.usage_in_bytes').read())"
         )
-        described, used = kubectl("exec", master, "--", "python3", "-c", ask).split("\n")[:2]
-        starts = [one["start-time"] / 1000 for one in json.loads(described)["vertices"]]
+        job_details, used = kubectl("exec", master, "--", "python3", "-c", script).split("\n")[:2]
+        starts = [vertex["start-time"] / 1000 for vertex in json.loads(job_details)["vertices"]]
         running.append(max(starts) - max(map(started_s, json.loads(workers)["items"])))
         memory.append(int(used) / 1e6)
         cluster.delete()

@@ -1,10 +1,10 @@
-"""Iceberg and Delta tables: what reading one costs beside its plain files, and what a commit costs.
+"""Iceberg and Delta tables: read cost compared with plain files, and commit cost.
 
     scripts/bench lake [--millions 10] [--rounds 7] [--snapshots 1000]
 
-Each job reads the same files on one thread in this process, in turns, to a sink that forgets them;
-the first round, in which packages are imported, does not count. A commit adds one file, and a table
-gets all its snapshots that way. The catalog of the Iceberg tables is an SQLite file.
+The jobs alternate and read the same files into a discarding sink, on one thread in this process.
+The first round imports packages and is not counted. Each commit adds one file, and all snapshots of
+a table are created this way. The Iceberg catalog is an SQLite file.
 """
 
 from __future__ import annotations
@@ -44,9 +44,9 @@ READING: Final = Types.ROW_NAMED(
     ["id", "ts", "temp"], [Types.STRING(), Types.LONG(), Types.DOUBLE()]
 )
 ONE_COLUMN: Final = pa.schema([("id", pa.int64())])
-#: So many commits are measured: both formats sum up their lists of files once in a hundred.
+#: Number of measured commits. Both formats compact their file lists once per 100 commits.
 COMMITS: Final = 100
-#: Properties of Iceberg tables: what CREATE TABLE gives them, and a short history.
+#: Iceberg table properties: the defaults of CREATE TABLE, and a short snapshot history.
 SMALL: Final = {"write.metadata.delete-after-commit.enabled": "true"}
 EXPIRING: Final = {
     "history.expire.max-snapshot-age-ms": "0",
@@ -98,14 +98,14 @@ def compare_reading(directory: Path, millions: float, rounds: int) -> None:
     delta = directory / "delta"
     write_deltalake(delta, rows)
     files = Path(loader.load().location().removeprefix("file://"), "data")
-    for name, place, build in (
+    for name, location, build in (
         ("Iceberg", files, lambda: IcebergSource.for_row_data().table_loader(loader).build()),
         ("Delta", delta, lambda: DeltaSource.for_bounded_row_data(str(delta)).build()),
     ):
-        turns = [partial(read, partial(plain_files, place)), partial(read, build)]
-        times = [[cpu_s(one) for one in turns] for _ in range(rounds + 1)][1:]
-        print(f"{name:8} FileSource {spread([one for one, _ in times], 3)} CPU s")
-        print(f"{name:8} the table  {spread([one for _, one in times], 3)} CPU s")
+        turns = [partial(read, partial(plain_files, location)), partial(read, build)]
+        times = [[cpu_s(item) for item in turns] for _ in range(rounds + 1)][1:]
+        print(f"{name:8} FileSource {spread([item for item, _ in times], 3)} CPU s")
+        print(f"{name:8} the table  {spread([item for _, item in times], 3)} CPU s")
         print(f"{name:8} ratio      {spread([table / plain for plain, table in times])}")
 
 
@@ -113,7 +113,7 @@ def compare_reading(directory: Path, millions: float, rounds: int) -> None:
 
 
 def commit_ms(committer: Committer, kind: str, directory: Path, number: int) -> float:
-    """What the commit of one more file costs. The file is not there: no commit opens it."""
+    """Return the CPU milliseconds to commit one file, which is never opened or created."""
     file = DataFile("sink", number, f"{directory}/{number}.parquet", 1_000, (), STATISTICS[kind])
     return cpu_s(partial(committer.commit, [file])) * 1_000
 
@@ -121,11 +121,11 @@ def commit_ms(committer: Committer, kind: str, directory: Path, number: int) -> 
 def compare_commits(
     name: str, new: Callable[[], Committer], directory: Path, snapshots: int
 ) -> None:
-    """The last commits to an old table, in turns with commits to tables of about 10 snapshots.
+    """Compare commits to a table with many snapshots and to tables with about 10.
 
     Args:
-        name: begins with the format.
-        new: makes a table, and gives its committer.
+        name: The label to print, which starts with the table format.
+        new: A function that creates a table and returns its committer.
     """
     kind, old = name.split(",")[0], new()
     for number in range(1, snapshots + 1):
@@ -140,8 +140,10 @@ def compare_commits(
                 few.append(young_ms)
                 many.append(commit_ms(old, kind, directory, snapshots + len(few)))
     print(name)
-    for at, times in ((10, few), (snapshots, many)):
-        print(f"  at {at:5} {spread(times, 1)} CPU ms, mean {statistics.mean(times):.1f}")
+    for snapshot_count, times in ((10, few), (snapshots, many)):
+        print(
+            f"  at {snapshot_count:5} {spread(times, 1)} CPU ms, mean {statistics.mean(times):.1f}"
+        )
     ratios = [middle(many) / middle(few) for middle in (statistics.median, statistics.mean)]
     print("  ratio of medians {:.2f}, of means {:.2f}".format(*ratios))
 
@@ -155,7 +157,7 @@ def new_delta(directory: Path, properties: dict[str, str]) -> Committer:
     return DeltaCommitter(path, open_or_create(path, ONE_COLUMN, (), properties))
 
 
-#: Of a file with one row, as sinks tell them.
+#: Statistics of a file with one row, as the sinks report them.
 STATISTICS: Final[dict[str, dict[str, Any]]] = {
     "Iceberg": {"record_count": 1, "column_sizes": {1: 50}, "value_counts": {1: 1}},
     "Delta": {"numRecords": 1, "minValues": {"id": 1}, "maxValues": {"id": 1}},

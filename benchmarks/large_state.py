@@ -1,12 +1,14 @@
-"""State that is much larger than memory: written, lost, restored, rescaled.
+"""Write, restore and rescale state that is much larger than memory.
 
     scripts/bench large_state [--gigabytes 10] [--directory DIRECTORY]
 
-Each key has a random value of 100,000 bytes on the backend rocksdb, with incremental checkpoints
-every 5 s. When all are there, a hundred records a second go on, and each looks whether its key
-still has what it had. Then a slot is killed (kill -9), and the parallelism goes from 2 to 3. What
-is printed: how long each took until all tasks process records again, and what checkpoints stored.
-The directory needs about three times the state's room for a while.
+Each key has a random value of 100,000 bytes in the RocksDB state backend, with incremental
+checkpoints every 5 s. After all keys are written, the job continues at 100 records per second, and
+each record verifies the state of its key. Then a slot process is killed (kill -9), and the job is
+rescaled from parallelism 2 to 3.
+
+The output shows the time until all tasks process records again after each event, and the checkpoint
+sizes. The directory temporarily needs about three times the size of the state.
 """
 
 from __future__ import annotations
@@ -31,7 +33,7 @@ from flowyarn.io.discard import DiscardingSink
 
 
 class Slowly(MapFunction):
-    """Lets each key come once as fast as can be, and then a hundred records a second."""
+    """Passes each key once at full speed, then throttles to 100 records per second."""
 
     def __init__(self, keys: int) -> None:
         self._keys = keys
@@ -43,7 +45,7 @@ class Slowly(MapFunction):
 
 
 class Keep(KeyedProcessFunction):
-    """Gives each key a value, and sees that it keeps it."""
+    """Stores a value for each key and verifies that the value is not lost."""
 
     def __init__(self, keys: int, value_bytes: int, directory: Path) -> None:
         self._keys = keys
@@ -59,10 +61,10 @@ class Keep(KeyedProcessFunction):
 
     def process_element(self, value: int, ctx: Any) -> None:
         key = value % self._keys
-        held = self.state.value()
-        if value >= self._keys and (held is None or held[0] != key):
+        stored = self.state.value()
+        if value >= self._keys and (stored is None or stored[0] != key):
             raise AssertionError(f"the state of key {key} is lost")
-        if held is None or not value % 10:
+        if stored is None or not value % 10:
             self.state.update((key, os.urandom(self._value_bytes)))
         self.seen += 1
         if value >= self._keys or not self.seen % 64:
@@ -70,7 +72,7 @@ class Keep(KeyedProcessFunction):
 
 
 def measured(directory: Path, gigabytes: float, value_bytes: int, cluster: run.Cluster) -> None:
-    """Run the job through it all."""
+    """Run the job through the write, failure and rescaling phases and print the results."""
     log = directory / "log"
     log.mkdir()
     keys = int(gigabytes * 1e9 / value_bytes)
@@ -90,39 +92,42 @@ def measured(directory: Path, gigabytes: float, value_bytes: int, cluster: run.C
     )
     source = NumberSequenceSource(0, 1 << 60)
     numbers = env.from_source(source, WatermarkStrategy.no_watermarks(), "numbers")
-    slowly = numbers.set_parallelism(1).map(Slowly(keys), output_type=Types.LONG())
-    kept = (
-        slowly.set_parallelism(1)
+    throttled = numbers.set_parallelism(1).map(Slowly(keys), output_type=Types.LONG())
+    verified = (
+        throttled.set_parallelism(1)
         .key_by(lambda value: value % keys)
         .process(Keep(keys, value_bytes, log))
     )
-    kept.sink_to(DiscardingSink())
+    verified.sink_to(DiscardingSink())
     client = env.execute_async("large state")
-    begun_s = time.monotonic()
+    start_s = time.monotonic()
 
     def await_tasks(count: int) -> None:
-        """Wait until so many tasks have processed slow records since now."""
+        """Wait until `count` tasks have processed a throttled record after this call."""
         for file in log.iterdir():
             file.unlink()
         await_condition(
-            lambda: sum(int(one.read_text() or 0) >= keys for one in log.iterdir()) == count, 3_000
+            lambda: sum(int(marker.read_text() or 0) >= keys for marker in log.iterdir()) == count,
+            3_000,
         )
 
     def told(what: str) -> None:
-        nonlocal begun_s
-        size_gb = sum(one.stat().st_size for one in directory.rglob("checkpoints/*/shared/*")) / 1e9
-        print(f"{what}: {time.monotonic() - begun_s:.1f} s; checkpoints have {size_gb:.2f} GB")
+        nonlocal start_s
+        size_gb = (
+            sum(entry.stat().st_size for entry in directory.rglob("checkpoints/*/shared/*")) / 1e9
+        )
+        print(f"{what}: {time.monotonic() - start_s:.1f} s; checkpoints have {size_gb:.2f} GB")
         history = client._rest.get(f"/jobs/{client.get_job_id()}/checkpoints")["history"]
-        done = [one for one in reversed(history) if one["status"] == "COMPLETED"][-4:]
-        sizes = [round(one["checkpointed_size"] / 1e6, 1) for one in done]
-        durations = [one["end_to_end_duration"] / 1e3 for one in done]
+        completed = [entry for entry in reversed(history) if entry["status"] == "COMPLETED"][-4:]
+        sizes = [round(entry["checkpointed_size"] / 1e6, 1) for entry in completed]
+        durations = [entry["end_to_end_duration"] / 1e3 for entry in completed]
         print(f"  the last ones stored {sizes} MB, in {durations} s", flush=True)
-        begun_s = time.monotonic()
+        start_s = time.monotonic()
 
     def await_checkpoints(count: int) -> None:
         path = f"/jobs/{client.get_job_id()}/checkpoints"
-        wanted = client._rest.get(path)["counts"]["completed"] + count
-        await_condition(lambda: client._rest.get(path)["counts"]["completed"] >= wanted, 3_000)
+        target = client._rest.get(path)["counts"]["completed"] + count
+        await_condition(lambda: client._rest.get(path)["counts"]["completed"] >= target, 3_000)
 
     await_tasks(2)
     told(f"{keys:,} keys written")
@@ -132,7 +137,7 @@ def measured(directory: Path, gigabytes: float, value_bytes: int, cluster: run.C
     await_tasks(2)
     told("a slot was killed, and all tasks go on")
     await_checkpoints(2)
-    begun_s = time.monotonic()
+    start_s = time.monotonic()
     client._rest.patch(f"/jobs/{client.get_job_id()}/rescaling?parallelism=3")
     await_tasks(3)
     told("parallelism 3")
@@ -143,7 +148,7 @@ def measured(directory: Path, gigabytes: float, value_bytes: int, cluster: run.C
 
 
 def main() -> None:
-    """Run it in a directory that goes with it."""
+    """Run the benchmark in a temporary directory."""
     parser = argparse.ArgumentParser(
         description=__doc__, formatter_class=argparse.RawTextHelpFormatter
     )

@@ -1,14 +1,17 @@
-"""Latency: source -> map -> key_by -> sum -> sink across two slot processes, default settings.
+"""Latency of source -> map -> key_by -> sum -> sink across two slot processes.
 
     python benchmarks/latency.py [--rates 1000 20000] [--seconds 8] [--rounds 5] [--in-one-slot]
 
-An embedded cluster; the sum and the sink are in a slot sharing group of their own, hence in a slot
-process of their own. Record i is due at start + i/rate; its latency is from then to the sink's
-`invoke`, so that a source that lags is not hidden. The source sleeps until the next record is due,
-half a millisecond at least. A running sum keeps no timestamp: the values are the due times, and
-the sink takes the difference to the key's sum before. The first 40 % of a run is warm-up. CPU is
-that of all the job's processes (user + system, all threads), source and sink included, over the
-whole run less an equal run of no records (`--seconds 0`): start-up is not the job's speed.
+The job runs on an embedded cluster with default settings. The sum and the sink have their own slot
+sharing group and therefore run in a separate slot process.
+
+Record i is scheduled at start + i/rate. Its latency is measured from that time to the sink's
+`invoke`, so that source lag is included. The source sleeps until the next record is due, but for at
+least 0.5 ms. A running sum does not preserve timestamps, so the values are the scheduled times, and
+the sink subtracts the key's previous sum. The first 40% of a run is warm-up.
+
+CPU time is the user and system time of all threads of the job's processes, including the source and
+the sink. A run without records (`--seconds 0`) is subtracted to exclude startup.
 """
 
 from __future__ import annotations
@@ -73,7 +76,7 @@ def job(rate: int, seconds: float, result: str, in_one_slot: bool) -> None:
 
 
 def run(rate: int, seconds: float, in_one_slot: bool) -> tuple[list[int], float]:
-    """One job in a process tree of its own: latencies in ns, CPU seconds of the whole tree."""
+    """Run one job in its own process tree; return latencies (ns) and the tree's CPU seconds."""
     import measure
 
     with tempfile.NamedTemporaryFile() as result:

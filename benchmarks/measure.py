@@ -1,7 +1,7 @@
-"""Measures whole process trees: wall and CPU seconds (all processes, all threads) and peak memory.
+"""Measurement of whole process trees: wall time, CPU time and peak memory.
 
-The measuring process adopts the orphans of what it runs (PR_SET_CHILD_SUBREAPER), so that CPU of a
-process whose parent died first is counted as well.
+The measuring process adopts orphaned descendants (PR_SET_CHILD_SUBREAPER), so that their CPU time
+is counted even if their parent exits first.
 """
 
 from __future__ import annotations
@@ -20,19 +20,22 @@ _PR_SET_CHILD_SUBREAPER = 36
 
 
 def _adopt_orphans(adopt: bool) -> None:
-    """Only while something is measured: daemons started otherwise are not ours to await."""
+    """Turn the adoption of orphaned descendants on or off.
+
+    Enable it only during a measurement, to avoid waiting for unrelated daemons.
+    """
     ctypes.CDLL(None, use_errno=True).prctl(_PR_SET_CHILD_SUBREAPER, int(adopt), 0, 0, 0)
 
 
 @dataclass(frozen=True)
 class Measured:
-    """One run.
+    """The measurements of one run.
 
     Attributes:
-        wall_s: from start to the end of the last process.
-        cpu_s: user and system time of the whole tree.
-        peak_mb: the largest resident size of any one process of it.
-        output: what it printed.
+        wall_s: Seconds from the start until the last process exits.
+        cpu_s: User and system time of the whole process tree, in seconds.
+        peak_mb: The largest resident set size of any single process, in MiB.
+        output: The standard output of the command.
     """
 
     wall_s: float
@@ -42,10 +45,10 @@ class Measured:
 
 
 def run(command: Sequence[str], **environment: str) -> Measured:
-    """Run a command to its end; the command's failure is ours.
+    """Run and measure a command, and exit this process if the command fails.
 
     Args:
-        environment: variables beside those of this process.
+        environment: Environment variables to set in addition to those of this process.
     """
     with tempfile.TemporaryFile("w+") as out, tempfile.TemporaryFile("w+") as err:
         _adopt_orphans(True)
@@ -74,7 +77,7 @@ def run(command: Sequence[str], **environment: str) -> Measured:
 
 
 def tree_cpu_s(pids: Sequence[int]) -> float:
-    """CPU seconds so far of running processes, their descendants and the children they reaped."""
+    """Return the CPU seconds of running processes, their descendants and reaped children."""
     tick = os.sysconf("SC_CLK_TCK")
     children: dict[int, list[int]] = {}
     used: dict[int, float] = {}
@@ -98,6 +101,6 @@ def tree_cpu_s(pids: Sequence[int]) -> float:
 
 
 def spread(values: Sequence[float], digits: int = 2) -> str:
-    """`median [min..max]`."""
+    """Format values as `median [min..max]`."""
     low, middle, high = min(values), statistics.median(values), max(values)
     return f"{middle:.{digits}f} [{low:.{digits}f}..{high:.{digits}f}]"

@@ -1,10 +1,11 @@
-"""What metrics cost: a task for each batch and each report, the JobManager for each request.
+"""Overhead of metrics: per batch and report in a task, per request in the JobManager.
 
     scripts/bench metrics [--rounds 9] [--slots 8]
 
-A batch: a real task maps batches of one record, each in a slice of its own, with its clocks and
-with clocks that do nothing, in turns. (Counting records stays on both sides: two additions for each
-operator.) A request: CPU of a real JobManager, whose one job has two vertices on all slots.
+Per batch: a real task maps single-record batches, one per time slice, alternating between real
+clocks and no-op clocks. Both variants count records, which costs two additions per operator.
+
+Per request: the CPU time of a real JobManager that runs one job with two vertices on all slots.
 """
 
 from __future__ import annotations
@@ -34,7 +35,7 @@ BATCHES, REPORTS, REQUESTS = 20_000, 2_000, 300
 
 
 class NoClock:
-    """Stands in for what measures a task's time."""
+    """A no-op replacement for the clocks that measure a task's time."""
 
     perf_counter = float
 
@@ -43,27 +44,27 @@ class NoClock:
 
 
 def batch_us(is_measured: bool) -> float:
-    """CPU of a slice that has one batch of one record."""
+    """Return the CPU microseconds of a time slice that processes one single-record batch."""
     gate = Gate(0)
     task, _ = make_task(MapSpec(function=str), gate)
     cancellation.time = time if is_measured else NoClock
     if not is_measured:
         task.times = task.work = NoClock()
-    began_s = time.process_time()
+    start_s = time.process_time()
     for number in range(BATCHES):
         gate.elements.append((0, RecordBatch([number], None)))
         task.run_slice(0)
-    return (time.process_time() - began_s) / BATCHES * 1e6
+    return (time.process_time() - start_s) / BATCHES * 1e6
 
 
 def report_us() -> float:
-    """CPU of collecting and serializing all metrics of a task."""
+    """Return the CPU microseconds to collect and serialize all metrics of a task."""
     task, _ = make_task(MapSpec(function=str), Gate(0))
     reporter = TaskMetricsReporter(task.info)
-    began_s = time.process_time()
+    start_s = time.process_time()
     for _ in range(REPORTS):
         reporter.collect(task, 0).SerializeToString()
-    return (time.process_time() - began_s) / REPORTS * 1e6
+    return (time.process_time() - start_s) / REPORTS * 1e6
 
 
 def slowly(number: int) -> int:
@@ -72,13 +73,13 @@ def slowly(number: int) -> int:
 
 
 def requests(slots: int, rounds: int) -> None:
-    """Print the JobManager's CPU for a request to each of the paths that tools poll."""
+    """Print the JobManager's CPU time per request for each endpoint that tools poll."""
     cluster = StandaloneCluster(1, slots)
     os.environ["FLOW_CONF_DIR"] = str(cluster.directory / "conf")
 
     def get(path: str) -> bytes:
-        with urllib.request.urlopen(f"http://localhost:{cluster.rest_port}{path}") as answer:
-            return answer.read()
+        with urllib.request.urlopen(f"http://localhost:{cluster.rest_port}{path}") as response:
+            return response.read()
 
     try:
         env = cluster.environment(slots)
@@ -89,31 +90,33 @@ def requests(slots: int, rounds: int) -> None:
         for name, path in (("/metrics", ""), ("/jobs/overview", ""), ("/jobs/ID", f"/jobs/{job}")):
             used_us = []
             for _ in range(rounds):
-                began_s = measure.tree_cpu_s([cluster.job_manager.pid])
+                start_s = measure.tree_cpu_s([cluster.job_manager.pid])
                 for _ in range(REQUESTS):
                     size = len(get(path or name))
-                used_s = measure.tree_cpu_s([cluster.job_manager.pid]) - began_s
+                used_s = measure.tree_cpu_s([cluster.job_manager.pid]) - start_s
                 used_us.append(used_s / REQUESTS * 1e6)
-            what = f"`{name}`, {2 * slots} subtasks, {size / 1000:.0f} kB"
-            print(f"| {what} | {measure.spread(used_us, 0)} |", flush=True)
+            label = f"`{name}`, {2 * slots} subtasks, {size / 1000:.0f} kB"
+            print(f"| {label} | {measure.spread(used_us, 0)} |", flush=True)
     finally:
         cluster.stop()
 
 
 def main() -> None:
-    """Print the table."""
+    """Run the benchmark and print the results table."""
     parser = argparse.ArgumentParser(
         description=__doc__, formatter_class=argparse.RawTextHelpFormatter
     )
     parser.add_argument("--rounds", type=int, default=9)
     parser.add_argument("--slots", type=int, default=8)
-    asked = parser.parse_args()
-    pairs = [(batch_us(False), batch_us(True)) for _ in range(asked.rounds)]
+    arguments = parser.parse_args()
+    pairs = [(batch_us(False), batch_us(True)) for _ in range(arguments.rounds)]
     print("| | CPU us |\n|---|---|")
     print(f"| a batch without clocks | {measure.spread([bare for bare, _ in pairs], 1)} |")
     print(f"| what clocks add to it | {measure.spread([full - bare for bare, full in pairs], 1)} |")
-    print(f"| a task's report | {measure.spread([report_us() for _ in range(asked.rounds)], 0)} |")
-    requests(asked.slots, asked.rounds)
+    print(
+        f"| a task's report | {measure.spread([report_us() for _ in range(arguments.rounds)], 0)} |"
+    )
+    requests(arguments.slots, arguments.rounds)
 
 
 if __name__ == "__main__":

@@ -1,16 +1,16 @@
-"""Nexmark's queries q0 to q11 on the DataStream API, beside the same on Flink Java.
+"""Nexmark queries q0 to q11 on the DataStream API, compared with Flink Java.
 
     scripts/bench nexmark [--rounds 3] [--millions 1] [--only q5 ...] [--check]
 
-An auction house tells of persons, auctions and bids; each query is written as one would write it in
-Python, with plain functions. Both systems read the same lines; CPU seconds are those of the whole
-process, less those of a job on ten lines, at parallelism 1; Flink's JVM is warm. `--check` compares
-the results of both instead.
+The events are the persons, auctions and bids of an auction site. Each query is written in idiomatic
+Python with plain functions. Both systems read the same lines at parallelism 1, and Flink's JVM is
+warm. CPU time covers the whole process, minus that of a job on 50 lines. `--check` compares the
+results of both systems instead.
 
-    q0 bids as they are            q4 mean closing price by category     q8 new persons who sell
-    q1 prices in another currency  q5 most popular auction, last 10 s    q9 winning bids
-    q2 some auctions' bids         q6 mean of a seller's last 10 sales   q10 bids to files
-    q3 sellers from three states   q7 highest bid of 10 s                q11 bids by user's session
+    q0 unchanged bids            q4 mean closing price by category     q8 new persons who sell
+    q1 currency conversion       q5 most popular auction, last 10 s    q9 winning bids
+    q2 selected auctions' bids   q6 mean of a seller's last 10 sales   q10 bids to files
+    q3 sellers in three states   q7 highest bid per 10 s               q11 bids per user session
 """
 
 from __future__ import annotations
@@ -51,48 +51,48 @@ from flowyarn.io.discard import DiscardingSink
 
 
 class _Last(TimestampAssigner):
-    """Event time is the last field."""
+    """Uses the last field as the event timestamp."""
 
     def extract_timestamp(self, value: Any, record_timestamp: int) -> int:
         return value[-1]
 
 
 def timed(stream: Any) -> Any:
-    """With event time; events come in order."""
+    """Assign timestamps and watermarks to a stream whose events are in order."""
     strategy = WatermarkStrategy.for_monotonous_timestamps()
     return stream.assign_timestamps_and_watermarks(strategy.with_timestamp_assigner(_Last()))
 
 
 def bid(line: str) -> tuple[int, int, int, int]:
-    """(auction, bidder, price, ms)."""
+    """Parse a bid into (auction, bidder, price, ms)."""
     _, auction, bidder, price, ms = line.split(",")
     return int(auction), int(bidder), int(price), int(ms)
 
 
 def auction(line: str) -> tuple[int, int, int, int, int]:
-    """(id, seller, category, expires, ms)."""
+    """Parse an auction into (id, seller, category, expires, ms)."""
     _, number, seller, category, expires, ms = line.split(",")
     return int(number), int(seller), int(category), int(expires), int(ms)
 
 
 def person(line: str) -> tuple[int, str, str, str, int]:
-    """(id, name, city, state, ms)."""
+    """Parse a person into (id, name, city, state, ms)."""
     _, number, name, city, state, ms = line.split(",")
     return int(number), name, city, state, int(ms)
 
 
 def bids(lines: Any) -> Any:
-    """The bids among the events."""
+    """Return the stream of bids."""
     return lines.filter(lambda line: line.startswith("B")).map(bid)
 
 
 def auctions(lines: Any) -> Any:
-    """The auctions."""
+    """Return the stream of auctions."""
     return lines.filter(lambda line: line.startswith("A")).map(auction)
 
 
 def persons(lines: Any) -> Any:
-    """The persons."""
+    """Return the stream of persons."""
     return lines.filter(lambda line: line.startswith("P")).map(person)
 
 
@@ -100,38 +100,37 @@ def persons(lines: Any) -> Any:
 
 
 def q0(lines: Any) -> Any:
-    """All bids."""
+    """Return all bids unchanged."""
     return bids(lines)
 
 
 def q1(lines: Any) -> Any:
-    """Prices in another currency."""
+    """Convert bid prices to another currency."""
     return bids(lines).map(lambda b: (b[0], b[1], b[2] * 0.908, b[3]))
 
 
 def q2(lines: Any) -> Any:
-    """Bids on some auctions."""
+    """Return (auction, price) for the bids on every 123rd auction."""
     return bids(lines).filter(lambda b: b[0] % 123 == 0).map(lambda b: (b[0], b[2]))
 
 
 class LocalItems(KeyedCoProcessFunction):
-    """What persons of three states sell in category 10; either may come first."""
+    """Joins sellers with their auctions, which may arrive in either order."""
 
     def open(self, runtime_context: Any) -> None:
-        """Look up state."""
         any_type = Types.PICKLED_BYTE_ARRAY()
         self.person = runtime_context.get_state(ValueStateDescriptor("person", any_type))
         self.waiting = runtime_context.get_list_state(ListStateDescriptor("waiting", any_type))
 
     def process_element1(self, value: Any, ctx: Any) -> Iterator[Any]:
-        """A person."""
+        """Store the person and emit the buffered auctions."""
         self.person.update(value)
         for number in self.waiting.get():
             yield value[1], value[2], value[3], number
         self.waiting.clear()
 
     def process_element2(self, value: Any, ctx: Any) -> Iterator[Any]:
-        """An auction."""
+        """Emit the auction, or buffer it until its seller arrives."""
         seller = self.person.value()
         if seller is None:
             self.waiting.add(value[0])
@@ -140,7 +139,7 @@ class LocalItems(KeyedCoProcessFunction):
 
 
 def q3(lines: Any) -> Any:
-    """(name, city, state, auction) of local sellers."""
+    """Return (name, city, state, auction) for category 10 auctions in OR, ID and CA."""
     near = persons(lines).filter(lambda p: p[3] in ("OR", "ID", "CA"))
     items = auctions(lines).filter(lambda a: a[2] == 10)
     joined = near.connect(items).key_by(lambda p: p[0], lambda a: a[1])
@@ -148,16 +147,15 @@ def q3(lines: Any) -> Any:
 
 
 class WinningBids(KeyedProcessFunction):
-    """An auction's highest bid when it ends: (auction, seller, category, bidder, price)."""
+    """Emits an auction's highest bid at expiry: (auction, seller, category, bidder, price)."""
 
     def open(self, runtime_context: Any) -> None:
-        """Look up state."""
         any_type = Types.PICKLED_BYTE_ARRAY()
         self.auction = runtime_context.get_state(ValueStateDescriptor("auction", any_type))
         self.best = runtime_context.get_state(ValueStateDescriptor("best", any_type))
 
     def process_element(self, value: Any, ctx: Any) -> None:
-        """An auction begins, or somebody bids."""
+        """Register a new auction, or update its highest bid."""
         if len(value) == 5:
             self.auction.update(value)
             ctx.timer_service().register_event_time_timer(value[3])
@@ -169,7 +167,7 @@ class WinningBids(KeyedProcessFunction):
                 self.best.update(value)
 
     def on_timer(self, timestamp: int, ctx: Any) -> Iterator[Any]:
-        """The auction has ended."""
+        """Emit the winning bid of the expired auction and clear its state."""
         auction, best = self.auction.value(), self.best.value()
         if best is not None:
             yield auction[0], auction[1], auction[2], best[1], best[2]
@@ -178,53 +176,48 @@ class WinningBids(KeyedProcessFunction):
 
 
 def offer(line: str) -> tuple[int, ...]:
-    """An auction or a bid."""
+    """Parse an auction or a bid."""
     return auction(line) if line.startswith("A") else bid(line)
 
 
 def winning(lines: Any) -> Any:
-    """The winning bids of all auctions."""
+    """Return the winning bids of all auctions."""
     offers = lines.filter(lambda line: not line.startswith("P")).map(offer)
-    return timed(offers).key_by(lambda one: one[0]).process(WinningBids())
+    return timed(offers).key_by(lambda event: event[0]).process(WinningBids())
 
 
 def q4(lines: Any) -> Any:
-    """(category, sum, count) of closing prices so far."""
+    """Return the running (category, sum, count) of closing prices."""
     prices = winning(lines).map(lambda w: (w[2], w[4], 1))
     return prices.key_by(lambda p: p[0]).reduce(lambda a, b: (a[0], a[1] + b[1], a[2] + b[2]))
 
 
 class Count(AggregateFunction):
-    """How many records there are."""
+    """Counts the records in a window."""
 
     def create_accumulator(self) -> int:
-        """None yet."""
         return 0
 
     def add(self, value: Any, accumulator: int) -> int:
-        """One more."""
         return accumulator + 1
 
     def get_result(self, accumulator: int) -> int:
-        """How many."""
         return accumulator
 
     def merge(self, acc_a: int, acc_b: int) -> int:
-        """Of two sessions that grew together."""
         return acc_a + acc_b
 
 
 class WithKey(ProcessWindowFunction):
-    """(key, what was counted)."""
+    """Emits (key, count) for each window."""
 
     def process(self, key: Any, context: Any, elements: Any) -> Iterator[Any]:
-        """One result a window."""
         for count in elements:
             yield key, count
 
 
 def q5(lines: Any) -> Any:
-    """Every 2 s the auction with the most bids in the last 10 s, and how many."""
+    """Every 2 s, emit the auction with the most bids in the last 10 s and its bid count."""
     windows = SlidingEventTimeWindows.of(Time.seconds(10), Time.seconds(2))
     counts = timed(bids(lines)).key_by(lambda b: b[0]).window(windows).aggregate(Count(), WithKey())
     same_end = counts.window_all(TumblingEventTimeWindows.of(Time.seconds(2)))
@@ -232,60 +225,58 @@ def q5(lines: Any) -> Any:
 
 
 class LastTen(KeyedProcessFunction):
-    """(seller, mean of the last ten prices)."""
+    """Emits (seller, mean of the last ten prices) for each sale."""
 
     def open(self, runtime_context: Any) -> None:
-        """Look up state."""
         descriptor = ValueStateDescriptor("prices", Types.PICKLED_BYTE_ARRAY())
         self.prices = runtime_context.get_state(descriptor)
 
     def process_element(self, value: Any, ctx: Any) -> Iterator[Any]:
-        """Another sale."""
         prices = [*(self.prices.value() or ()), value[4]][-10:]
         self.prices.update(prices)
         yield value[1], sum(prices) / len(prices)
 
 
 def q6(lines: Any) -> Any:
-    """The mean of each seller's last ten sales."""
+    """Return the mean price of each seller's last ten sales."""
     return winning(lines).key_by(lambda w: w[1]).process(LastTen())
 
 
 def q7(lines: Any) -> Any:
-    """The highest bid of every 10 s."""
+    """Return the highest bid of each 10 s window."""
     windows = timed(bids(lines)).window_all(TumblingEventTimeWindows.of(Time.seconds(10)))
     return windows.reduce(lambda a, b: a if a[2] >= b[2] else b)
 
 
 def q8(lines: Any) -> Any:
-    """(person, name, auction) of those who sell within the 10 s in which they came."""
+    """Return (person, name, auction) for persons who register and sell in one 10 s window."""
     joined = timed(persons(lines)).join(timed(auctions(lines)))
     windows = joined.where(lambda p: p[0]).equal_to(lambda a: a[1])
-    of_10_s = windows.window(TumblingEventTimeWindows.of(Time.seconds(10)))
-    return of_10_s.apply(lambda p, a: (p[0], p[1], a[0]))
+    windowed = windows.window(TumblingEventTimeWindows.of(Time.seconds(10)))
+    return windowed.apply(lambda p, a: (p[0], p[1], a[0]))
 
 
 def q9(lines: Any) -> Any:
-    """The winning bids."""
+    """Return the winning bids."""
     return winning(lines)
 
 
 def q10(lines: Any) -> Any:
-    """All bids; they go to files."""
+    """Format all bids as CSV lines for the file sink."""
     return bids(lines).map(lambda b: f"{b[0]},{b[1]},{b[2]},{b[3]}")
 
 
 def q11(lines: Any) -> Any:
-    """(bidder, count) by session: 10 s without a bid end it."""
+    """Return (bidder, count) for each session window with a gap of 10 s."""
     sessions = EventTimeSessionWindows.with_gap(Time.seconds(10))
     return timed(bids(lines)).key_by(lambda b: b[1]).window(sessions).aggregate(Count(), WithKey())
 
 
-QUERIES = {one.__name__: one for one in (q0, q1, q2, q3, q4, q5, q6, q7, q8, q9, q10, q11)}
+QUERIES = {query.__name__: query for query in (q0, q1, q2, q3, q4, q5, q6, q7, q8, q9, q10, q11)}
 
 
 def execute(name: str, path: str, *, show: bool = False) -> None:
-    """Run a query on a file of events; `show` prints its results."""
+    """Run a query on a file of events, and print its results if `show` is true."""
     env = StreamExecutionEnvironment.get_execution_environment()
     env.set_parallelism(1)
     text = StreamFormat.text_line_format()
@@ -309,7 +300,7 @@ def execute(name: str, path: str, *, show: bool = False) -> None:
 
 
 def contenders(name: str, path: Path, records: float) -> list[run.Contender]:
-    """A query here and on Flink Java."""
+    """Return the flowyarn and Flink Java contenders for a query."""
     tiny = run.head(path, 50)
 
     def flowyarn(file: Path) -> tuple[str, ...]:
@@ -320,26 +311,26 @@ def contenders(name: str, path: Path, records: float) -> list[run.Contender]:
 
 
 def _printed(line: str) -> str:
-    """A record as both can print it: tuples without a declared type print as Python's do."""
+    """Normalize a printed record, because untyped tuples are printed in Python's format."""
     parts = [part.strip(" '()") for part in line.split(",")]
     return ",".join(repr(float(part)) if "." in part else part for part in parts)
 
 
 def results(name: str, path: Path) -> tuple[list[str], list[str]]:
-    """What both systems print, sorted; of running means only how many there are."""
+    """Return the sorted output of both systems, or only the result counts for q4 and q6."""
     command = [*run.flink_command("Nexmark"), "print", name, str(path)]
     theirs = subprocess.run(command, check=True, capture_output=True, text=True).stdout
     printed = io.StringIO()
     with contextlib.redirect_stdout(printed):
         execute(name, str(path), show=True)
     both = [sorted(map(_printed, text.splitlines())) for text in (printed.getvalue(), theirs)]
-    if name in ("q4", "q6"):  # in which order auctions end that do so at once, is up to the system
+    if name in ("q4", "q6"):  # auctions that expire together may do so in any order
         both = [[str(len(lines))] for lines in both]
     return both[0], both[1]
 
 
 def main() -> None:
-    """Run the queries and print their table."""
+    """Run the queries and print the results table."""
     parser = argparse.ArgumentParser(
         description=__doc__, formatter_class=argparse.RawTextHelpFormatter
     )
@@ -356,14 +347,15 @@ def main() -> None:
     if arguments.check:
         for name in arguments.only:
             ours, theirs = results(name, path)
-            same = "the same" if ours == theirs else f"NOT THE SAME: {ours[:3]} {theirs[:3]}"
-            print(f"{name}: {len(ours)} results, {same}", flush=True)
+            verdict = "the same" if ours == theirs else f"NOT THE SAME: {ours[:3]} {theirs[:3]}"
+            print(f"{name}: {len(ours)} results, {verdict}", flush=True)
         return
     print("| | flowyarn CPU us/event | Flink Java 1.20, warm | its CPU / ours |\n|---|---|---|---|")
     for name in arguments.only:
         both = contenders(name, path, arguments.millions * 1e6)
         rounds = [
-            [one.run()[1] / one.records * 1e6 for one in both] for _ in range(arguments.rounds)
+            [contender.run()[1] / contender.records * 1e6 for contender in both]
+            for _ in range(arguments.rounds)
         ]
         ours, theirs = zip(*rounds, strict=True)
         ratios = [b / a for a, b in rounds]

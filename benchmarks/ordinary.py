@@ -1,13 +1,15 @@
-"""Ordinary jobs beside the plainest Python loop that gives the same answer.
+"""Benchmark of typical jobs against minimal Python loops that compute the same results.
 
     scripts/bench ordinary [--rounds 5] [--records 100000] [--only NAME ...] [--check] [--guard]
-    scripts/bench ordinary --beside DIRECTORY [--rounds 15] [...]
 
-Job and loop run in turns in one process, the job embedded at parallelism 1. Both read the lines of
-a file and parse them by the same function; joins make their records of numbers. What counts is CPU
-seconds of the process, less those of a job on next to no records; each figure is the median of the
-rounds' ratios. `--check` compares answers; `--guard` fails where a job has become slower by half.
-`--beside` runs the jobs of this checkout and of another one in turns, each in a process of its own.
+Each job alternates with its baseline loop in one process. The job runs embedded at parallelism 1.
+Both read the lines of a file and parse them with the same function, except for the joins, which
+generate their records from numbers. The metric is the CPU time of the process, minus that of a job
+with almost no input. Each reported ratio is the median of the per-round ratios.
+
+`--check` compares the results. `--guard` fails if a job has become more than 50% slower. `--beside
+DIRECTORY` alternates between the jobs of this checkout and those of another checkout, each in a
+separate process. Use more rounds for this comparison, such as `--rounds 15`.
 """
 
 from __future__ import annotations
@@ -57,7 +59,7 @@ from flowyarn.datastream.window import (
     TumblingProcessingTimeWindows,
 )
 
-try:  # `--beside` runs this file with older checkouts, too, which have the sink here
+try:  # `--beside` also runs this file against older checkouts, which define the sink here.
     from flowyarn.datastream.connectors.discard import DiscardingSink
 except ImportError:
     from flowyarn.io.discard import DiscardingSink
@@ -66,28 +68,28 @@ KEYS = 100
 
 
 def reading(number: int) -> tuple[str, int, float]:
-    """(sensor, time in ms, temperature): 100 sensors, 50 readings a second."""
+    """Return (sensor, time in ms, temperature) for 100 sensors at 50 readings per second."""
     return f"sensor-{number * 7 % KEYS}", number * 20, number % 1000 / 10
 
 
 def parsed(line: str) -> tuple[str, int, float]:
-    """The same, of a line."""
+    """Parse a line into (sensor, time in ms, temperature)."""
     sensor, stamp, value = line.split(",")
     return sensor, int(stamp), float(value)
 
 
 def burst(number: int) -> tuple[str, int, float]:
-    """The same with silence of a minute after every 5,000 readings."""
+    """Return a reading like `reading`, with a one-minute gap after every 5,000 readings."""
     return f"sensor-{number * 7 % KEYS}", number * 20 + number // 5000 * 60_000, number % 1000 / 10
 
 
 @functools.cache
 def _file(count: int, make: Callable[[int], tuple[Any, ...]]) -> Path:
-    """The first records that a function makes, a line each."""
+    """Write the first `count` records of `make` to a file, one per line, and return its path."""
     data.DIRECTORY.mkdir(exist_ok=True)
     path = data.DIRECTORY / f"{make.__name__}_{count}.txt"
     lines = "".join(",".join(map(str, make(number))) + "\n" for number in range(count))
-    written = path.with_suffix(f".{os.getpid()}")  # another process may read the file
+    written = path.with_suffix(f".{os.getpid()}")  # Another process may be reading the file.
     written.write_text(lines)
     return written.rename(path)
 
@@ -138,13 +140,13 @@ class _Sort(ProcessFunction):
 
 
 def side_outputs(env: Any, count: int) -> list[Any]:
-    """Dicts to two side outputs and the main one."""
+    """Route dicts to two side outputs and the main output."""
     sorted_out = _lines(env, count).map(_as_dict).process(_Sort())
     return [sorted_out, sorted_out.get_side_output(HOT), sorted_out.get_side_output(COLD)]
 
 
 def side_outputs_loop(count: int) -> list[Any]:
-    """The same."""
+    """Run the baseline loop for `side_outputs`."""
     hot, cold, rest = [], [], []
     for line in _file(count, reading).open():
         value = _as_dict(line)
@@ -175,14 +177,14 @@ first = lambda record: record[0]  # noqa: E731
 
 
 def sessions(env: Any, count: int) -> list[Any]:
-    """Means over sessions with a gap of 10 s."""
+    """Compute means over session windows with a 10 s gap."""
     keyed = _timed(_lines(env, count, burst).map(parsed)).key_by(first)
     window = EventTimeSessionWindows.with_gap(Time.seconds(10))
     return [keyed.window(window).aggregate(_Mean())]
 
 
 def sessions_loop(count: int) -> list[Any]:
-    """The same."""
+    """Run the baseline loop for `sessions`."""
     open_: dict[str, tuple[int, Any]] = {}
     out = []
     for line in _file(count, burst).open():
@@ -198,14 +200,14 @@ def sessions_loop(count: int) -> list[Any]:
 
 
 def sliding(env: Any, count: int) -> list[Any]:
-    """Means over the last minute, every 10 s."""
+    """Compute means over one-minute windows that slide every 10 s."""
     keyed = _timed(_lines(env, count).map(parsed)).key_by(first)
     window = SlidingEventTimeWindows.of(Time.seconds(60), Time.seconds(10))
     return [keyed.window(window).aggregate(_Mean())]
 
 
 def sliding_loop(count: int) -> list[Any]:
-    """The same, adding each record to its six windows."""
+    """Run the baseline loop for `sliding`, adding each record to its six windows."""
     windows: dict[int, dict[str, Any]] = defaultdict(dict)
     out: list[Any] = []
     for line in _file(count, reading).open():
@@ -213,11 +215,17 @@ def sliding_loop(count: int) -> list[Any]:
         key, stamp = first(value), value[1]
         newest = stamp - stamp % 10_000
         for start in range(newest, stamp - 60_000, -10_000):
-            kept = windows[start]
-            kept[key] = _MEAN.add(value, kept.get(key) or _MEAN.create_accumulator())
+            accumulators = windows[start]
+            accumulators[key] = _MEAN.add(
+                value, accumulators.get(key) or _MEAN.create_accumulator()
+            )
         while min(windows) + 60_000 <= stamp - 1000:
             out += map(_MEAN.get_result, windows.pop(min(windows)).values())
-    return out + [_MEAN.get_result(one) for kept in windows.values() for one in kept.values()]
+    return out + [
+        _MEAN.get_result(accumulator)
+        for accumulators in windows.values()
+        for accumulator in accumulators.values()
+    ]
 
 
 class _Spread(ProcessWindowFunction):
@@ -227,14 +235,14 @@ class _Spread(ProcessWindowFunction):
 
 
 def every_second(env: Any, count: int) -> list[Any]:
-    """The same of a minute, every second."""
+    """Compute means over one-minute windows that slide every second."""
     keyed = _timed(_lines(env, count).map(parsed)).key_by(first)
     window = SlidingEventTimeWindows.of(Time.minutes(1), Time.seconds(1))
     return [keyed.window(window).aggregate(_Mean())]
 
 
 def every_second_loop(count: int) -> list[Any]:
-    """The same, joining panes of a second."""
+    """Run the baseline loop for `every_second`, merging one-second panes."""
     panes: dict[str, dict[int, Any]] = defaultdict(dict)
     for line in _file(count, reading).open():
         value = parsed(line)
@@ -243,21 +251,24 @@ def every_second_loop(count: int) -> list[Any]:
     out = []
     for pane in panes.values():
         for end in range(min(pane) + 1, max(pane) + 61):
-            held = [pane[second] for second in range(end - 60, end) if second in pane]
-            if held:
-                number, total = sum([one[1] for one in held]), sum([one[2] for one in held])
-                out.append((held[0][0], number, total / number))
+            accumulators = [pane[second] for second in range(end - 60, end) if second in pane]
+            if accumulators:
+                number, total = (
+                    sum([accumulator[1] for accumulator in accumulators]),
+                    sum([accumulator[2] for accumulator in accumulators]),
+                )
+                out.append((accumulators[0][0], number, total / number))
     return out
 
 
 def tumbling(env: Any, count: int) -> list[Any]:
-    """A ProcessWindowFunction over all records of 10 s."""
+    """Apply a ProcessWindowFunction to 10 s tumbling windows."""
     keyed = _timed(_lines(env, count).map(parsed)).key_by(first)
     return [keyed.window(TumblingEventTimeWindows.of(Time.seconds(10))).process(_Spread())]
 
 
 def tumbling_loop(count: int) -> list[Any]:
-    """The same."""
+    """Run the baseline loop for `tumbling`."""
     windows: dict[int, dict[str, list[Any]]] = defaultdict(lambda: defaultdict(list))
     out = []
 
@@ -278,18 +289,18 @@ def tumbling_loop(count: int) -> list[Any]:
 
 
 def processing_time(env: Any, count: int) -> list[Any]:
-    """Means over an hour of processing time, which is not over when the input ends."""
+    """Compute means over a one-hour processing-time window that outlasts the input."""
     keyed = _lines(env, count).map(parsed).key_by(first)
     return [keyed.window(TumblingProcessingTimeWindows.of(Time.hours(1))).aggregate(_Mean())]
 
 
 def processing_time_loop(count: int) -> list[Any]:
-    """The same."""
-    kept: dict[str, Any] = {}
+    """Run the baseline loop for `processing_time`."""
+    accumulators: dict[str, Any] = {}
     for line in _file(count, reading).open():
         value = parsed(line)
         key = first(value)
-        kept[key] = _MEAN.add(value, kept.get(key) or _MEAN.create_accumulator())
+        accumulators[key] = _MEAN.add(value, accumulators.get(key) or _MEAN.create_accumulator())
     return []
 
 
@@ -297,12 +308,12 @@ def processing_time_loop(count: int) -> list[Any]:
 
 
 def order(number: int) -> tuple[str, int, int]:
-    """(customer, time in ms, number): 2,500 customers."""
+    """Return an order as (customer, time in ms, number), for 2,500 customers."""
     return f"customer-{number * 7 % 2500}", number * 20, number
 
 
 def payment(number: int) -> tuple[str, int, int]:
-    """The same, 5 ms later."""
+    """Return the payment that follows `order(number)` by 5 ms."""
     return f"customer-{number * 7 % 2500}", number * 20 + 5, number
 
 
@@ -315,14 +326,14 @@ both = lambda left, right: (left[0], left[2], right[2])  # noqa: E731
 
 
 def window_join(env: Any, count: int) -> list[Any]:
-    """Orders with payments of the same 10 s."""
+    """Join orders with payments in 10 s tumbling windows."""
     orders, payments = _two(env, count, order, payment)
     joined = orders.join(payments).where(first).equal_to(first)
     return [joined.window(TumblingEventTimeWindows.of(Time.seconds(10))).apply(both)]
 
 
 def window_join_loop(count: int) -> list[Any]:
-    """The same."""
+    """Run the baseline loop for `window_join`."""
     windows: dict[int, dict[str, tuple[list[Any], list[Any]]]] = {}
     out = []
 
@@ -355,7 +366,7 @@ def _interval(env: Any, count: int, left: Any, right: Any, ms: int) -> list[Any]
 
 def _interval_loop(count: int, left_of: Any, right_of: Any, ms: int) -> list[Any]:
     pair = _Pair().process_element
-    kept: tuple[Any, Any] = (
+    buffers: tuple[Any, Any] = (
         defaultdict(lambda: ([], [])),
         defaultdict(lambda: ([], [])),
     )
@@ -363,10 +374,10 @@ def _interval_loop(count: int, left_of: Any, right_of: Any, ms: int) -> list[Any
     for number in range(count // 2):
         for side, value in enumerate((left_of(number), right_of(number))):
             key, stamp = first(value), value[1]
-            times, values = kept[side][key]
+            times, values = buffers[side][key]
             times.append(stamp)
             values.append(value)
-            times, values = kept[1 - side][key]
+            times, values = buffers[1 - side][key]
             start, end = bisect_left(times, stamp - ms), bisect_right(times, stamp + ms)
             for other in values[start:end]:
                 out += pair(value, other, None) if side == 0 else pair(other, value, None)
@@ -376,12 +387,12 @@ def _interval_loop(count: int, left_of: Any, right_of: Any, ms: int) -> list[Any
 
 
 def interval_join(env: Any, count: int) -> list[Any]:
-    """Orders with payments of 5 s before and after, 2,500 keys."""
+    """Join orders with payments up to 5 s earlier or later, over 2,500 keys."""
     return _interval(env, count, order, payment, 5000)
 
 
 def interval_join_loop(count: int) -> list[Any]:
-    """The same, with lists in order of time."""
+    """Run the baseline loop for `interval_join`, using lists sorted by time."""
     return _interval_loop(count, order, payment, 5000)
 
 
@@ -390,12 +401,12 @@ def _hot(number: int) -> tuple[str, int, int]:
 
 
 def interval_hot(env: Any, count: int) -> list[Any]:
-    """10 keys that all have a record each 10 ms, joined within 10 ms."""
+    """Run a 10 ms interval join on 10 hot keys, each with a record every 10 ms."""
     return _interval(env, count, _hot, _hot, 10)
 
 
 def interval_hot_loop(count: int) -> list[Any]:
-    """The same, with lists in order of time."""
+    """Run the baseline loop for `interval_hot`, using lists sorted by time."""
     return _interval_loop(count, _hot, _hot, 10)
 
 
@@ -403,7 +414,7 @@ def interval_hot_loop(count: int) -> list[Any]:
 
 
 class _Alarm(KeyedProcessFunction):
-    """Two readings in a row that rise: last temperature and a count."""
+    """Emits a running count of rises whenever a sensor's temperature exceeds the previous one."""
 
     def open(self, runtime_context: Any) -> None:
         self.last = runtime_context.get_state(ValueStateDescriptor("last", Types.DOUBLE()))
@@ -419,12 +430,12 @@ class _Alarm(KeyedProcessFunction):
 
 
 def value_state(env: Any, count: int) -> list[Any]:
-    """A KeyedProcessFunction with two ValueStates."""
+    """Run a KeyedProcessFunction with two ValueStates."""
     return [_lines(env, count).map(parsed).key_by(first).process(_Alarm())]
 
 
 def value_state_loop(count: int) -> list[Any]:
-    """The same."""
+    """Run the baseline loop for `value_state`."""
     lasts: dict[str, float] = {}
     counts: dict[str, int] = {}
     out = []
@@ -440,7 +451,7 @@ def value_state_loop(count: int) -> list[Any]:
 
 
 class _Reminder(KeyedProcessFunction):
-    """Counts; half a minute after each reading it says what the reading was the how-manieth of."""
+    """Counts readings and emits the key and timer timestamp 30 s after each reading."""
 
     def open(self, runtime_context: Any) -> None:
         self.seen = runtime_context.get_state(ValueStateDescriptor("seen", Types.LONG()))
@@ -454,12 +465,12 @@ class _Reminder(KeyedProcessFunction):
 
 
 def timers(env: Any, count: int) -> list[Any]:
-    """A timer a record."""
+    """Register one event-time timer per record."""
     return [_timed(_lines(env, count).map(parsed)).key_by(first).process(_Reminder())]
 
 
 def timers_loop(count: int) -> list[Any]:
-    """The same, with a queue of times."""
+    """Run the baseline loop for `timers`, using a queue of timestamps."""
     seen: dict[str, int] = {}
     queue: deque[tuple[int, str]] = deque()
     out: list[Any] = []
@@ -488,13 +499,13 @@ class _Changed(KeyedProcessFunction):
 
 
 def dict_state(env: Any, count: int) -> list[Any]:
-    """Dicts that are kept in ValueState and passed on."""
+    """Store dicts in ValueState and also emit them downstream."""
     keyed = _lines(env, count).map(_as_dict).key_by(lambda record: record["id"])
     return [keyed.process(_Changed())]
 
 
 def dict_state_loop(count: int) -> list[Any]:
-    """The same."""
+    """Run the baseline loop for `dict_state`."""
     lasts: dict[str, Any] = {}
     out = []
     for line in _file(count, reading).open():
@@ -508,7 +519,7 @@ def dict_state_loop(count: int) -> list[Any]:
 
 @dataclass
 class Reading:
-    """A reading as many programs have it."""
+    """A sensor reading as a dataclass, as is common in user programs."""
 
     sensor: str
     stamp: int
@@ -524,13 +535,17 @@ def _warmer(a: Reading, b: Reading) -> Reading:
 
 
 def objects(env: Any, count: int) -> list[Any]:
-    """Dataclasses, of which the warmest so far is kept."""
-    readings = _lines(env, count).map(_as_object).filter(lambda one: one.value > 10)
-    return [readings.key_by(lambda one: one.sensor).reduce(_warmer).map(lambda one: one.value)]
+    """Reduce dataclass records to the warmest reading so far for each sensor."""
+    readings = _lines(env, count).map(_as_object).filter(lambda record: record.value > 10)
+    return [
+        readings.key_by(lambda record: record.sensor)
+        .reduce(_warmer)
+        .map(lambda record: record.value)
+    ]
 
 
 def objects_loop(count: int) -> list[Any]:
-    """The same."""
+    """Run the baseline loop for `objects`."""
     warmest: dict[str, Reading] = {}
     out = []
     for line in _file(count, reading).open():
@@ -561,14 +576,14 @@ def _rule_function() -> Any:
 
 
 def broadcast(env: Any, count: int) -> list[Any]:
-    """Readings checked against a rule that is broadcast (none comes)."""
+    """Check readings against a rule in broadcast state. The rule stream is empty."""
     rules = env.from_collection([200.0], Types.DOUBLE()).filter(lambda rule: rule < 0)
     keyed = _lines(env, count).map(parsed).key_by(first)
     return [keyed.connect(rules.broadcast(RULES)).process(_rule_function())]
 
 
 def broadcast_loop(count: int) -> list[Any]:
-    """The same."""
+    """Run the baseline loop for `broadcast`."""
     rules: dict[str, float] = {}
     out = []
     for line in _file(count, reading).open():
@@ -591,13 +606,13 @@ _add_rows = lambda a, b: Row(a[0], b[1], a[2] + b[2])  # noqa: E731
 
 
 def rows(env: Any, count: int) -> list[Any]:
-    """Rows with declared types, summed by a reduce."""
+    """Sum Rows with declared types in a reduce function."""
     kind = Types.ROW([Types.STRING(), Types.LONG(), Types.DOUBLE()])
     return [_lines(env, count).map(_as_row, kind).key_by(first).reduce(_add_rows)]
 
 
 def rows_loop(count: int) -> list[Any]:
-    """The same with tuples."""
+    """Run the baseline loop for `rows`, using tuples."""
     sums: dict[str, Any] = {}
     out = []
     for line in _file(count, reading).open():
@@ -612,7 +627,7 @@ def rows_loop(count: int) -> list[Any]:
 
 # --------------------------------------------------------------------------------- wide tables
 
-#: 50 columns, of which jobs use the first and the third.
+#: Names of the 50 columns. The jobs use only the first and the third.
 _WIDE = ["id", "ts", "temp", *[f"c{index}" for index in range(3, 50)]]
 _WIDE_TYPES = [Types.STRING(), Types.LONG(), Types.DOUBLE()]
 _WIDE_TYPES += [(Types.STRING(), Types.LONG(), Types.DOUBLE())[index % 3] for index in range(3, 50)]
@@ -621,7 +636,7 @@ _OUT = data.DIRECTORY / "ordinary_out"
 
 @functools.cache
 def _table(count: int, width: int) -> tuple[Path, Path]:
-    """Readings with so many columns, as Parquet and as CSV."""
+    """Write readings with `width` columns and return the Parquet and CSV paths."""
     data.DIRECTORY.mkdir(exist_ok=True)
     fields = list(zip(*map(reading, range(count)), strict=True))
     table = pa.table({name: fields[index % 3] for index, name in enumerate(_WIDE[:width])})
@@ -642,19 +657,19 @@ def _from_parquet(env: Any, count: int, width: int) -> Any:
 
 
 def wide_parquet(env: Any, count: int) -> list[Any]:
-    """Parquet of 50 columns, of which two are used."""
+    """Read a 50-column Parquet file and use two of the columns."""
     return [_warm(_from_parquet(env, count, len(_WIDE)))]
 
 
 def wide_parquet_loop(count: int) -> list[Any]:
-    """The same, reading those two."""
+    """Run the baseline loop for `wide_parquet`, reading only the two required columns."""
     table = pa.parquet.read_table(_table(count, len(_WIDE))[0], columns=["id", "temp"])
     columns = [column.to_pylist() for column in table.columns]
     return [(name, temp * 1.8 + 32) for name, temp in zip(*columns, strict=True) if temp > 50]
 
 
 def wide_csv(env: Any, count: int) -> list[Any]:
-    """CSV of 50 columns, of which two are used."""
+    """Read a 50-column CSV file and use two of the columns."""
     schema = CsvSchema.builder()
     for name, kind in zip(_WIDE, _WIDE_TYPES, strict=True):
         if kind == Types.STRING():
@@ -668,7 +683,7 @@ def wide_csv(env: Any, count: int) -> list[Any]:
 
 
 def wide_csv_loop(count: int) -> list[Any]:
-    """The same by the module `csv`."""
+    """Run the baseline loop for `wide_csv`, using the `csv` module."""
     out = []
     with _table(count, len(_WIDE))[1].open(newline="") as file:
         for row in csv.reader(file):
@@ -682,7 +697,7 @@ _WARM = Types.ROW_NAMED(["id", "temp"], [Types.STRING(), Types.DOUBLE()])
 
 
 def parquet_copy(env: Any, count: int) -> list[Any]:
-    """Parquet -> filter, map -> Parquet."""
+    """Read Parquet, apply a filter and a map, and write Parquet."""
     rows = _from_parquet(env, count, 3).filter(lambda row: row.temp > 50)
     warm = rows.map(lambda row: Row(id=row.id, temp=row.temp * 1.8 + 32), _WARM)
     shutil.rmtree(_OUT, ignore_errors=True)
@@ -692,7 +707,7 @@ def parquet_copy(env: Any, count: int) -> list[Any]:
 
 
 def parquet_copy_loop(count: int) -> list[Any]:
-    """The same with tuples."""
+    """Run the baseline loop for `parquet_copy`, using tuples."""
     table = pa.parquet.read_table(_table(count, 3)[0])
     rows = zip(*[column.to_pylist() for column in table.columns], strict=True)
     out = [(name, temp * 1.8 + 32) for name, _, temp in rows if temp > 50]
@@ -706,11 +721,11 @@ def _written() -> list[Any]:
     return list(zip(*[column.to_pylist() for column in table.columns], strict=True))
 
 
-# ------------------------------------------------------------------------- as people write them
+# --------------------------------------------------------------------------------- user-style jobs
 
 
 def _of_people(job: Any, loop: Any) -> tuple[Any, Any]:
-    """A job of `people.py` in the form of the others."""
+    """Adapt a job and its loop from `people.py` to the signatures used in this module."""
 
     def run(env: Any, count: int) -> list[Any]:
         return [job(_lines(env, count), _timed)]
@@ -743,12 +758,13 @@ JOBS: dict[str, tuple[Callable[[Any, int], list[Any]], Callable[[int], list[Any]
         (wide_csv, wide_csv_loop),
         (parquet_copy, parquet_copy_loop),
         (every_second, every_second_loop),
-        *[_of_people(*one) for one in PEOPLE],
+        *[_of_people(*pair) for pair in PEOPLE],
     )
 }
 
 
-#: CPU of each job in that of its loop, as last measured (RESULTS.md; joins by 120,000 records).
+#: Last measured CPU ratio of each job to its loop (see RESULTS.md). The joins were measured with
+#: 120,000 records.
 KNOWN = {
     "side_outputs": 1.6,
     "sessions": 1.7,
@@ -769,7 +785,8 @@ KNOWN = {
     "parquet_copy": 0.3,
     "trades": 1.8,
 }
-#: What others do on the machine makes single rounds slower, but not all of them.
+#: Slowdown factor at which `--guard` fails. It applies to the best round, because other load on the
+#: machine slows down some rounds but not all.
 _SLOWER = 1.5
 
 
@@ -782,7 +799,7 @@ def _run(job: Callable[[Any, int], list[Any]], count: int) -> None:
 
 
 def answers(name: str, count: int) -> tuple[list[str], list[str]]:
-    """What job and loop give, sorted."""
+    """Return the sorted results of a job and of its baseline loop."""
     job, loop = JOBS[name]
     env = StreamExecutionEnvironment.get_execution_environment()
     env.set_parallelism(1)
@@ -792,15 +809,15 @@ def answers(name: str, count: int) -> tuple[list[str], list[str]]:
         return sorted(map(_shown, _written())), sorted(map(_shown, loop(count)))
     merged = streams[0].union(*streams[1:]) if len(streams) > 1 else streams[0]
     with merged.execute_and_collect() as results:
-        found = sorted(map(_shown, results))
-    return found, sorted(map(_shown, loop(count)))
+        job_results = sorted(map(_shown, results))
+    return job_results, sorted(map(_shown, loop(count)))
 
 
 def _shown(record: Any) -> str:
-    """Floats are summed in another order where parts are merged."""
+    """Format a record, rounding floats because merging partial sums changes the summation order."""
     values = record.values() if isinstance(record, dict) else record
     values = values if isinstance(values, Iterable) else [values]
-    return repr([round(one, 6) if isinstance(one, float) else one for one in values])
+    return repr([round(value, 6) if isinstance(value, float) else value for value in values])
 
 
 def _cpu_s(function: Callable[..., Any], *arguments: Any) -> float:
@@ -810,16 +827,16 @@ def _cpu_s(function: Callable[..., Any], *arguments: Any) -> float:
 
 
 def _work(name: str, count: int) -> None:
-    """Run a job for each line of input, and print its CPU seconds."""
+    """Run a job once per line of stdin and print its CPU time in seconds."""
     job, loop = JOBS[name]
-    loop(count)  # makes its file
+    loop(count)  # Creates the input file.
     _run(job, 10)
     for _ in sys.stdin:
         print(_cpu_s(_run, job, count) - _cpu_s(_run, job, 10), flush=True)
 
 
 def _beside(directory: Path, names: list[str], count: int, rounds: int) -> None:
-    """Print what jobs take here, in terms of what they take by the sources of another checkout."""
+    """Print the CPU time of each job in this checkout relative to another checkout."""
     here = Path(__file__).resolve().parent.parent
     print("| job | CPU s there | here | here / there |\n|---|---|---|---|")
     for name in names:
@@ -842,7 +859,7 @@ def _beside(directory: Path, names: list[str], count: int, rounds: int) -> None:
 
 
 def _worker(home: Path, name: str, count: int) -> subprocess.Popen[str]:
-    """A process that runs a job by these sources for each line that it gets."""
+    """Start a process that runs a job from the checkout at `home` once per line of stdin."""
     path = os.pathsep.join([str(home), str(home / "engine")])
     command = [sys.executable, __file__, "--job", name, "--records", str(count)]
     environment = {**os.environ, "PYTHONPATH": path}
@@ -851,7 +868,7 @@ def _worker(home: Path, name: str, count: int) -> subprocess.Popen[str]:
 
 
 def main() -> None:
-    """Measure, or compare the answers."""
+    """Run the benchmark, or compare the results of the jobs and their loops."""
     parser = argparse.ArgumentParser(
         description=__doc__, formatter_class=argparse.RawTextHelpFormatter
     )
@@ -881,7 +898,7 @@ def main() -> None:
     for name in arguments.only:
         job, loop = JOBS[name]
         _run(job, 10)
-        loop(count)  # makes its file
+        loop(count)  # Creates the input file.
         ratios, speeds = [], []
         for _ in range(arguments.rounds):
             floor_s = _cpu_s(loop, count)

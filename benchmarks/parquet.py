@@ -1,9 +1,10 @@
-"""The Parquet source beside pyarrow's own reader: CPU seconds for the same file, in turns.
+"""Benchmark of the Parquet source against pyarrow's reader, by CPU time for the same file.
 
     scripts/bench parquet [--millions 20] [--rounds 7]
 
-Both read all columns on one thread, in this process; the job hands its records to a sink that takes
-columns and forgets them. What a job costs by itself (a file of a thousand rows) is told beside it.
+The two readers alternate in this process, and both read all columns on one thread. The job writes
+to a sink that accepts columnar batches and discards them. The fixed overhead of a job, measured on
+a file of 1,000 rows, is reported separately.
 """
 
 from __future__ import annotations

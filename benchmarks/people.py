@@ -1,7 +1,7 @@
-"""Ten jobs as people write them: JSON and Rows, dataclasses, states that expire, timers.
+"""Ten jobs in the style of user code, with JSON, Rows, dataclasses, state TTL and timers.
 
-Each has the plainest Python loop that gives the same; `ordinary.py` runs them in turns. All read
-the same readings: (sensor, time in ms, temperature).
+Each job has a minimal Python loop that computes the same results. `ordinary.py` runs the job and
+the loop alternately. All jobs read the same readings: (sensor, time in ms, temperature).
 """
 
 from __future__ import annotations
@@ -27,7 +27,7 @@ _NAMED = Types.ROW_NAMED(["id", "ts", "temp"], [Types.STRING(), Types.LONG(), Ty
 
 
 def parsed(line: str) -> tuple[str, int, float]:
-    """A reading."""
+    """Parse a line into (sensor, time in ms, temperature)."""
     sensor, stamp, value = line.split(",")
     return sensor, int(stamp), float(value)
 
@@ -60,11 +60,11 @@ class _ById(KeySelector):
 
 
 def json_rows(lines: Any, timed: Any) -> Any:
-    """JSON to Rows with names, which functions read by name."""
+    """Convert JSON to named Rows and access their fields by name."""
     rows = (
         lines.map(_as_json)
         .map(json.loads)
-        .map(lambda one: Row(id=one["id"], ts=one["ts"], temp=one["temp"]), _NAMED)
+        .map(lambda event: Row(id=event["id"], ts=event["ts"], temp=event["temp"]), _NAMED)
     )
     return (
         rows.filter(lambda row: row.temp > 20)
@@ -74,15 +74,15 @@ def json_rows(lines: Any, timed: Any) -> Any:
 
 
 def json_rows_loop(readings: Iterable[str]) -> Iterator[Any]:
-    """The same."""
+    """Run the baseline loop for `json_rows`."""
     for line in readings:
-        one = json.loads(_as_json(line))
-        if one["temp"] > 20:
-            yield one["id"], one["temp"]
+        event = json.loads(_as_json(line))
+        if event["temp"] > 20:
+            yield event["id"], event["temp"]
 
 
 class _Spread(AggregateFunction):
-    """Welford's variance, as an accumulator of three numbers."""
+    """Computes the variance with Welford's algorithm, using an accumulator of three numbers."""
 
     def create_accumulator(self) -> Any:
         return 0, 0.0, 0.0
@@ -108,30 +108,32 @@ class _WithWindow(ProcessWindowFunction):
 
 
 def row_windows(lines: Any, timed: Any) -> Any:
-    """Typed Rows in windows of five minutes, by an AggregateFunction."""
+    """Aggregate typed Rows in five-minute windows with an AggregateFunction."""
     rows = timed(lines.map(_as_row, _NAMED), lambda row: row.ts).key_by(lambda row: row.id)
     windows = rows.window(TumblingEventTimeWindows.of(Time.minutes(5)))
     return windows.aggregate(_Spread(), _WithWindow())
 
 
 def _in_windows(readings: Iterable[str], function: Any, make: Any, size_ms: int) -> Iterator[Any]:
-    kept: dict[Any, Any] = {}
+    accumulators: dict[Any, Any] = {}
     for line in readings:
         value = make(line)
         sensor, stamp, _ = parsed(line)
-        at = sensor, stamp // size_ms * size_ms
-        kept[at] = function.add(value, kept.get(at) or function.create_accumulator())
-    for at, accumulator in kept.items():
-        yield *at, *function.get_result(accumulator)
+        window_key = sensor, stamp // size_ms * size_ms
+        accumulators[window_key] = function.add(
+            value, accumulators.get(window_key) or function.create_accumulator()
+        )
+    for window_key, accumulator in accumulators.items():
+        yield *window_key, *function.get_result(accumulator)
 
 
 def row_windows_loop(readings: Iterable[str]) -> Iterator[Any]:
-    """The same."""
+    """Run the baseline loop for `row_windows`."""
     return _in_windows(readings, _Spread(), _as_row, 300_000)
 
 
 class _Burn(AggregateFunction):
-    """First and last value: None before the first."""
+    """Tracks the first value, the last value and the count. Both values start as None."""
 
     def create_accumulator(self) -> Any:
         return None, None, 0
@@ -148,7 +150,7 @@ class _Burn(AggregateFunction):
 
 
 def overlapping(lines: Any, timed: Any) -> Any:
-    """First and last of 20 s, every ten."""
+    """Compute the first and last value of 20 s windows that slide every 10 s."""
     windows = timed(lines.map(parsed)).key_by(_first)
     sliding = SlidingEventTimeWindows.of(Time.seconds(20), Time.seconds(10))
     return windows.window(sliding).aggregate(_Burn(), _WithParts())
@@ -160,20 +162,22 @@ class _WithParts(ProcessWindowFunction):
 
 
 def overlapping_loop(readings: Iterable[str]) -> Iterator[Any]:
-    """The same."""
-    burn, kept = _Burn(), dict[Any, Any]()
+    """Run the baseline loop for `overlapping`."""
+    burn, accumulators = _Burn(), dict[Any, Any]()
     for line in readings:
         value = parsed(line)
         newest = value[1] // 10_000 * 10_000
-        for at in ((value[0], newest), (value[0], newest - 10_000)):
-            kept[at] = burn.add(value, kept.get(at) or burn.create_accumulator())
-    for at, accumulator in kept.items():
-        yield *at, *accumulator
+        for window_key in ((value[0], newest), (value[0], newest - 10_000)):
+            accumulators[window_key] = burn.add(
+                value, accumulators.get(window_key) or burn.create_accumulator()
+            )
+    for window_key, accumulator in accumulators.items():
+        yield *window_key, *accumulator
 
 
 @dataclass(frozen=True)
 class Trade:
-    """A reading as a trade."""
+    """A sensor reading interpreted as a trade."""
 
     symbol: str
     at: int
@@ -181,7 +185,7 @@ class Trade:
 
 
 class _FirstLast(AggregateFunction):
-    """The first and the last trade."""
+    """Tracks the first and the last trade."""
 
     def create_accumulator(self) -> Any:
         return None
@@ -201,14 +205,14 @@ def _as_trade(line: str) -> Trade:
 
 
 def trades(lines: Any, timed: Any) -> Any:
-    """Frozen dataclasses, of which windows keep the first and the last."""
+    """Aggregate frozen dataclasses, retaining the first and the last record of each window."""
     keyed = timed(lines.map(_as_trade), lambda trade: trade.at).key_by(lambda trade: trade.symbol)
     windows = keyed.window(TumblingEventTimeWindows.of(Time.seconds(10)))
     return windows.aggregate(_FirstLast(), _WithWindow())
 
 
 def trades_loop(readings: Iterable[str]) -> Iterator[Any]:
-    """The same."""
+    """Run the baseline loop for `trades`."""
     return _in_windows(readings, _FirstLast(), _as_trade, 10_000)
 
 
@@ -232,12 +236,12 @@ class _Visitors(KeyedProcessFunction):
 
 
 def visitors(lines: Any, timed: Any) -> Any:
-    """Counts in a MapState that expires, emitted by timers."""
+    """Count records in a MapState with a TTL and emit the counts from timers."""
     return timed(lines.map(parsed)).key_by(_first).process(_Visitors())
 
 
 def visitors_loop(readings: Iterable[str]) -> Iterator[Any]:
-    """The same."""
+    """Run the baseline loop for `visitors`."""
     seen: dict[Any, int] = defaultdict(int)
     for line in readings:
         sensor, stamp, _ = parsed(line)
@@ -246,7 +250,7 @@ def visitors_loop(readings: Iterable[str]) -> Iterator[Any]:
 
 
 class _InOrder(KeyedProcessFunction):
-    """Holds records back until no older one can come."""
+    """Buffers records until the watermark reaches their timestamps."""
 
     def open(self, runtime_context: Any) -> None:
         descriptor = ValueStateDescriptor("held", Types.PICKLED_BYTE_ARRAY())
@@ -257,28 +261,28 @@ class _InOrder(KeyedProcessFunction):
         ctx.timer_service().register_event_time_timer(value[1])
 
     def on_timer(self, timestamp: int, ctx: Any) -> Iterator[Any]:
-        held = sorted(self.held.value() or [], key=lambda one: one[1])
-        yield from [one for one in held if one[1] <= timestamp]
-        self.held.update([one for one in held if one[1] > timestamp])
+        buffered = sorted(self.held.value() or [], key=lambda record: record[1])
+        yield from [record for record in buffered if record[1] <= timestamp]
+        self.held.update([record for record in buffered if record[1] > timestamp])
 
 
 def in_order(lines: Any, timed: Any) -> Any:
-    """A list in a ValueState, sorted by timers."""
+    """Buffer records in a list in ValueState and emit them in order from timers."""
     return timed(lines.map(parsed)).key_by(_first).process(_InOrder())
 
 
 def in_order_loop(readings: Iterable[str]) -> Iterator[Any]:
-    """The same: they are in order."""
-    held: dict[str, list[Any]] = defaultdict(list)
+    """Run the baseline loop for `in_order`. The input is already in timestamp order."""
+    buffers: dict[str, list[Any]] = defaultdict(list)
     for line in readings:
         value = parsed(line)
-        own = held[value[0]]
-        own.append(value)
-        own.sort(key=lambda one: one[1])
-        while own and own[0][1] <= value[1] - 1000:
-            yield own.pop(0)
-    for own in held.values():
-        yield from own
+        buffer = buffers[value[0]]
+        buffer.append(value)
+        buffer.sort(key=lambda record: record[1])
+        while buffer and buffer[0][1] <= value[1] - 1000:
+            yield buffer.pop(0)
+    for buffer in buffers.values():
+        yield from buffer
 
 
 class _New(KeyedProcessFunction):
@@ -292,23 +296,25 @@ class _New(KeyedProcessFunction):
 
 
 def duplicates(lines: Any, timed: Any) -> Any:
-    """JSON as dicts, each event once."""
+    """Parse JSON into dicts and deduplicate them by event ID."""
     events = lines.map(_as_json).map(json.loads)
-    return events.key_by(lambda one: one["event"]).process(_New()).map(lambda one: one["id"])
+    return (
+        events.key_by(lambda event: event["event"]).process(_New()).map(lambda event: event["id"])
+    )
 
 
 def duplicates_loop(readings: Iterable[str]) -> Iterator[Any]:
-    """The same."""
+    """Run the baseline loop for `duplicates`."""
     seen = set()
     for line in readings:
-        one = json.loads(_as_json(line))
-        if one["event"] not in seen:
-            seen.add(one["event"])
-            yield one["id"]
+        event = json.loads(_as_json(line))
+        if event["event"] not in seen:
+            seen.add(event["event"])
+            yield event["id"]
 
 
 class _Meet(KeyedCoProcessFunction):
-    """Pairs what comes from two branches; whichever is first waits."""
+    """Pairs records from two branches, buffering the first record until its match arrives."""
 
     def open(self, runtime_context: Any) -> None:
         self.waiting = [
@@ -339,24 +345,26 @@ def _as_dict(line: str) -> dict[str, Any]:
 
 
 def rendezvous(lines: Any, timed: Any) -> Any:
-    """Two branches of one stream that meet again in states that expire."""
+    """Split a stream into two branches and rejoin them using state with a TTL."""
     dicts = lines.map(_as_dict)
-    left = dicts.map(lambda one: {**one, "warm": one["temp"] > 50})
-    right = dicts.filter(lambda one: one["temp"] > 10).map(lambda one: {**one, "tags": []})
+    left = dicts.map(lambda record: {**record, "warm": record["temp"] > 50})
+    right = dicts.filter(lambda record: record["temp"] > 10).map(
+        lambda record: {**record, "tags": []}
+    )
     return (
-        left.key_by(lambda one: one["id"])
-        .connect(right.key_by(lambda one: one["id"]))
+        left.key_by(lambda record: record["id"])
+        .connect(right.key_by(lambda record: record["id"]))
         .process(_Meet())
     )
 
 
 def rendezvous_loop(readings: Iterable[str]) -> Iterator[Any]:
-    """The same."""
+    """Run the baseline loop for `rendezvous`."""
     for line in readings:
-        one = _as_dict(line)
-        left = {**one, "warm": one["temp"] > 50}
-        if one["temp"] > 10:
-            yield one["id"], one["ts"], {**left, **one, "tags": []}["warm"]
+        record = _as_dict(line)
+        left = {**record, "warm": record["temp"] > 50}
+        if record["temp"] > 10:
+            yield record["id"], record["ts"], {**left, **record, "tags": []}["warm"]
 
 
 class _Backwards(KeyedProcessFunction):
@@ -371,12 +379,12 @@ class _Backwards(KeyedProcessFunction):
 
 
 def alerts(lines: Any, timed: Any) -> Any:
-    """A text where a number in state has fallen."""
+    """Emit an alert string when a value is more than 50 below the previous value in state."""
     return lines.map(parsed).key_by(_first).process(_Backwards())
 
 
 def alerts_loop(readings: Iterable[str]) -> Iterator[Any]:
-    """The same."""
+    """Run the baseline loop for `alerts`."""
     lasts: dict[str, float] = {}
     for line in readings:
         value = parsed(line)
@@ -387,7 +395,7 @@ def alerts_loop(readings: Iterable[str]) -> Iterator[Any]:
 
 
 class _Features(KeyedProcessFunction):
-    """What a model wants to know of a sensor, in states that expire."""
+    """Computes per-sensor features for a model, using state with a TTL."""
 
     def open(self, runtime_context: Any) -> None:
         state, kind = runtime_context.get_state, Types.DOUBLE()
@@ -405,22 +413,22 @@ class _Features(KeyedProcessFunction):
 
 
 def features(lines: Any, timed: Any) -> Any:
-    """Three states that expire, read and written with every record."""
+    """Read and write three states with a TTL for every record."""
     return lines.map(parsed).key_by(_first).process(_Features())
 
 
 def features_loop(readings: Iterable[str]) -> Iterator[Any]:
-    """The same."""
-    kept: dict[str, Any] = {}
+    """Run the baseline loop for `features`."""
+    states: dict[str, Any] = {}
     for line in readings:
         sensor, _, value = parsed(line)
-        last, total, recent = kept.get(sensor) or (0.0, 0.0, [])
+        last, total, recent = states.get(sensor) or (0.0, 0.0, [])
         total, recent = total + value, [*recent, value][-10:]
-        kept[sensor] = value, total, recent
+        states[sensor] = value, total, recent
         yield sensor, value - last, total, max(recent)
 
 
-#: Each job with its loop.
+#: Pairs of a job and its baseline loop.
 PEOPLE = (
     (json_rows, json_rows_loop),
     (row_windows, row_windows_loop),

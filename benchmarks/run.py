@@ -1,13 +1,14 @@
-"""Runs the benchmarks: interleaved rounds of all contenders, ratios within each round.
+"""Benchmark runner that interleaves all contenders and computes ratios within each round.
 
     scripts/bench w1 [--rounds 3] [--millions 27] [--only NAME ...]
     scripts/bench w2|w3 [--rounds 3] [--millions 10]
     scripts/bench start
 
-Each round runs every contender once, in turn, so that a machine that drifts hurts all alike; the
-figures are the median over rounds with [min..max], the ratios are taken round by round. CPU is that
-of the whole process tree. Flink's JVM runs the workload three times a round; the last, warm run
-counts, less a warm job of ten lines. What each side carries is said in its name and in RESULTS.md.
+Each round runs every contender once, so that drift in machine performance affects all contenders
+equally. Results are reported as the median over the rounds with [min..max], and ratios are computed
+per round. CPU time covers the whole process tree. Flink runs the workload three times per round in
+one JVM. Only the last, warm run counts, minus a warm job with ten input lines. The name of each
+contender and RESULTS.md describe what its measurement includes.
 """
 
 from __future__ import annotations
@@ -37,12 +38,12 @@ JAVA_OPENS = [
 
 @dataclass(frozen=True)
 class Contender:
-    """Something that works through an input.
+    """A system or program that processes a benchmark input.
 
     Attributes:
-        name: what is shown.
-        records: how many records of the workload one run has.
-        run: gives (wall seconds, CPU seconds).
+        name: The display name.
+        records: The number of workload records in one run.
+        run: A callable that performs one run and returns (wall seconds, CPU seconds).
     """
 
     name: str
@@ -53,7 +54,10 @@ class Contender:
 def process(
     name: str, records: float, *command: str, fixed: tuple[str, ...] = (), **environment: str
 ) -> Contender:
-    """A contender that is a command; `fixed` is the same on next to no input, to be taken off."""
+    """Create a contender that runs a command.
+
+    `fixed` is the same command with almost no input. Its time is subtracted as startup cost.
+    """
     environment = {"PYTHONPATH": str(HERE), **environment}
 
     def once() -> tuple[float, float]:
@@ -68,7 +72,10 @@ def process(
 
 
 def flowyarn(workload: str, path: Path, tiny: Path, parallelism: int, records: float) -> Contender:
-    """A workload of ours, embedded; less a job of ten lines, as for every other system."""
+    """Create a contender for an embedded flowyarn workload.
+
+    As for the other systems, the time of a job with ten input lines is subtracted.
+    """
     script = str(HERE / "workloads.py")
     return process(
         f"flowyarn {workload} {path.suffix[1:]} p{parallelism}",
@@ -79,7 +86,10 @@ def flowyarn(workload: str, path: Path, tiny: Path, parallelism: int, records: f
 
 
 def standalone(workload: str, path: Path, tiny: Path, records: float, on: Cluster) -> Contender:
-    """A workload on a standalone cluster of two slots: client and cluster, less a tiny job."""
+    """Create a contender for a workload on a standalone cluster with two slots.
+
+    The measurement covers the client and the cluster, minus the time of a tiny job.
+    """
 
     def work_through(file: Path) -> tuple[float, float]:
         before = on.cpu_s()
@@ -98,7 +108,7 @@ def standalone(workload: str, path: Path, tiny: Path, records: float, on: Cluste
 
 
 def flink_command(program: str) -> list[str]:
-    """Java with a program of `peers/flink`."""
+    """Return the Java command that runs a program from `peers/flink`."""
     home = HERE / "peers" / "flink" / "target"
     return [
         "java",
@@ -113,7 +123,7 @@ def flink_command(program: str) -> list[str]:
 def flink(
     workload: str, path: Path, tiny: Path, parallelism: int, records: float, program: str = "Bench"
 ) -> Contender:
-    """The workload on Flink's MiniCluster, warm."""
+    """Create a contender that measures a warm run of the workload on Flink's MiniCluster."""
 
     def once() -> tuple[float, float]:
         measured = measure.run(
@@ -127,14 +137,17 @@ def flink(
 
 
 def free_port() -> int:
-    """A port that nobody listens to."""
-    with socket.socket() as one:
-        one.bind(("127.0.0.1", 0))
-        return int(one.getsockname()[1])
+    """Return an unused local TCP port."""
+    with socket.socket() as sock:
+        sock.bind(("127.0.0.1", 0))
+        return int(sock.getsockname()[1])
 
 
 class Cluster:
-    """A standalone cluster of this checkout: one JobManager, two TaskManagers of one slot."""
+    """A standalone cluster from this checkout, with one JobManager and two TaskManagers.
+
+    Each TaskManager has one slot by default.
+    """
 
     def __init__(self, directory: str, *options: str) -> None:
         rpc, rest = free_port(), free_port()
@@ -155,18 +168,18 @@ class Cluster:
         )
 
     def start(self) -> None:
-        """Start it."""
+        """Start the JobManager and both TaskManagers."""
         self.script("jobmanager.sh", "start", *self._options)
         for _ in range(2):
             self.script("taskmanager.sh", "start", *self._options)
 
     def stop(self) -> None:
-        """Stop it."""
+        """Stop the TaskManagers and the JobManager."""
         self.script("taskmanager.sh", "stop-all")
         self.script("jobmanager.sh", "stop-all")
 
     def cpu_s(self) -> float:
-        """CPU seconds that its processes used so far."""
+        """Return the CPU seconds that the cluster's processes have used so far."""
         pids = [
             int(pid) for file in self._directory.glob("*.pid") for pid in file.read_text().split()
         ]
@@ -175,18 +188,18 @@ class Cluster:
 
 @contextmanager
 def cluster(*options: str):
-    """A running standalone cluster with these options of its scripts."""
+    """Run a standalone cluster in a `with` block, passing `options` to its start scripts."""
     with tempfile.TemporaryDirectory() as directory:
-        one = Cluster(directory, *options)
+        standalone_cluster = Cluster(directory, *options)
         try:
-            one.start()
-            yield one
+            standalone_cluster.start()
+            yield standalone_cluster
         finally:
-            one.stop()
+            standalone_cluster.stop()
 
 
 def head(path: Path, lines: int) -> Path:
-    """A file with the first lines of another."""
+    """Return the path of a file that contains the first `lines` lines of `path`."""
     target = path.with_name(f"{path.stem}_head{lines}{path.suffix}")
     if not target.exists():
         with path.open() as source, target.open("w") as out:
@@ -196,7 +209,7 @@ def head(path: Path, lines: int) -> Path:
 
 
 def bytewax(workload: str, path: Path, records: float) -> Contender:
-    """Bytewax, one worker, in process (no exchange)."""
+    """Create a contender for Bytewax with one in-process worker and no exchange."""
     script = str(HERE / "peers" / "bytewax_peer.py")
     python = str(HERE / "peers" / ".venv-bytewax" / "bin" / "python")
     return process(
@@ -208,7 +221,10 @@ def bytewax(workload: str, path: Path, records: float) -> Contender:
 
 
 def pyflink(workload: str, path: Path, records: float, start_lines: int) -> Contender:
-    """PyFlink's thread mode: marginal cost between two sizes, so that its start-up is out."""
+    """Create a contender for PyFlink's thread mode.
+
+    It measures the marginal cost between two input sizes, which excludes the startup time.
+    """
     script = str(HERE / "peers" / "pyflink_peer.py")
     return process(
         "PyFlink thread mode",
@@ -223,7 +239,10 @@ PYFLINK = str(HERE / "peers" / ".venv-pyflink" / "bin" / "python")
 
 
 def pyflink_environ() -> dict[str, str]:
-    """What PyFlink's thread mode needs: it looks for `python` and its packages there only."""
+    """Return the environment variables that PyFlink's thread mode needs.
+
+    Thread mode finds `python` and its packages only through these variables.
+    """
     home = Path(PYFLINK).parents[1]
     return {
         "PATH": f"{home / 'bin'}:{os.environ['PATH']}",
@@ -232,17 +251,18 @@ def pyflink_environ() -> dict[str, str]:
 
 
 def floor(case: str, path: Path, records: float, at_once: int = 1) -> Contender:
-    """A bare loop, less the start of Python and its imports.
+    """Create a contender for a plain Python loop, excluding interpreter startup and imports.
 
-    Several `at_once`, each with all records, know nothing of each other: how much faster they are
-    together is what the machine gives, and more than any job at that parallelism can reach.
+    The contender starts `at_once` independent processes, each of which reads all records. Their
+    combined speedup shows how well the machine scales, and is an upper bound for any job at that
+    parallelism.
     """
 
     def command(file: str) -> tuple[str, ...]:
-        one = (PYTHON, str(HERE / "floor.py"), case, file)
+        argv = (PYTHON, str(HERE / "floor.py"), case, file)
         if at_once == 1:
-            return one
-        return ("sh", "-c", '"$@" & ' * at_once + "wait", "sh", *one)
+            return argv
+        return ("sh", "-c", '"$@" & ' * at_once + "wait", "sh", *argv)
 
     return process(
         f"floor {case}" + f", {at_once} at once" * (at_once > 1),
@@ -253,7 +273,7 @@ def floor(case: str, path: Path, records: float, at_once: int = 1) -> Contender:
 
 
 def w1(millions: float, one_cluster: Cluster) -> list[Contender]:
-    """Word count with a running result per record."""
+    """Return the contenders for W1, a word count that emits a running count per record."""
     path = data.words(millions)
     tiny = head(path, 10)
     records = millions * 1e6
@@ -274,7 +294,7 @@ def w1(millions: float, one_cluster: Cluster) -> list[Contender]:
 
 
 def duckdb(path: Path, records: float) -> Contender:
-    """The final answer of W2 in DuckDB, one thread."""
+    """Create a contender that computes only the final result of W2 in single-threaded DuckDB."""
     script = str(HERE / "peers" / "duckdb_peer.py")
     python = str(HERE / "peers" / ".venv-duckdb" / "bin" / "python")
     return process(
@@ -286,7 +306,10 @@ def duckdb(path: Path, records: float) -> Contender:
 
 
 def w2(millions: float, _: Cluster) -> list[Contender]:
-    """Maximum and mean by sensor over tumbling event-time windows of 10 s."""
+    """Return the contenders for W2, the maximum and mean per sensor.
+
+    The workload uses 10 s tumbling event-time windows.
+    """
     csv, parquet = data.readings(millions)
     tiny = head(csv, 10)
     records = millions * 1e6
@@ -303,7 +326,7 @@ def w2(millions: float, _: Cluster) -> list[Contender]:
 
 
 def w3(millions: float, one_cluster: Cluster) -> list[Contender]:
-    """map, filter, key_by, reduce by Python functions."""
+    """Return the contenders for W3: map, filter, key_by and reduce with Python functions."""
     csv, _ = data.readings(millions)
     tiny = head(csv, 10)
     records = millions * 1e6
@@ -322,7 +345,10 @@ def w3(millions: float, one_cluster: Cluster) -> list[Contender]:
 
 
 def start(_: float, __: Cluster) -> list[Contender]:
-    """A ten-line local job from process start to end, against importing pyarrow and numpy."""
+    """Return the contenders for the startup benchmark.
+
+    It compares the total process time of a local job on ten lines with importing pyarrow and numpy.
+    """
     text = head(data.words(1), 10)
     return [
         process("python job.py, ten lines", 1, PYTHON, str(HERE / "ten_lines.py"), str(text)),
@@ -339,7 +365,7 @@ SUITES = {"w1": (w1, 27.0), "w2": (w2, 10.0), "w3": (w3, 10.0), "start": (start,
 
 
 def report(contenders: list[Contender], rounds: dict[str, list[tuple[float, float]]]) -> None:
-    """The table, in Markdown, with every ratio against the first contender."""
+    """Print the results as a Markdown table, with ratios relative to the first contender."""
     first = contenders[0]
     unit, scale = ("s", 1.0) if first.records == 1 else ("us/record", 1e6)
     print(f"\n| | CPU {unit} | wall {unit} | its CPU / ours | its wall / ours |")
@@ -348,12 +374,12 @@ def report(contenders: list[Contender], rounds: dict[str, list[tuple[float, floa
     def each(one: Contender, figure: int) -> list[float]:
         return [run[figure] / one.records for run in rounds[one.name]]
 
-    for one in contenders:
-        cells = [measure.spread([value * scale for value in each(one, i)], 3) for i in (1, 0)]
+    for contender in contenders:
+        cells = [measure.spread([value * scale for value in each(contender, i)], 3) for i in (1, 0)]
         for figure in (1, 0):
-            pairs = zip(each(one, figure), each(first, figure), strict=True)
+            pairs = zip(each(contender, figure), each(first, figure), strict=True)
             cells.append(measure.spread([theirs / ours for theirs, ours in pairs]))
-        print(f"| {one.name} | {' | '.join(cells)} |")
+        print(f"| {contender.name} | {' | '.join(cells)} |")
 
 
 def main() -> None:
@@ -371,16 +397,19 @@ def main() -> None:
         contenders = suite(arguments.millions or millions, one_cluster)
         if arguments.only:
             contenders = [c for c in contenders if any(part in c.name for part in arguments.only)]
-        rounds: dict[str, list[tuple[float, float]]] = {one.name: [] for one in contenders}
-        began = time.perf_counter()
+        rounds: dict[str, list[tuple[float, float]]] = {
+            contender.name: [] for contender in contenders
+        }
+        start_time = time.perf_counter()
         for number in range(arguments.rounds):
-            for one in contenders:
-                rounds[one.name].append(one.run())
-                wall_s, cpu_s = rounds[one.name][-1]
+            for contender in contenders:
+                rounds[contender.name].append(contender.run())
+                wall_s, cpu_s = rounds[contender.name][-1]
                 print(
-                    f"round {number + 1}: {one.name}: {wall_s:.2f} s, {cpu_s:.2f} CPU-s", flush=True
+                    f"round {number + 1}: {contender.name}: {wall_s:.2f} s, {cpu_s:.2f} CPU-s",
+                    flush=True,
                 )
-    print(f"\nload {os.getloadavg()}, {time.perf_counter() - began:.0f} s in all")
+    print(f"\nload {os.getloadavg()}, {time.perf_counter() - start_time:.0f} s in all")
     report(contenders, rounds)
 
 

@@ -1,12 +1,15 @@
-"""What a job costs the JobManager, by its size: the real core, with TaskManagers that only answer.
+"""Benchmark of JobManager cost by job size, using the real core and fake TaskManagers.
 
     python benchmarks/scale.py [--subtasks 10 100 1000 10000] [--exchanges 1]
 
-No slot runs, and no time passes; messages are serialized as they would be. Shown are the processor
-time of a submission, of the deployment until all tasks run, of a checkpoint, and of a restart after
-one task has failed; the longest time in which the JobManager hears nobody; what it sends; and how
-much memory this process has then, the TaskManagers' answers included. Exit code 1 if a step costs
-more than twice what the size before lets expect, or if the JobManager is silent for half a second.
+The fake TaskManagers only reply to messages. No slots run and no time passes, but messages are
+serialized as usual. The table shows the CPU time of the submission, of the deployment until all
+tasks are running, of a checkpoint, and of a restart after one task fails. It also shows the longest
+time for which the JobManager is unresponsive ("silent"), the amount of data it sends, and the peak
+memory of this process, including the TaskManagers' replies.
+
+The exit code is 1 if a phase costs more than twice the linear extrapolation from the previous size,
+or if the JobManager is unresponsive for more than half a second.
 """
 
 from __future__ import annotations
@@ -23,19 +26,19 @@ from fake_cluster import FakeCluster, line_of
 
 SLOTS_OF_A_TASK_MANAGER = 10
 SILENT_S_MAX = 0.5
-#: Below this a step is too short to be compared (s).
+#: Phases shorter than this, in seconds, are too short to compare.
 COMPARED_S = 0.02
 
 
 def resident_mb() -> int:
-    """The memory that this process has."""
+    """Return the peak resident memory of this process, in MiB."""
     with open("/proc/self/status") as status:
         line = next(line for line in status if line.startswith("VmHWM:"))
     return int(line.split()[1]) // 1024
 
 
 def measure(subtasks: int, exchanges: int) -> dict[str, float]:
-    """Processor seconds of each step, and the rest of the table's columns."""
+    """Return the CPU seconds of each phase and the values of the remaining table columns."""
     slots = max(1, subtasks // (exchanges + 1))
     cluster = FakeCluster(-(-slots // SLOTS_OF_A_TASK_MANAGER), SLOTS_OF_A_TASK_MANAGER)
     cluster.longest_s = 0.0
@@ -61,21 +64,21 @@ def measure(subtasks: int, exchanges: int) -> dict[str, float]:
 
 
 def main() -> int:
-    """Measure each size in a process of its own: its memory is its own then."""
+    """Measure each job size in a separate process to isolate its memory usage."""
     parser = argparse.ArgumentParser(description=__doc__.splitlines()[0])
     parser.add_argument("--subtasks", type=int, nargs="+", default=[10, 100, 1000, 10_000])
     parser.add_argument("--exchanges", type=int, default=1)
     parser.add_argument("--one", action="store_true", help=argparse.SUPPRESS)
-    asked = parser.parse_args()
-    if asked.one:
-        print(*measure(asked.subtasks[0], asked.exchanges).values())
+    arguments = parser.parse_args()
+    if arguments.one:
+        print(*measure(arguments.subtasks[0], arguments.exchanges).values())
         return 0
     print("| subtasks | submission | deployment | checkpoint | restart | silent | sent | memory |")
     print("|---|---|---|---|---|---|---|---|")
     problems = []
     before: tuple[int, list[float]] | None = None
-    for subtasks in asked.subtasks:
-        command = [sys.executable, __file__, "--one", f"--exchanges={asked.exchanges}"]
+    for subtasks in arguments.subtasks:
+        command = [sys.executable, __file__, "--one", f"--exchanges={arguments.exchanges}"]
         output = subprocess.run(
             [*command, "--subtasks", str(subtasks)], check=True, capture_output=True, text=True
         ).stdout

@@ -1,12 +1,13 @@
-"""Documents a second into Elasticsearch, beside the bulk loop of its own client.
+"""Benchmark of Elasticsearch sink throughput against the official client's bulk helper.
 
     scripts/services start elasticsearch
     .venv/bin/pip install 'elasticsearch>=8,<9'
     .venv/bin/python benchmarks/search.py [--documents 200000] [--rounds 3]
 
-Both make the same documents in one process and send 1,000 at a time to an index of one shard. Wall
-time is taken from the first document to the last answer, CPU is that of the writing process; both
-are shown a document, median [min..max], and the rate as a part of the client's, round by round.
+Both contenders generate the same documents in one process and send batches of 1,000 to a
+single-shard index. Wall time runs from the first document to the last response. CPU time is that of
+the writing process. Both times are reported per document as median [min..max]. The rate is relative
+to the client's rate in the same round.
 """
 
 from __future__ import annotations
@@ -64,9 +65,9 @@ def ask(method: str, url: str, body: object = None) -> dict[str, int]:
     content = None if body is None else json.dumps(body).encode()
     headers = {"Content-Type": "application/json"}
     request = urllib.request.Request(url, content, headers, method=method)
-    with urllib.request.urlopen(request) as answer:
-        found: dict[str, int] = json.loads(answer.read())
-        return found
+    with urllib.request.urlopen(request) as response:
+        payload: dict[str, int] = json.loads(response.read())
+        return payload
 
 
 def main() -> None:
@@ -77,7 +78,7 @@ def main() -> None:
     parser.add_argument("--run", choices=CONTENDERS, help=argparse.SUPPRESS)
     options = parser.parse_args()
     if options.run:
-        CONTENDERS[options.run](options.address, 1)  # connections and imports
+        CONTENDERS[options.run](options.address, 1)  # Warm up connections and imports.
         wall, cpu = time.perf_counter(), time.process_time()
         CONTENDERS[options.run](options.address, options.documents)
         print(time.perf_counter() - wall, time.process_time() - cpu)
@@ -100,7 +101,10 @@ def main() -> None:
     for name, measured in times.items():
         wall_us = [wall_s / options.documents * 1e6 for wall_s, _ in measured]
         cpu_us = [cpu_s / options.documents * 1e6 for _, cpu_s in measured]
-        rates = [c / own for (c, _), (own, _) in zip(times["client"], measured, strict=True)]
+        rates = [
+            c / own_wall_s
+            for (c, _), (own_wall_s, _) in zip(times["client"], measured, strict=True)
+        ]
         print(
             f"{name:10} wall us/document {spread(wall_us, 1):22} CPU us/document "
             f"{spread(cpu_us, 1):22} rate / the client's {spread(rates)}"

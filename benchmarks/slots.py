@@ -1,14 +1,14 @@
-"""Many slots and many jobs on one machine: how long checkpoints last, what the JobManager takes.
+"""Benchmark of checkpoint duration and memory with many slots or jobs on one machine.
 
     scripts/bench slots [--slots 16 32] [--jobs 200] [--seconds 30]
 
-`--slots`: a standalone cluster of two TaskManagers runs one job over all of its slots, in which
-each slot sends records to all others as fast as it can, with a checkpoint every two seconds. Shown
-are how long those took (first to last acknowledgement), what a slot occupies, and records read.
+With `--slots`, a standalone cluster with two TaskManagers runs one job on all its slots. Each slot
+sends records to all other slots as fast as possible, with a checkpoint every two seconds. The
+output shows the end-to-end checkpoint duration, the memory per slot and the number of records read.
 
-`--jobs`: a cluster with a slot for each job gets as many jobs, which wait. Shown is what the
-JobManager and its coordinator processes occupy, their common pages counted once. Exit code 1 if
-that is more than the 1,024 MiB that `yarn-session` gives it.
+With `--jobs N`, a cluster with one slot per job runs N idle jobs. The output shows the memory of
+the JobManager and its coordinator processes, counting shared pages once. The exit code is 1 if this
+exceeds the 1,024 MiB that `yarn-session` allocates to the JobManager.
 """
 
 from __future__ import annotations
@@ -28,7 +28,7 @@ from backpressure import tree
 
 CHECKPOINT_INTERVAL_MS = 2000
 JOB_MANAGER_MIB_MAX = 1024
-#: What a job that waits does not need more of.
+#: Memory per slot that is sufficient for an idle job.
 SLOT_MIB = 64
 STARTED_WITHIN_S = 300.0
 
@@ -37,7 +37,7 @@ STARTED_WITHIN_S = 300.0
 
 
 def exchange(env: Any) -> None:
-    """Each slot sends to all others, as fast as it can."""
+    """Build a job in which each slot sends records to all other slots as fast as possible."""
     from flowyarn.common import Types, WatermarkStrategy
     from flowyarn.datastream.connectors.number_seq import NumberSequenceSource
     from flowyarn.io.discard import DiscardingSink
@@ -52,7 +52,7 @@ def exchange(env: Any) -> None:
 
 
 def wait(env: Any) -> None:
-    """A job that waits for its first record."""
+    """Build an idle job whose source never emits a record."""
     from flowyarn.datastream.functions import SourceFunction
 
     class Silent(SourceFunction):
@@ -61,7 +61,7 @@ def wait(env: Any) -> None:
                 time.sleep(1)
 
         def cancel(self) -> None:
-            """Nothing holds it: its thread is interrupted."""
+            """Do nothing, because canceling the job interrupts the source thread."""
 
     env.add_source(Silent()).map(lambda value: value).print()
 
@@ -80,37 +80,37 @@ def run_job(name: str, number: int) -> None:
 
 
 def occupied_mib(pid: int) -> float:
-    """Memory of a process; what it shares counts by the part that is its own (PSS)."""
+    """Return the proportional set size (PSS) of a process in MiB, or 0 if it is unavailable."""
     try:
         text = Path(f"/proc/{pid}/smaps_rollup").read_text()
     except OSError:
         return 0.0
-    found = re.search(r"^Pss: +(\d+) kB", text, re.MULTILINE)
-    return int(found.group(1)) / 1024 if found else 0.0
+    match = re.search(r"^Pss: +(\d+) kB", text, re.MULTILINE)
+    return int(match.group(1)) / 1024 if match else 0.0
 
 
 def processes(directory: Path, daemon: str) -> dict[int, str]:
-    """The processes of the cluster below its `daemon`s: "standalonesession" or "taskexecutor"."""
+    """Return the process trees of the `daemon` type, "standalonesession" or "taskexecutor"."""
     files = directory.glob(f"*{daemon}*.pid")
     return tree([int(pid) for file in files for pid in file.read_text().split()])
 
 
 class Jobs:
-    """A running cluster and what it says of its jobs."""
+    """A client that submits jobs to a running cluster and queries their status."""
 
     def __init__(self, cluster: Any) -> None:
         self.cluster = cluster
         self.directory = Path(cluster.environment["FLOW_PID_DIR"])
 
     def ask(self, path: str) -> Any:
-        """What REST answers."""
+        """Send a GET request to the REST API and return the parsed JSON response."""
         with urllib.request.urlopen(f"http://{self.cluster.rest}{path}", timeout=30) as answer:
             return json.load(answer)
 
     def submit(self, name: str, number: int, parallelism: int) -> list[str]:
-        """Submit jobs, and wait until all their tasks run; gives their ids."""
-        asked = ["-m", self.cluster.rest, "-p", str(parallelism), __file__]
-        self.cluster.script("flow", "run", *asked, "--job", name, str(number))
+        """Submit jobs, wait until all their tasks are running, and return the job IDs."""
+        arguments = ["-m", self.cluster.rest, "-p", str(parallelism), __file__]
+        self.cluster.script("flow", "run", *arguments, "--job", name, str(number))
         until = time.monotonic() + STARTED_WITHIN_S
         while time.monotonic() < until:
             ids = [job["id"] for job in self.ask("/jobs")["jobs"]]
@@ -125,46 +125,54 @@ class Jobs:
 
 
 def with_slots(slots: int, seconds: float) -> None:
-    """One job over all slots."""
+    """Run one job on all slots and print checkpoint durations, memory and records read."""
     from run import cluster
 
     with tempfile.TemporaryDirectory() as checkpoints:
         options = ("-D", f"taskmanager.numberOfTaskSlots={slots // 2}")
-        kept = ("-D", f"execution.checkpointing.dir={checkpoints}")
-        with cluster(*options, *kept) as started:
+        storage_options = ("-D", f"execution.checkpointing.dir={checkpoints}")
+        with cluster(*options, *storage_options) as started:
             jobs = Jobs(started)
             (job_id,) = jobs.submit("exchange", 1, slots)
             time.sleep(seconds)
             history = jobs.ask(f"/jobs/{job_id}/checkpoints")["history"]
-            lasted = [
+            durations_s = [
                 done["end_to_end_duration"] / 1000
                 for done in history
                 if done["status"] == "COMPLETED"
             ]
             read = jobs.ask(f"/jobs/{job_id}")["vertices"][1]["metrics"]["read-records"]
-            every = map(occupied_mib, processes(jobs.directory, "taskexecutor"))
-            slot_mib = median(sorted(every)[-slots:])
-    shown = f"{median(lasted):.1f} s [{min(lasted):.1f}..{max(lasted):.1f}]" if lasted else "none"
-    print(f"| {slots} slots | checkpoints {shown} | a slot {slot_mib:.0f} MiB | {read:,} records |")
+            memory_mib = map(occupied_mib, processes(jobs.directory, "taskexecutor"))
+            slot_mib = median(sorted(memory_mib)[-slots:])
+    summary = (
+        f"{median(durations_s):.1f} s [{min(durations_s):.1f}..{max(durations_s):.1f}]"
+        if durations_s
+        else "none"
+    )
+    print(
+        f"| {slots} slots | checkpoints {summary} | a slot {slot_mib:.0f} MiB | {read:,} records |"
+    )
 
 
 def with_jobs(number: int) -> int:
-    """Many jobs that wait; the exit code."""
+    """Run `number` idle jobs, print the JobManager's memory usage, and return the exit code."""
     from run import cluster
 
-    each = -(-number // 2)
-    memory = f"taskmanager.memory.process.size={each * SLOT_MIB + 512}m"
-    with cluster("-D", f"taskmanager.numberOfTaskSlots={each}", "-D", memory) as started:
+    slots_per_task_manager = -(-number // 2)
+    memory = f"taskmanager.memory.process.size={slots_per_task_manager * SLOT_MIB + 512}m"
+    with cluster(
+        "-D", f"taskmanager.numberOfTaskSlots={slots_per_task_manager}", "-D", memory
+    ) as started:
         jobs = Jobs(started)
         jobs.submit("wait", number, 1)
-        found = processes(jobs.directory, "standalonesession")
-        mib = sum(map(occupied_mib, found))
-    print(f"| {number} jobs | JobManager {mib:.0f} MiB in {len(found)} processes |")
+        job_manager_processes = processes(jobs.directory, "standalonesession")
+        mib = sum(map(occupied_mib, job_manager_processes))
+    print(f"| {number} jobs | JobManager {mib:.0f} MiB in {len(job_manager_processes)} processes |")
     return 1 if mib > JOB_MANAGER_MIB_MAX else 0
 
 
 def main() -> int:
-    """Measure what is asked for."""
+    """Run the benchmarks selected on the command line and return the exit code."""
     parser = argparse.ArgumentParser(description=__doc__.splitlines()[0])
     parser.add_argument("--slots", type=int, nargs="*", default=[16, 32])
     parser.add_argument("--jobs", type=int, default=200)

@@ -1,11 +1,10 @@
-"""Queries of SQL, here and in Flink SQL.
+"""Benchmark of SQL queries on flowyarn and on Flink SQL.
 
     scripts/bench sql [--rounds 3] [--records 1000000] [--only NAME ...]
-    scripts/bench sql --beside DIRECTORY [...]
 
-Both read the same CSV file, at parallelism 1, and take turns. What counts is CPU a record, less
-that of a job on ten rows; Flink's is its third, warm run in one JVM. `--beside` runs another
-checkout of flowyarn in place of Flink.
+The two systems run alternately and read the same CSV file at parallelism 1. The metric is CPU time
+per record, after subtracting a job on ten rows. Flink is measured on its third, warm run in one
+JVM. `--beside DIRECTORY` runs another flowyarn checkout instead of Flink.
 """
 
 from __future__ import annotations
@@ -27,7 +26,7 @@ CREATE TABLE bids (
     WATERMARK FOR ts AS ts - INTERVAL '4' SECOND
 ) WITH ('connector' = 'filesystem', 'path' = '{file}', 'format' = 'csv')"""
 
-#: Name -> the columns of the result, and the query.
+#: Query name -> (result columns, query).
 QUERIES = {
     "filter and projection": (
         "auction BIGINT, euro DOUBLE, channel STRING, size STRING",
@@ -64,7 +63,7 @@ QUERIES = {
 
 
 def bids(count: int) -> Path:
-    """A file of bids, a thousand a second of event time."""
+    """Return the path of a CSV file with `count` bids, 1,000 per second of event time."""
     data.DIRECTORY.mkdir(exist_ok=True)
     path = data.DIRECTORY / f"bids_{count}.csv"
     if not path.exists():
@@ -82,7 +81,7 @@ def bids(count: int) -> Path:
 
 
 def statements(name: str) -> Path:
-    """A file with the statements of a query, for both sides."""
+    """Write the statements of a query to a script for both systems and return its path."""
     columns, query = QUERIES[name]
     path = data.DIRECTORY / f"{name.replace(' ', '_')}.sql"
     sink = f"CREATE TABLE sink ({columns}) WITH ('connector' = 'blackhole')"
@@ -91,7 +90,10 @@ def statements(name: str) -> Path:
 
 
 def execute(script: Path, file: str) -> None:
-    """Execute them; the last one is an INSERT, or a SELECT, which ends with its first row."""
+    """Execute the statements of a script on the input `file`.
+
+    The last statement is an INSERT, or a SELECT that is stopped after its first row.
+    """
     from flowyarn.table import TableEnvironment
 
     tables = TableEnvironment.create()
@@ -106,14 +108,14 @@ def execute(script: Path, file: str) -> None:
 
 
 def _flowyarn(home: Path, name: str, count: int, command: Sequence[str]) -> run.Contender:
-    """A checkout of flowyarn."""
+    """Create a contender for the flowyarn checkout at `home`."""
     directories = os.pathsep.join(map(str, (run.HERE, home, home / "engine")))
     path, tiny = str(bids(count)), str(bids(10))
     return run.process(name, count, *command, path, fixed=(*command, tiny), PYTHONPATH=directories)
 
 
 def main() -> None:
-    """Print CPU a record of both sides, and the ratio."""
+    """Print the CPU time per record of both systems and their ratio."""
     parser = argparse.ArgumentParser(
         description=__doc__, formatter_class=argparse.RawTextHelpFormatter
     )
@@ -140,10 +142,12 @@ def main() -> None:
         else:
             flink = run.flink(script, path, tiny, 1, count, "Sql")
             contenders.append(replace(flink, name="Flink SQL 1.20"))
-        rounds: dict[str, list[tuple[float, float]]] = {one.name: [] for one in contenders}
+        rounds: dict[str, list[tuple[float, float]]] = {
+            contender.name: [] for contender in contenders
+        }
         for _ in range(arguments.rounds):
-            for one in contenders:
-                rounds[one.name].append(one.run())
+            for contender in contenders:
+                rounds[contender.name].append(contender.run())
         print(f"\n{name}")
         run.report(contenders, rounds)
 

@@ -1,16 +1,19 @@
-"""Keyed state and timers beside bare loops that do the same: CPU a record, ratios in one round.
+"""Benchmark of keyed state and timers against equivalent plain Python loops.
 
     python benchmarks/state.py [values] [rocksdb] [timers] [memory] [--rounds 3] [--keys N]
 
-values   A KeyedProcessFunction counts by key in ValueState (1 M keys, 2 M records in random
-         order); beside it the same function called in a bare loop with a dict for its state.
-rocksdb  The same on the backend rocksdb; beside it get + pickle + put on rocksdict for each record
-         (each with 64 MB of cache and write buffers).
-timers   1 M event-time timers registered and fired; beside it the callback alone.
-memory   The resident memory of 10 M small keys in ValueState; beside it a plain dict of the same.
+The suites are:
 
-Each case runs in a process of its own. The operator is driven as a task drives it: sub-batches of
-1,000 records, outputs dropped, the garbage collector's threshold as slots set it.
+    values   A KeyedProcessFunction counts per key in ValueState (1 M keys, 2 M records in
+             random order). The baseline calls the same function in a loop, with a dict as state.
+    rocksdb  The same function on the RocksDB backend. The baseline runs get + pickle + put on
+             rocksdict for each record. Both use 64 MB for the cache and write buffers.
+    timers   1 M event-time timers are registered and fired. The baseline only calls the callback.
+    memory   Resident memory of 10 M small keys in ValueState. The baseline is a plain dict.
+
+Times are CPU time per record or timer, and ratios are computed per round. Each case runs in a
+separate process. The operator is driven as in a task, with sub-batches of 1,000 records and the
+garbage collection threshold of a slot. Its output is discarded.
 """
 
 from __future__ import annotations
@@ -40,14 +43,14 @@ def cpu_s() -> float:
 
 
 def records(keys: int) -> list[tuple[str, int]]:
-    """Two records a key, in random order."""
+    """Return `2 * keys` records whose keys are drawn at random from `keys` distinct values."""
     rng = random.Random(1)
     names = [f"key_{number}" for number in range(keys)]
     return [(names[rng.randrange(keys)], 1) for _ in range(2 * keys)]
 
 
 class Count:
-    """The user's function, but for its base class: counts the records of each key."""
+    """The user function that counts records per key, without its flowyarn base class."""
 
     def process_element(self, value: Any, ctx: Any) -> Any:
         count = (self.state.value() or 0) + value[1]  # type: ignore[attr-defined]
@@ -56,7 +59,7 @@ class Count:
 
 
 def harness(function: Any, kind: str) -> Any:
-    """An operator with that function, whose output goes nowhere."""
+    """Return a harness that runs `function` on the state backend `kind` and discards output."""
     from flowyarn.datastream.transformations import FieldKey
     from flowyarn.testing import OperatorHarness
 
@@ -76,7 +79,7 @@ def harness(function: Any, kind: str) -> Any:
 
 
 def counted(kind: str, rows: list[tuple[str, int]]) -> float:
-    """CPU seconds of the operator on a backend."""
+    """Return the CPU seconds that the counting operator uses on the state backend `kind`."""
     from flowyarn.common import Types
     from flowyarn.datastream import KeyedProcessFunction
     from flowyarn.datastream.state import ValueStateDescriptor
@@ -87,11 +90,11 @@ def counted(kind: str, rows: list[tuple[str, int]]) -> float:
             descriptor = ValueStateDescriptor("count", Types.LONG())
             self.state = runtime_context.get_state(descriptor)
 
-    with harness(Counting(), kind) as one:
-        begun = cpu_s()
+    with harness(Counting(), kind) as operator:
+        start_s = cpu_s()
         for first in range(0, len(rows), SUB_BATCH):
-            one.process_batch(RecordBatch.from_rows(rows[first : first + SUB_BATCH]))
-        return cpu_s() - begun
+            operator.process_batch(RecordBatch.from_rows(rows[first : first + SUB_BATCH]))
+        return cpu_s() - start_s
 
 
 def operator_hashmap(keys: int) -> float:
@@ -103,7 +106,7 @@ def operator_rocksdb(keys: int) -> float:
 
 
 class DictState:
-    """State of a bare loop."""
+    """A dict-backed replacement for ValueState in the baseline loop."""
 
     def __init__(self) -> None:
         self.values: dict[str, int] = {}
@@ -117,22 +120,22 @@ class DictState:
 
 
 def bare_dict(keys: int) -> float:
-    """The same function in a loop; what it makes is collected and dropped."""
+    """Return the CPU seconds of calling `Count` in a loop that collects and discards its output."""
     rows = records(keys)
     function, state = Count(), DictState()
     function.state = state  # type: ignore[attr-defined]
-    begun = cpu_s()
+    start_s = cpu_s()
     out: list[Any] = []
     for row in rows:
         state.key = row[0]
         out.extend(function.process_element(row, None))
         if len(out) >= SUB_BATCH:
             out = []
-    return cpu_s() - begun
+    return cpu_s() - start_s
 
 
 def bare_rocksdict(keys: int) -> float:
-    """get + pickle + put, record by record."""
+    """Return the CPU seconds of running get, pickle and put on rocksdict for each record."""
     from rocksdict import BlockBasedOptions, Cache, Options, Rdict, WriteBufferManager, WriteOptions
 
     rows = records(keys)
@@ -149,7 +152,7 @@ def bare_rocksdict(keys: int) -> float:
     without_log.disable_wal = True  # type: ignore[assignment,method-assign]
     database = Rdict(directory, options)
     database.set_write_options(without_log)
-    begun = cpu_s()
+    start_s = cpu_s()
     out: list[Any] = []
     for row in rows:
         key = row[0].encode()
@@ -159,14 +162,17 @@ def bare_rocksdict(keys: int) -> float:
         out.append((row[0], count))
         if len(out) >= SUB_BATCH:
             out = []
-    used = cpu_s() - begun
+    used = cpu_s() - start_s
     database.close()
     shutil.rmtree(directory)
     return used
 
 
 def timers_of(keys: int, register: bool) -> float:
-    """A timer for each key registered, and all fired by one watermark; or the callbacks alone."""
+    """Return the CPU seconds of registering a timer per key and firing all with one watermark.
+
+    If `register` is false, measure only the callbacks.
+    """
     from flowyarn.datastream import KeyedProcessFunction
     from flowyarn.records.batch import RecordBatch
 
@@ -183,16 +189,16 @@ def timers_of(keys: int, register: bool) -> float:
     rows = [(f"key_{number}", rng.randrange(1_000_000)) for number in range(keys)]
     if not register:
         function = Remind()
-        begun = cpu_s()
+        start_s = cpu_s()
         for row in rows:
             function.on_timer(row[1], None)
-        return cpu_s() - begun
-    with harness(Remind(), "hashmap") as one:
-        begun = cpu_s()
+        return cpu_s() - start_s
+    with harness(Remind(), "hashmap") as operator:
+        start_s = cpu_s()
         for first in range(0, len(rows), SUB_BATCH):
-            one.process_batch(RecordBatch.from_rows(rows[first : first + SUB_BATCH]))
-        one.process_watermark(1_000_000)
-        return cpu_s() - begun
+            operator.process_batch(RecordBatch.from_rows(rows[first : first + SUB_BATCH]))
+        operator.process_watermark(1_000_000)
+        return cpu_s() - start_s
 
 
 def operator_timers(keys: int) -> float:
@@ -209,7 +215,7 @@ def resident_mb() -> float:
 
 
 def operator_memory(keys: int) -> float:
-    """Megabytes of a ValueState with so many keys."""
+    """Return the resident memory of a ValueState with `keys` keys, in MiB."""
     from flowyarn.common import Types
     from flowyarn.datastream.state import ValueStateDescriptor
     from flowyarn.system.clock import ManualClock
@@ -234,7 +240,7 @@ def bare_memory(keys: int) -> float:
     return used
 
 
-#: Suite -> (ours, theirs, keys, unit, figure for `keys`).
+#: Suite name -> (flowyarn case, baseline case, default number of keys, unit).
 Case = tuple[Callable[[int], float], Callable[[int], float], int, str]
 SUITES: dict[str, Case] = {
     "values": (operator_hashmap, bare_dict, 1_000_000, "us/record"),
@@ -245,7 +251,7 @@ SUITES: dict[str, Case] = {
 
 
 def figure(case: Callable[[int], float], keys: int, unit: str) -> float:
-    """One case in a process of its own, in its unit."""
+    """Run a case in a separate process and return its result in `unit`."""
     measured = measure.run([sys.executable, __file__, "--case", case.__name__, "--keys", str(keys)])
     value = float(measured.output)
     if unit == "bytes/key":
@@ -254,7 +260,7 @@ def figure(case: Callable[[int], float], keys: int, unit: str) -> float:
 
 
 def main() -> None:
-    """Run the suites that were named, or all, and print their table."""
+    """Run the selected suites, or all suites by default, and print the results table."""
     parser = argparse.ArgumentParser(
         description=__doc__, formatter_class=argparse.RawTextHelpFormatter
     )
@@ -270,7 +276,7 @@ def main() -> None:
             gc.set_threshold(GC_THRESHOLD, *gc.get_threshold()[1:])
         print(globals()[arguments.case](arguments.keys))
         return
-    begun = time.perf_counter()
+    start_s = time.perf_counter()
     print("| | ours | bare | ours / bare |\n|---|---|---|---|")
     for suite in arguments.suites or SUITES:
         ours, bare, keys, unit = SUITES[suite]
@@ -278,10 +284,10 @@ def main() -> None:
         rounds = [
             (figure(ours, keys, unit), figure(bare, keys, unit)) for _ in range(arguments.rounds)
         ]
-        cells = [measure.spread([one[i] for one in rounds]) for i in (0, 1)]
-        ratio = measure.spread([one / other for one, other in rounds])
+        cells = [measure.spread([result[i] for result in rounds]) for i in (0, 1)]
+        ratio = measure.spread([result / other for result, other in rounds])
         print(f"| {suite}, {keys} keys, {unit} | {' | '.join(cells)} | {ratio} |", flush=True)
-    print(f"\nload {os.getloadavg()}, {time.perf_counter() - begun:.0f} s in all")
+    print(f"\nload {os.getloadavg()}, {time.perf_counter() - start_s:.0f} s in all")
 
 
 if __name__ == "__main__":

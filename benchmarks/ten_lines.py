@@ -1,4 +1,4 @@
-"""A word count of ten lines of text: what starting a local job costs."""
+"""A word count on ten lines of text, used to measure the startup cost of a local job."""
 
 import sys
 

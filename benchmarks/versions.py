@@ -1,11 +1,12 @@
-"""This checkout beside another one, in turns: is a new version slower?
+"""Benchmark of this checkout against another checkout, to detect performance regressions.
 
     git worktree add ../before <commit> && ../before/scripts/install
     scripts/bench versions ../before [--rounds 5] [--only w1_fields w3_lambdas latency]
 
-Each runs its own code with its own .venv, on the same input, embedded at parallelism 1. CPU is that
-of the whole process tree, less a job of ten lines; latency is the median at 1,000 records a second.
-Ratios (this one / the other) are taken pair by pair; who begins alternates.
+Each checkout runs its own code in its own .venv on the same input, embedded at parallelism 1. CPU
+time covers the whole process tree, minus a job with ten input lines. Latency is the median at 1,000
+records per second. Ratios (this checkout / the other) are computed per pair of runs, and the
+checkout that runs first alternates between rounds.
 """
 
 from __future__ import annotations
@@ -25,7 +26,7 @@ LATENCY_S = 6
 
 
 def workload(checkout: Path, name: str, path: Path) -> dict[str, float]:
-    """CPU seconds of a workload."""
+    """Measure the CPU seconds of a workload, excluding the startup cost."""
     script, python = checkout / "benchmarks" / "workloads.py", checkout / ".venv/bin/python"
     used = [
         measure.run([str(python), str(script), name, str(file), "1"]).cpu_s
@@ -35,7 +36,7 @@ def workload(checkout: Path, name: str, path: Path) -> dict[str, float]:
 
 
 def latency(checkout: Path) -> dict[str, float]:
-    """CPU seconds and median latency (ms) of the job of latency.py."""
+    """Measure the CPU seconds and the median latency in ms of the `latency.py` job."""
     script, python = checkout / "benchmarks" / "latency.py", checkout / ".venv/bin/python"
     with tempfile.NamedTemporaryFile() as result:
         job = [str(python), str(script), "--job", "1000", str(LATENCY_S), result.name]
@@ -46,7 +47,7 @@ def latency(checkout: Path) -> dict[str, float]:
 
 
 def main() -> None:
-    """Run both in turns and print the table."""
+    """Run both checkouts alternately and print the results table."""
     parser = argparse.ArgumentParser(
         description=__doc__, formatter_class=argparse.RawTextHelpFormatter
     )
@@ -59,16 +60,16 @@ def main() -> None:
     for number in range(arguments.rounds):
         for name in arguments.only:
             path = data.words(9) if name.startswith("w1") else data.readings(3)[0]
-            for which in (0, 1) if number % 2 else (1, 0):
-                checkout = checkouts[which]
-                one = latency(checkout) if name == "latency" else workload(checkout, name, path)
-                print(f"round {number + 1}: {name}, {checkout}: {one}", flush=True)
-                for unit, value in one.items():
-                    figures.setdefault(f"{name}, {unit}", ([], []))[which].append(value)
+            for checkout_index in (0, 1) if number % 2 else (1, 0):
+                checkout = checkouts[checkout_index]
+                result = latency(checkout) if name == "latency" else workload(checkout, name, path)
+                print(f"round {number + 1}: {name}, {checkout}: {result}", flush=True)
+                for unit, value in result.items():
+                    figures.setdefault(f"{name}, {unit}", ([], []))[checkout_index].append(value)
     print(f"{time.strftime('%H:%M')}, load {os.getloadavg()}\n")
     print("| | this | the other | this / the other |\n|---|---|---|---|")
     for name, (ours, theirs) in figures.items():
-        ratios = [one / other for one, other in zip(ours, theirs, strict=True)]
+        ratios = [result / other for result, other in zip(ours, theirs, strict=True)]
         print(f"| {name} | {' | '.join(map(measure.spread, (ours, theirs, ratios)))} |")
 
 

@@ -1,11 +1,14 @@
-"""The workloads as flowyarn jobs, and the functions that they and the floors share.
+"""The benchmark workloads as flowyarn jobs, and the functions shared with the baselines.
 
     python benchmarks/workloads.py WORKLOAD FILE [PARALLELISM]
 
-W1: a running count for every word of a text (27 million words). W2: maximum and mean by sensor over
-tumbling 10 s windows of 10 million readings, out of order by up to 2 s. W3: map, filter, key_by,
-reduce by Python functions on 10 million readings. The results go to a sink that drops them; every
-record is made. Started by itself a workload runs embedded; `flow run` takes the file to a cluster.
+W1 computes a running count per word over an input of 27 million words. W2 computes the maximum and
+mean per sensor over 10 s tumbling windows, on 10 million readings that are out of order by up to 2
+s. W3 applies map, filter, key_by and reduce with Python functions to 10 million readings. Every
+result record is produced and then discarded by the sink.
+
+When this file is run directly, the workload runs embedded. Use `flow run` to submit it to a
+cluster.
 """
 
 from __future__ import annotations
@@ -14,7 +17,7 @@ import sys
 
 import pyarrow as pa
 
-# ------------------------------------------------------- the user's functions, W1 and W3 in Python
+# ------------------------------------------------------------- Python user functions for W1 and W3
 
 split = lambda line: [(word, 1) for word in line.split()]  # noqa: E731
 word = lambda record: record[0]  # noqa: E731
@@ -37,7 +40,7 @@ READING_COLUMNS = [("id", pa.string()), ("ts", pa.int64()), ("temp", pa.float64(
 
 
 def tokenise(lines: pa.RecordBatch) -> pa.RecordBatch:
-    """W1 on columns: the words of a batch of lines, each with a one."""
+    """Split a batch of lines into (word, 1) rows. This is the vectorized tokenizer of W1."""
     import numpy as np
 
     text = lines.column(0)
@@ -47,13 +50,13 @@ def tokenise(lines: pa.RecordBatch) -> pa.RecordBatch:
     start, end = int(offsets[0]), int(offsets[-1])
     letters = np.frombuffer(text.buffers()[2], np.uint8)[start:end]
     is_letter = letters > 32
-    # A line's end parts words like a space does, though no character stands there.
+    # A line boundary separates words like a space, although the buffer has no character for it.
     breaks = np.zeros(len(letters) + 1, bool)
     breaks[offsets - start] = True
     starts = is_letter.copy()
     starts[1:] &= ~is_letter[:-1] | breaks[1 : len(letters)]
     word_starts = np.flatnonzero(starts)
-    # Without the spaces the words stand side by side: a word starts as many bytes in as there are
+    # With the spaces removed, the words are contiguous. The offset of a word is then the number of
     # letters before it.
     before = np.cumsum(is_letter, dtype=np.int32)
     word_offsets = np.empty(len(word_starts) + 1, np.int32)
@@ -69,7 +72,7 @@ def tokenise(lines: pa.RecordBatch) -> pa.RecordBatch:
 
 
 def _stream(env, builder, strategy, name):
-    """The records of one large file, which all subtasks share: the order in it does not matter."""
+    """Read one large file in splits shared among all subtasks. Record order does not matter."""
     from flowyarn.datastream.connectors.file_system import FileEnumeratorProvider
 
     builder.set_file_enumerator(FileEnumeratorProvider.block_splitting_file_enumerator())
@@ -85,7 +88,7 @@ def _lines(env, path):
 
 
 def w1_fields(env, path):
-    """Fields and the built-in sum: nothing of the user's is called per record."""
+    """Build W1 with field keys and the built-in sum, so that no user code runs per record."""
     from flowyarn.common import Types
 
     counted = Types.ROW_NAMED(["word", "count"], [Types.STRING(), Types.LONG()])
@@ -93,23 +96,23 @@ def w1_fields(env, path):
 
 
 def w1_lambdas(env, path):
-    """The same by Python functions, one call a record and function."""
+    """Build W1 with Python functions, each of which is called once per record."""
     return _lines(env, path).flat_map(split).key_by(word).reduce(add_counts)
 
 
 def w3_lambdas(env, path):
-    """map, filter, key_by, reduce on readings that arrive as columns."""
+    """Build W3: map, filter, key_by and reduce on readings that arrive in columnar batches."""
     from flowyarn.common import Types, WatermarkStrategy
 
     rows = _readings(env, path, WatermarkStrategy.no_watermarks())
-    # The columns as they are, but a record of them is a tuple, as in the floor, and not a Row.
+    # Leave the columns unchanged, but type the records as tuples, not Rows, to match the baseline.
     kind = Types.TUPLE([Types.STRING(), Types.LONG(), Types.DOUBLE()])
     readings = rows.map_batches(lambda batch: batch, output_type=kind)
     return readings.map(to_fahrenheit).filter(is_warm).key_by(sensor).reduce(add_temperatures)
 
 
 def _readings(env, path, strategy):
-    """The readings of a CSV or Parquet file, as Rows."""
+    """Return a stream of Rows with the readings from a CSV or Parquet file."""
     from flowyarn.common import Types
     from flowyarn.datastream.connectors.file_system import FileSource
     from flowyarn.datastream.formats.csv import CsvReaderFormat, CsvSchema
@@ -129,7 +132,7 @@ def _readings(env, path, strategy):
 
 
 def _timed_readings(env, path):
-    """The same with their own event time, less 2 s."""
+    """Return the readings with event time from `ts` and an out-of-orderness bound of 2 s."""
     from flowyarn.common import Duration, WatermarkStrategy
 
     strategy = WatermarkStrategy.for_bounded_out_of_orderness(Duration.of_seconds(2))
@@ -137,7 +140,7 @@ def _timed_readings(env, path):
 
 
 def w2_fields(env, path):
-    """Maximum and mean by sensor over 10 s of event time, by built-in aggregates."""
+    """Build W2 with built-in aggregates: maximum and mean per sensor in 10 s event-time windows."""
     from flowyarn.common import Time
     from flowyarn.datastream.window import TumblingEventTimeWindows
 
@@ -147,7 +150,7 @@ def w2_fields(env, path):
 
 
 def w2_reduce(env, path):
-    """The same by a Python function: (sensor, maximum, sum, count)."""
+    """Build W2 with a Python reduce function that emits (sensor, maximum, sum, count)."""
     from flowyarn.common import Time, Types
     from flowyarn.datastream.window import TumblingEventTimeWindows
 
@@ -157,7 +160,7 @@ def w2_reduce(env, path):
     return windows.window(TumblingEventTimeWindows.of(Time.seconds(10))).reduce(combine_readings)
 
 
-WORKLOADS = {one.__name__: one for one in (w1_fields, w1_lambdas, w2_fields, w2_reduce, w3_lambdas)}
+WORKLOADS = {job.__name__: job for job in (w1_fields, w1_lambdas, w2_fields, w2_reduce, w3_lambdas)}
 
 
 def main():

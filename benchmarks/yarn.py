@@ -1,12 +1,12 @@
-"""How long things take on YARN, beside what skein alone needs, and what they take.
+"""Benchmark of startup time and memory usage on YARN, with plain skein as the baseline.
 
     eval "$(scripts/hadoop env)" && scripts/bench yarn [--rounds 5]
 
-The cluster is that of HADOOP_CONF_DIR; its containers must run on this machine, where their memory
-is looked at. `skein alone` starts a client, submits an application and waits for one container of
-it; `flow run -m yarn-cluster` does that too, and is over when all tasks of the job are RUNNING by
-the JobManager's clock. Both begin with a new Python process, have containers of the same sizes and
-take turns. Environments are on HDFS before: a first run, not counted, brings them there.
+HADOOP_CONF_DIR selects the cluster. Its containers must run on this machine so that their memory
+can be measured. `skein alone` starts a client, submits an application and waits for one container.
+`flow run -m yarn-cluster` does the same, and is timed until all tasks of the job are RUNNING
+according to the JobManager's clock. The two run alternately, each in a new Python process and with
+the same container sizes. An unmeasured first run uploads the Python environments to HDFS.
 """
 
 from __future__ import annotations
@@ -60,31 +60,36 @@ with skein.Client(security=skein.Security.new_credentials(), log_level="ERROR") 
 """
 
 
-#: Files on HDFS that are not brought there by a submission of ours.
+#: Suffixes of HDFS files that are not uploaded by the job submission.
 _NOT_OURS = ("/jobmanager.json", "/token")
 
 
 def flow(*arguments: object) -> str:
-    """What `flow` prints; its failure is ours."""
+    """Run the `flow` command and return its stdout. Raise an error if the command fails."""
     command = [str(Path(sys.executable).with_name("flow")), *map(str, arguments)]
     return subprocess.run(command, check=True, stdout=subprocess.PIPE, text=True).stdout
 
 
 def find(pattern: str, text: str) -> str:
-    found = re.search(pattern, text)
-    assert found, text
-    return found[0]
+    match = re.search(pattern, text)
+    assert match, text
+    return match[0]
 
 
 def skein_alone() -> float:
-    """Seconds until a container of an application runs."""
-    begun = time.time()
+    """Return the seconds until one container of a plain skein application is running."""
+    start_time = time.time()
     done = subprocess.run([sys.executable, "-c", SKEIN], check=True, stdout=subprocess.PIPE)
-    return float(done.stdout) - begun
+    return float(done.stdout) - start_time
 
 
 def running(cluster: YarnCluster, job_id: str) -> tuple[float, float]:
-    """When the JobManager had the JobGraph, and when the last of the job's tasks ran (s)."""
+    """Wait until all tasks of a job are running.
+
+    Returns:
+        The times at which the JobManager received the JobGraph and the last task started running,
+        in seconds since the epoch.
+    """
     rest = cluster.rest()
     while True:
         job = rest.get(f"/jobs/{job_id}")
@@ -95,25 +100,25 @@ def running(cluster: YarnCluster, job_id: str) -> tuple[float, float]:
                 "subtasks"
             ]
         ]
-        if all(one > 0 for one in entered):
+        if all(timestamp_ms > 0 for timestamp_ms in entered):
             return job["start-time"] / 1000, max(entered) / 1000
         time.sleep(0.02)
 
 
 def cluster_of_its_own(program: Path) -> tuple[float, float]:
-    """Seconds until its job runs, and what it uploaded (MB)."""
+    """Run a program on a per-job cluster and return (seconds until running, MB uploaded)."""
     before = set(stored())
-    begun = time.time()
-    said = flow("run", "-d", "-m", "yarn-cluster", *SIZES, program)
-    job_id = find(r"[0-9a-f]{32}", said)
-    application_id = find(r"application_\d+_\d+", said)
+    start_time = time.time()
+    output = flow("run", "-d", "-m", "yarn-cluster", *SIZES, program)
+    job_id = find(r"[0-9a-f]{32}", output)
+    application_id = find(r"application_\d+_\d+", output)
     cluster = YarnCluster({}, application_id)
     _, ran = running(cluster, job_id)
     new = {name: size for name, size in stored().items() if name not in before}
     uploaded = sum(size for name, size in new.items() if not name.endswith(_NOT_OURS))
     flow("cancel", "-yid", application_id, job_id)
     wait_for_end(cluster)
-    return ran - begun, uploaded / 1e6
+    return ran - start_time, uploaded / 1e6
 
 
 def wait_for_end(cluster: YarnCluster) -> None:
@@ -122,18 +127,18 @@ def wait_for_end(cluster: YarnCluster) -> None:
 
 
 def stored() -> dict[str, int]:
-    """What this user has on HDFS."""
+    """Return the size in bytes of each of this user's files on HDFS, by path."""
     home = YarnCluster({}, "application_0_0").base.rpartition("/")[0]
-    found = filesystem(home).find(home, detail=True)
-    return {name: int(info["size"]) for name, info in found.items()}
+    files = filesystem(home).find(home, detail=True)
+    return {name: int(info["size"]) for name, info in files.items()}
 
 
 def session(program: Path, rounds: int) -> dict[str, list[float]]:
-    """Figures of a session with one TaskManager of two slots."""
+    """Return the measurements for a session cluster with one TaskManager and two slots."""
     command = [str(Path(sys.executable).with_name("yarn-session")), "-d", "-n", "1", "-s", "2"]
     command += ["-jm", f"{MASTER_MIB}", "-tm", "1024"]
-    said = subprocess.run(command, check=True, stdout=subprocess.PIPE, text=True).stdout
-    cluster = YarnCluster({}, find(r"application_\d+_\d+", said))
+    output = subprocess.run(command, check=True, stdout=subprocess.PIPE, text=True).stdout
+    cluster = YarnCluster({}, find(r"application_\d+_\d+", output))
     named = ("-yid", cluster.application_id)
     figures: dict[str, list[float]] = {}
 
@@ -157,23 +162,26 @@ def session(program: Path, rounds: int) -> dict[str, list[float]]:
 
 
 def memory(cluster: YarnCluster, module: str) -> float:
-    """Resident memory of a process of the cluster with all below it, as YARN counts it (MB)."""
-    mark = cluster.application_id.removeprefix("application")
+    """Return the resident memory of a cluster process and its descendants, in MB.
+
+    The memory is summed over the process tree, as YARN does.
+    """
+    application_suffix = cluster.application_id.removeprefix("application")
     for process in psutil.process_iter():
         try:
-            ours = mark in process.environ().get("CONTAINER_ID", "")
+            ours = application_suffix in process.environ().get("CONTAINER_ID", "")
             if ours and "python" in process.name() and module in " ".join(process.cmdline()):
                 tree = [process, *process.children(recursive=True)]
-                return sum(one.memory_info().rss for one in tree) / 1e6
+                return sum(member.memory_info().rss for member in tree) / 1e6
         except psutil.Error:
             continue
     raise AssertionError(f"no {module} runs on this machine")
 
 
 def timed(work: Callable[[], Any]) -> float:
-    begun = time.perf_counter()
+    start_time = time.perf_counter()
     work()
-    return time.perf_counter() - begun
+    return time.perf_counter() - start_time
 
 
 def row(what: str, figures: Iterable[float]) -> str:
@@ -204,8 +212,8 @@ def main() -> None:
         row("the difference, round by round (s)", (b - a for a, b in zip(alone, ours, strict=True)))
     )
     print(row("uploaded by a warm submission (MB)", uploads))
-    for what, values in figures.items():
-        print(row(what, values))
+    for label, values in figures.items():
+        print(row(label, values))
 
 
 if __name__ == "__main__":

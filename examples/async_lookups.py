@@ -1,7 +1,7 @@
-"""Async functions: where each sensor stands, asked of a service, many readings at a time.
+"""Async I/O: look up each sensor's location in an external service.
 
-A lookup takes a while. With a plain `map` the stream would stand still during each; here twenty
-readings wait together, and results keep the order of the readings.
+A plain `map` would block the stream during each slow lookup. Here, up to 20 lookups run
+concurrently, and the results are emitted in input order.
 """
 
 import asyncio
@@ -19,7 +19,7 @@ SENSORS = Path(__file__).parent / "data" / "sensor.txt"
 
 
 class Directory:
-    """Stands for a service: slow, and it refuses the first call."""
+    """A slow fake service whose first call fails."""
 
     places = {"sensor_1": "roof", "sensor_6": "cellar", "sensor_10": "kitchen"}
     calls = 0
@@ -33,10 +33,10 @@ class Directory:
 
 
 class Locate(AsyncFunction):
-    """Adds the place; a sensor that stands nowhere gives no record."""
+    """Adds the sensor's location to a reading, and drops readings of unknown sensors."""
 
     def open(self, runtime_context):
-        self.directory = Directory()  # connections are made here: they cannot be pickled
+        self.directory = Directory()  # connect in open(): connections cannot be pickled
 
     async def async_invoke(self, value):
         sensor, _, temperature = value.split(",")

@@ -1,4 +1,4 @@
-"""Word count in the batch words of Flink's old DataSet API.
+"""Batch word count with Flink's legacy DataSet API.
 
 python examples/batch_word_count.py --input examples/data/hello.txt --output /tmp/counts.csv
 """
@@ -12,7 +12,7 @@ HELLO = Path(__file__).parent / "data" / "hello.txt"
 
 
 class Splitter:
-    """A function may also be a class: anything with a `flat_map` method, or that can be called."""
+    """A function defined as a class, which must be callable or have a `flat_map` method."""
 
     def __call__(self, line):
         for word in line.split(" "):
@@ -26,15 +26,15 @@ def main():
     counts = (
         env.read_text_file(parameters.get("input", str(HELLO)))
         .flat_map(Splitter())
-        .group_by(0)  # by the word, field 0
-        .sum(1)  # of the ones, field 1
+        .group_by(0)  # field 0 is the word
+        .sum(1)  # field 1 is the count
     )
 
     if parameters.has("output"):
         counts.write_as_csv(parameters.get("output"), row_delimiter="\n", field_delimiter=" ")
         env.execute("batch word count")
     else:
-        counts.print()  # prints at once, no execute needed
+        counts.print()  # runs immediately, without a call to execute()
 
 
 if __name__ == "__main__":

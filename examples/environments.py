@@ -1,7 +1,7 @@
-"""Where a job runs is said by its environment.
+"""Execution environments: choose where a job runs.
 
-python examples/environments.py                                    embedded, as found
-python examples/environments.py --mode local --parallelism 2       embedded, two subtasks each
+python examples/environments.py                                    embedded, auto-detected
+python examples/environments.py --mode local --parallelism 2       embedded, parallelism 2
 python examples/environments.py --mode remote --host localhost --port 8081   a running cluster
 """
 
@@ -16,17 +16,17 @@ HERE = Path(__file__).parent
 def environment(parameters):
     mode = parameters.get("mode", "context")
     if mode == "local":
-        # Always in this process, whatever the context says.
+        # Always runs in this process, regardless of how the program was started.
         return StreamExecutionEnvironment.create_local_environment(
             parameters.get_int("parallelism", 2)
         )
     if mode == "remote":
-        # Always on that cluster; further arguments are files that the tasks need.
+        # Always runs on this cluster. Additional arguments are files that the tasks need.
         return StreamExecutionEnvironment.create_remote_environment(
             parameters.get("host", "localhost"), parameters.get_int("port", 8081)
         )
-    # By context: in this process when the program is started by itself, on the cluster when
-    # `flow run` submits it. This is the one to use.
+    # Recommended. The job runs in this process if the program is started directly, and on the
+    # cluster if it is submitted with `flow run`.
     return StreamExecutionEnvironment.get_execution_environment()
 
 

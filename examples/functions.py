@@ -1,4 +1,4 @@
-"""The kinds of functions: a lambda, a function, a class with arguments, a rich function."""
+"""User-defined functions: lambdas, plain functions, classes and rich functions."""
 
 from pathlib import Path
 
@@ -15,7 +15,7 @@ def sensor_of(line):
 
 
 class KeywordFilter(FilterFunction):
-    """Keeps lines that contain a keyword: what a function needs, its constructor takes."""
+    """Keeps the lines that contain the keyword passed to the constructor."""
 
     def __init__(self, keyword):
         self.keyword = keyword
@@ -25,7 +25,7 @@ class KeywordFilter(FilterFunction):
 
 
 class EvenSubtasks(RichFilterFunction):
-    """A rich function is opened and closed in its subtask, and knows which one that is."""
+    """A rich function, which has `open` and `close` methods and can read its subtask index."""
 
     def open(self, runtime_context):
         self.index = runtime_context.get_index_of_this_subtask()
@@ -39,7 +39,7 @@ class EvenSubtasks(RichFilterFunction):
 
 
 class Counted(MapFunction):
-    """State by key: how often this sensor was seen."""
+    """Counts the readings of each sensor in keyed state."""
 
     def open(self, runtime_context):
         self.seen = runtime_context.get_state(ValueStateDescriptor("seen", Types.LONG()))

@@ -1,8 +1,8 @@
-"""Word count over a stream that does not end: lines that arrive at a socket.
+"""Word count over an unbounded stream of lines from a socket.
 
 In one terminal:    nc -lk 7777
 In another:         python examples/stream_word_count.py --host localhost --port 7777
-Type lines into the first, watch the counts in the second.
+Type lines into the first terminal and watch the counts in the second.
 """
 
 from flowyarn.common import ParameterTool
@@ -21,8 +21,8 @@ def main():
         .key_by(0)
         .sum(1)
         .set_parallelism(2)
-        # Two subtasks count and print: the `1> ` or `2> ` before a line says which one. A word
-        # always comes out of the same one, because its key decides.
+        # The prefix `1> ` or `2> ` identifies the subtask that printed a line. The stream is
+        # partitioned by word, so the same subtask always counts and prints the same word.
         .print()
         .set_parallelism(2)
     )

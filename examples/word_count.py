@@ -1,8 +1,8 @@
-"""Counts the words of a text: the first job to read.
+"""Count the words in text files. This is the introductory example.
 
-python examples/word_count.py                        in this very process
-flow run examples/word_count.py --input LICENSE      the same file, wherever `flow` takes it
-flow run examples/word_count.py --input hdfs:///texts --output hdfs:///counts -p 4
+python examples/word_count.py                        runs in this process
+flow run examples/word_count.py --input LICENSE      submits the same file with `flow`
+flow run examples/word_count.py --input hdfs:///books --output hdfs:///counts -p 4
 """
 
 import argparse
@@ -16,27 +16,27 @@ HELLO = Path(__file__).parent / "data" / "hello.txt"
 
 
 def split(line):
-    """Every word of a line, with a one: (word, 1)."""
+    """Yield `(word, 1)` for each lowercased word in a line."""
     for word in line.lower().split():
         yield word, 1
 
 
 def most_frequent(some, others):
-    """The first ten of two lists of counts."""
+    """Merge two lists of `(word, count)` pairs and return the ten most frequent words."""
     return sorted(some + others, key=lambda count: (-count[1], count[0]))[:10]
 
 
 def word_count(input_path, output_path):
     env = StreamExecutionEnvironment.get_execution_environment()
-    # The text has an end, and only final counts are wanted. In STREAMING mode, the default, every
-    # word would give its count so far.
+    # The input is bounded and only the final counts matter. The default STREAMING mode would emit
+    # an updated count for every occurrence of a word.
     env.set_runtime_mode(RuntimeExecutionMode.BATCH)
 
     counts = env.read_text_file(input_path).flat_map(split, output_type=COUNT).key_by(0).sum(1)
     if output_path:
         counts.write_as_csv(output_path)
     else:
-        # To compare them, all counts must come to one place: they get the same key.
+        # A constant key sends all counts to one subtask, where they can be ranked.
         lists = counts.map(lambda count: [count]).key_by(lambda _: "all").reduce(most_frequent)
         lists.flat_map(lambda first_ten: first_ten, output_type=COUNT).print()
 

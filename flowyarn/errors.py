@@ -1,53 +1,54 @@
-"""Everything that flowyarn raises.
+"""The exception hierarchy of flowyarn.
 
-    FlowyarnError                     primary line, detail, hint, exit code
-    +-- ConfigurationError            an option or configuration key is wrong        exit 1
-    +-- UsageError                    a command line is wrong                        exit 2
-    +-- ProgramError                  the user's program cannot become a job         exit 1
-    |   +-- SerializationError        a function or object of the user's cannot be shipped
-    |   +-- TypeMismatchError         a record is not of its declared type
-    |   +-- ArgumentTypeError         an argument of an API call is of the wrong kind
-    |   +-- ReadOnlyError             an inspecting command would change an external system
-    |   +-- SqlError                  a statement of SQL is wrong; names line and column
-    +-- JobError                      a job did not end well                         exit 1
-    |   +-- JobFailedError            carries the user's own traceback
+    FlowyarnError                     message, detail, hint, exit code
+    +-- ConfigurationError            invalid option or configuration key            exit 1
+    +-- UsageError                    invalid command line                           exit 2
+    +-- ProgramError                  the program cannot be translated into a job    exit 1
+    |   +-- SerializationError        a user function or object cannot be serialized
+    |   +-- TypeMismatchError         a record does not match its declared type
+    |   +-- ArgumentTypeError         an API argument has the wrong type
+    |   +-- ReadOnlyError             a read-only command would modify an external system
+    |   +-- SqlError                  invalid SQL statement; reports line and column
+    +-- JobError                      a job did not finish successfully              exit 1
+    |   +-- JobFailedError            includes the traceback of the user code
     |   +-- JobCancelledError
-    |   |   +-- JobSuspendedError   what it lived in has ended
+    |   |   +-- JobSuspendedError     the job's host, such as its cluster, shut down
     |   +-- JobNotFoundError
-    +-- ClusterError                  a cluster cannot be reached or refuses         exit 1
+    +-- ClusterError                  a cluster is unreachable or rejects a request  exit 1
     |   +-- ClusterUnreachableError
-    |   +-- NoResourceError           slots, memory or containers are not to be had
-    |   +-- AuthenticationError       a peer did not prove that it belongs here
-    +-- InputError                    a source cannot read what it was given         exit 1
-    |   +-- InputLostError            and what it has yet to read is gone for good
-    +-- OutputError                   a sink cannot write what or where it was told  exit 1
-    |   +-- OutputTargetError         and never will, however often it tries
-    +-- ServiceError                  a server that a job asks does not answer       exit 1
-    +-- StateError                    state was used against its rules               exit 1
+    |   +-- NoResourceError           slots, memory or containers are unavailable
+    |   +-- AuthenticationError       a peer failed to authenticate
+    +-- InputError                    a source cannot read its input                 exit 1
+    |   +-- InputLostError            unread input is permanently lost
+    +-- OutputError                   a sink cannot write its output                 exit 1
+    |   +-- OutputTargetError         the target is permanently unwritable
+    +-- ServiceError                  an external service does not respond           exit 1
+    +-- StateError                    state was used incorrectly                     exit 1
 
     TaskCancelled (BaseException)     raised inside user code when its task is cancelled
 
-Foreign errors (grpc, fsspec, HTTP, skein) become one of these at one door each, `raise ... from`.
+Errors from third-party libraries (grpc, fsspec, HTTP, skein) are converted to these classes with
+`raise ... from`, in one place per library.
 """
 
 from __future__ import annotations
 
 
 class FlowyarnError(Exception):
-    """Something failed in a way that a person can be told about.
+    """Base class for errors that are reported to the user.
 
     Args:
-        message: the primary line: what failed, and where. A fragment, no full stop.
-        detail: what is known about it, one or several lines.
-        hint: what to do about it.
+        message: A one-line summary that names the failure and its location, without a final period.
+        detail: Additional information, on one or more lines.
+        hint: A suggested fix.
     """
 
     exit_code = 1
-    #: Whether the job would fail in the same way again. If so, it is not restarted, whatever its
-    #: restart strategy.
+    #: Whether the job would fail the same way again. If true, the job is not restarted, regardless
+    #: of its restart strategy.
     suppresses_restarts = False
-    #: Whether the error is probably permanent, though it may pass: the job is given up if it fails
-    #: with it again and again.
+    #: Whether the error is probably permanent. The job is no longer restarted if it fails with this
+    #: error repeatedly.
     persists = False
 
     def __init__(self, message: str, *, detail: str | None = None, hint: str | None = None):
@@ -57,7 +58,7 @@ class FlowyarnError(Exception):
         self.hint = hint
 
     def __str__(self) -> str:
-        """The whole text: primary line, detail and hint on lines of their own."""
+        """Return the message, detail and hint on separate lines."""
         lines = [self.message]
         if self.detail:
             lines.append(self.detail)
@@ -83,44 +84,44 @@ def _rebuild(
 
 
 class ConfigurationError(FlowyarnError):
-    """An option or a configuration key has no or a wrong value."""
+    """An option or configuration key is missing or has an invalid value."""
 
     suppresses_restarts = True
 
 
 class UsageError(FlowyarnError):
-    """A command line cannot be understood."""
+    """The command line is invalid."""
 
     exit_code = 2
 
 
 class ProgramError(FlowyarnError):
-    """The user's program cannot be made into a job."""
+    """The user program cannot be translated into a job."""
 
 
 class ReadOnlyError(ProgramError):
-    """An inspecting command has blocked an effect on an external system."""
+    """A read-only command blocked a side effect on an external system."""
 
     suppresses_restarts = True
 
 
 class SerializationError(ProgramError):
-    """An object of the user's cannot be shipped to the tasks."""
+    """A user object cannot be serialized for shipping to the tasks."""
 
 
 class TypeMismatchError(ProgramError, TypeError):
-    """A record does not have the type that was declared for it (a TypeError too, as in PyFlink)."""
+    """A record does not match its declared type. Also a `TypeError`, as in PyFlink."""
 
 
 class ArgumentTypeError(ProgramError, TypeError):
-    """An argument of an API call is of the wrong kind (a TypeError too, as in PyFlink)."""
+    """An API argument has the wrong type. Also a `TypeError`, as in PyFlink."""
 
 
 def check_argument(value: object, *kinds: type, hint: str | None = None) -> None:
-    """See that an argument of an API call is of one of some classes; the first is named.
+    """Check that an API argument is an instance of one of the classes in `kinds`.
 
     Raises:
-        ArgumentTypeError: it is not.
+        ArgumentTypeError: If the check fails. The message names only the first class.
     """
     if not isinstance(value, kinds):
         name = kinds[0].__name__
@@ -129,18 +130,18 @@ def check_argument(value: object, *kinds: type, hint: str | None = None) -> None
 
 
 class SqlError(ProgramError):
-    """A statement of SQL cannot be understood or carried out."""
+    """A SQL statement is invalid or cannot be executed."""
 
 
 class JobError(FlowyarnError):
-    """A job did not end as it should."""
+    """A job did not finish successfully."""
 
 
 class JobFailedError(JobError):
     """A job failed.
 
-    `cause_traceback` is the user's own traceback from the task that failed, or None where no user
-    code was involved (a lost process, say); `task` names that task.
+    `task` is the name of the failed task. `cause_traceback` is the traceback of the user code in
+    that task, or None if no user code was involved, for example when a process was lost.
     """
 
     def __init__(
@@ -168,11 +169,11 @@ class JobFailedError(JobError):
         hint: str,
         traceback: str,
     ) -> JobFailedError:
-        """The error of a job from what its cluster tells of the failure; "" is unknown."""
-        what = ": ".join(part for part in (error_class, message) if part)
-        place = f" in {task}" if task else ""
+        """Create the error from a cluster's failure report. Empty strings mean unknown."""
+        cause = ": ".join(part for part in (error_class, message) if part)
+        location = f" in {task}" if task else ""
         return cls(
-            f"job {job_id} failed{place}: {what}",
+            f"job {job_id} failed{location}: {cause}",
             detail=f"{detail}\n{traceback}".strip() or None,
             hint=hint or None,
             cause_traceback=traceback or None,
@@ -181,71 +182,74 @@ class JobFailedError(JobError):
 
 
 class JobCancelledError(JobError):
-    """A job was cancelled while somebody waited for its result."""
+    """A job was cancelled while a client was waiting for its result."""
 
 
 class JobSuspendedError(JobCancelledError):
-    """A job ended with what it lived in (its cluster, say), and nobody wanted that."""
+    """A job ended without being cancelled because its host, such as its cluster, shut down."""
 
     @classmethod
     def because(cls, job_id: str, why: str, hint: str) -> JobSuspendedError:
-        """The error of a job from what its cluster tells; "" is unknown."""
+        """Create the error from the reason a cluster reported. Empty strings mean unknown."""
         reason = f": {why}" if why else ""
         return cls(f"job {job_id} was suspended{reason}", hint=hint or None)
 
 
 class JobNotFoundError(JobError):
-    """The cluster knows no job of that id."""
+    """The cluster has no job with the specified ID."""
 
 
 class ClusterError(FlowyarnError):
-    """A cluster cannot be reached, or refuses what was asked."""
+    """A cluster is unreachable or rejected a request."""
 
 
 class ClusterUnreachableError(ClusterError):
-    """Nobody answers at a cluster's address."""
+    """The cluster does not respond at its address."""
 
 
 class NoResourceError(ClusterError):
-    """Slots, memory or containers that a job needs are not to be had."""
+    """The slots, memory or containers that a job needs are unavailable."""
 
 
 class AuthenticationError(ClusterError):
-    """A peer did not prove that it belongs to this cluster."""
+    """A peer failed to authenticate as a member of this cluster."""
 
 
 class InputError(FlowyarnError):
-    """A source cannot read what it was given."""
+    """A source cannot read its input."""
 
 
 class InputLostError(InputError):
-    """What a source has yet to read is gone for good: only a new start of the job helps."""
+    """Input that a source has not read yet is permanently lost, so the job cannot recover.
+
+    The job must be started from scratch.
+    """
 
     suppresses_restarts = True
 
 
 class OutputError(FlowyarnError):
-    """A sink cannot write what or where it was told to."""
+    """A sink cannot write a record or cannot write to its target."""
 
 
 class OutputTargetError(OutputError):
-    """A sink cannot write where it was told to, however often it tries."""
+    """A sink cannot write to its target, and retrying will not help."""
 
     suppresses_restarts = True
 
 
 class ServiceError(FlowyarnError):
-    """A server that a job asks about its records, a schema registry say, does not answer."""
+    """An external service that a job queries, such as a schema registry, does not respond."""
 
 
 class StateError(FlowyarnError):
-    """State was used against its rules, or does not fit the program."""
+    """State was used incorrectly or is incompatible with the program."""
 
     suppresses_restarts = True
 
 
 class TaskCancelled(BaseException):
-    """Raised inside user code to end it when its task is cancelled.
+    """Raised inside user code to interrupt it when its task is cancelled.
 
-    A BaseException, so that a user's `except Exception` does not swallow it.
+    This class extends `BaseException` so that `except Exception` in user code does not swallow it.
     """

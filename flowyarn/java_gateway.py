@@ -1,4 +1,4 @@
-"""`pyflink.java_gateway`: programs that import it run as long as they do not use it."""
+"""Stub for `pyflink.java_gateway`, so that programs that only import it still run."""
 
 from __future__ import annotations
 
@@ -8,9 +8,9 @@ from flowyarn.util.java_names import no_jvm
 
 
 def get_gateway() -> NoReturn:
-    """Refused.
+    """Raise an error, because flowyarn has no JVM gateway.
 
     Raises:
-        NoJvmError: always.
+        NoJvmError: Always.
     """
     raise no_jvm("get_gateway()")

@@ -1,6 +1,6 @@
-"""What is said when a program imports something of PyFlink's that flowyarn does not have.
+"""Import error messages for PyFlink modules and names that flowyarn does not provide.
 
-Python would say that there is no such module, and leave it open whether the name is wrong.
+Python's default message does not distinguish an unsupported feature from a misspelled name.
 """
 
 from __future__ import annotations
@@ -12,9 +12,9 @@ from typing import Final, NoReturn
 
 _CONNECTORS: Final = "flowyarn.datastream.connectors."
 
-#: Parts of the names of PyFlink's connectors that are missing here -> the systems they connect to.
-#: They match modules and classes, since programs for PyFlink 1.15 and earlier import classes from
-#: the package.
+#: Maps name fragments of unsupported PyFlink connectors to the systems they connect to. The
+#: fragments match both modules and classes, because programs for PyFlink 1.15 and earlier import
+#: classes directly from the package.
 _ABSENT_CONNECTORS: Final = {
     "cassandra": "Cassandra",
     "kinesis": "Kinesis",
@@ -23,7 +23,7 @@ _ABSENT_CONNECTORS: Final = {
     "rmq": "RabbitMQ",
 }
 
-#: Patterns of full names, without `flowyarn.` in front -> what to write instead.
+#: Maps patterns of qualified names, without the `flowyarn.` prefix, to suggested alternatives.
 _INSTEAD: Final = {
     r"datastream\.connectors\.(?i:mongo).*": "MongoDB is in the package flowyarn-mongodb",
     r"datastream\.data_stream\._get_\w+_operator": "call map, flat_map or process of the stream",
@@ -46,32 +46,35 @@ _INSTEAD: Final = {
 
 
 def _instead(name: str) -> str | None:
-    own = name.removeprefix("flowyarn.")
-    found = [advice for pattern, advice in _INSTEAD.items() if re.fullmatch(pattern, own)]
-    return f"{name} is not there: {found[0]}" if found else None
+    relative_name = name.removeprefix("flowyarn.")
+    suggestions = [
+        advice for pattern, advice in _INSTEAD.items() if re.fullmatch(pattern, relative_name)
+    ]
+    return f"{name} is not there: {suggestions[0]}" if suggestions else None
 
 
 def no_attribute(module: str, name: str) -> NoReturn:
-    """Fail for a name that a module does not have; for its `__getattr__`.
+    """Raise the error for a missing module attribute. Called from a module's `__getattr__`.
 
     Raises:
-        ImportError: PyFlink has it. `from ... import` would not show the text of an AttributeError.
-        AttributeError: nothing is known of it.
+        ImportError: If the name is a known PyFlink name. `from ... import` would discard the
+            message of an `AttributeError`.
+        AttributeError: If the name is unknown.
     """
-    why = _instead(f"{module}.{name}")
-    if why is not None:
-        raise ImportError(why)
+    message = _instead(f"{module}.{name}")
+    if message is not None:
+        raise ImportError(message)
     raise AttributeError(f"module {module!r} has no attribute {name!r}")
 
 
 def explanation(name: str) -> str | None:
-    """Why there is no module (or name of a package) `name`; None where nothing is known of it."""
-    if name.startswith("flowyarn.") and (why := _instead(name)) is not None:
-        return why
+    """Return the reason that a module or package member is missing, or None if unknown."""
+    if name.startswith("flowyarn.") and (message := _instead(name)) is not None:
+        return message
     if name.startswith(_CONNECTORS):
-        wanted = name.removeprefix(_CONNECTORS).lower()
-        peers = (peer for word, peer in _ABSENT_CONNECTORS.items() if word in wanted)
-        return next((f"flowyarn has no connector to {peer} yet" for peer in peers), None)
+        connector_name = name.removeprefix(_CONNECTORS).lower()
+        systems = (peer for word, peer in _ABSENT_CONNECTORS.items() if word in connector_name)
+        return next((f"flowyarn has no connector to {peer} yet" for peer in systems), None)
     if name.startswith("flowyarn.table."):
         return (
             f"{name} is not there: of PyFlink's Table API flowyarn has the environments, tables, "
@@ -81,22 +84,22 @@ def explanation(name: str) -> str | None:
 
 
 class MissingFinder:
-    """Asked for a module when nobody else has found it."""
+    """A meta path finder that runs after all other finders have failed to find a module."""
 
     @staticmethod
     def find_spec(name: str, path: Sequence[str] | None = None, target: object = None) -> None:
-        """Say what is known of it.
+        """Raise a descriptive error if the module is known to be unsupported.
 
         Raises:
-            ModuleNotFoundError: with an explanation.
+            ModuleNotFoundError: If there is an explanation for the missing module.
         """
-        why = explanation(name)
-        if why is not None:
-            # The exception gets no `name`: otherwise `from package import name` would replace it by
-            # a general one.
-            raise ModuleNotFoundError(why)
+        message = explanation(name)
+        if message is not None:
+            # Do not set `name` on the exception. Otherwise, `from package import name` would
+            # replace the exception with a generic error.
+            raise ModuleNotFoundError(message)
 
 
 def explain_missing() -> None:
-    """From now on, imports that fail for want of something of PyFlink's say so."""
+    """Install the import hook that explains failed imports of unsupported PyFlink modules."""
     sys.meta_path.append(MissingFinder)

@@ -1,7 +1,7 @@
-"""`import pyflink` gives flowyarn: programs that were written for PyFlink run as they are.
+"""Import hook that resolves `pyflink` to flowyarn, so that PyFlink programs run unchanged.
 
-`flow run` and the processes of jobs have it so, whether PyFlink is installed or not. What `python`
-itself starts is left alone: there PyFlink may be meant.
+`flow run` and job processes install the hook whether or not PyFlink is installed. Programs started
+directly with `python` are not affected, because they may need the real PyFlink.
 """
 
 from __future__ import annotations
@@ -21,10 +21,10 @@ _OURS: Final = "flowyarn"
 
 
 class PyFlinkNames(MetaPathFinder, Loader):
-    """Finds flowyarn's modules by PyFlink's names. They are the same objects, not copies.
+    """Resolves PyFlink module names to the corresponding flowyarn module objects, not copies.
 
     Args:
-        announces: the first import is told on standard error.
+        announces: Whether to print a notice to standard error on the first import.
     """
 
     def __init__(self, announces: bool = False) -> None:
@@ -34,14 +34,15 @@ class PyFlinkNames(MetaPathFinder, Loader):
     def find_spec(
         self, name: str, path: Sequence[str] | None = None, target: ModuleType | None = None
     ) -> ModuleSpec | None:
-        """A module of PyFlink's; all others are found elsewhere."""
+        """Return a spec for a `pyflink` module, or None for any other module."""
         return ModuleSpec(name, self) if name.partition(".")[0] == _NAME else None
 
     def create_module(self, spec: ModuleSpec) -> ModuleType:
-        """The module of the same name here.
+        """Import and return the corresponding flowyarn module.
 
         Raises:
-            ModuleNotFoundError: there is none; it says why, where that is known.
+            ModuleNotFoundError: If there is no such module. The message includes the reason, if
+                known.
         """
         name = _OURS + spec.name.removeprefix(_NAME)
         try:
@@ -57,17 +58,20 @@ class PyFlinkNames(MetaPathFinder, Loader):
         return module
 
     def exec_module(self, module: ModuleType) -> None:
-        """Nothing is executed again; the import system has put its own spec into the module."""
+        """Restore the module's original spec, which the import system has overwritten.
+
+        The module is not executed again.
+        """
         assert module.__spec__ is not None, "the import system has just set it"
         module.__spec__ = self._specs.pop(module.__spec__.name)
 
 
 def stand_in_for_pyflink(*, announces: bool = False) -> None:
-    """From now on, this process has flowyarn where PyFlink is imported."""
+    """Redirect subsequent `pyflink` imports in this process to flowyarn."""
     if not stands_in_for_pyflink():
         sys.meta_path.insert(0, PyFlinkNames(announces))
 
 
 def stands_in_for_pyflink() -> bool:
-    """Whether this process has flowyarn where PyFlink is imported."""
+    """Return whether `pyflink` imports in this process are redirected to flowyarn."""
     return any(isinstance(finder, PyFlinkNames) for finder in sys.meta_path)

@@ -1,3 +1,3 @@
-"""The one place that says which flowyarn this is."""
+"""The single source of the flowyarn version number."""
 
 __version__ = "0.1.0"

@@ -1,4 +1,4 @@
-"""What holds for all tests."""
+"""Settings and fixtures shared by all tests."""
 
 from __future__ import annotations
 
@@ -14,10 +14,12 @@ from run_directory import scratch_directory
 
 pytest_plugins = ["server_pool", "suites"]
 
-# A shell that starts pytest in the background has it ignore Ctrl-C, and so all that tests start.
+# A shell ignores SIGINT for a pytest run in the background, and processes that tests start would
+# inherit that. Restore the default handler.
 signal.signal(signal.SIGINT, signal.default_int_handler)
 
-# How long an example takes says how busy the machine is; `timeout` in pyproject.toml is the limit.
+# Disable deadlines: the duration of an example depends on machine load. The `timeout` in
+# pyproject.toml still applies.
 settings.register_profile("random", deadline=None, derandomize=False)
 # By default every run uses the same examples, so that a failure is caused by a change in the code.
 settings.register_profile("flowyarn", deadline=None, derandomize=True)
@@ -26,11 +28,13 @@ settings.load_profile("flowyarn")
 
 @pytest.fixture(scope="session", autouse=True)
 def temporary_directory() -> Iterator[None]:
-    """A temporary directory of the run's own, and a run directory in it: else `flow` would find the
-    session on YARN, perhaps ended, that whoever runs the tests has started. Its name is short: Unix
-    sockets lie below it.
+    """Use a private temporary directory and run directory for this test run.
+
+    Otherwise `flow` would find a YARN session, possibly a finished one, that the developer started.
+    The path is short because Unix sockets are created under it.
     """
-    multiprocessing.util.get_temp_dir()  # its own goes when this process does, after ours
+    # create it outside ours, since it is removed later, at exit
+    multiprocessing.util.get_temp_dir()
     directory = scratch_directory()
     with pytest.MonkeyPatch.context() as patch:
         patch.setenv("TMPDIR", str(directory))

@@ -1,4 +1,4 @@
-"""The workloads on Bytewax: bytewax_peer.py WORKLOAD FILE."""
+"""The benchmark workloads on Bytewax. Usage: bytewax_peer.py WORKLOAD FILE."""
 
 import sys
 from datetime import timedelta

@@ -1,4 +1,7 @@
-"""W2 in DuckDB, one thread, the final answer alone: duckdb_peer.py w2 FILE."""
+"""W2 in single-threaded DuckDB, computing only the final result.
+
+Usage: duckdb_peer.py w2 FILE
+"""
 
 import sys
 

@@ -1,4 +1,4 @@
-"""json_window.py on PyFlink's thread mode: the same program, only its imports changed."""
+"""Run json_window.py in PyFlink's thread mode, with only its imports changed."""
 
 import runpy
 import sys

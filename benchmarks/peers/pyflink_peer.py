@@ -1,4 +1,6 @@
-"""The workloads on PyFlink's thread mode: pyflink_peer.py WORKLOAD FILE [PARALLELISM].
+"""Benchmark workloads for PyFlink's thread mode.
+
+Usage: pyflink_peer.py WORKLOAD FILE [PARALLELISM]
 
 flowyarn runs the same functions with only the import changed (see benchmarks/workloads.py).
 """
@@ -42,7 +44,7 @@ def main():
     env.set_parallelism(int(sys.argv[3]) if len(sys.argv) > 3 else 1)
     source = FileSource.for_record_stream_format(StreamFormat.text_line_format(), path).build()
     lines = env.from_source(source, WatermarkStrategy.no_watermarks(), "lines")
-    # A filter that lets nothing pass is the nearest to a discarding sink that needs no jar.
+    # A filter that drops every record is the closest thing to a discarding sink without a JAR.
     results = {"w1": word_count, "w3": readings}[workload](lines)
     results.filter(lambda _: False).print()
     env.execute(workload)

@@ -1,1 +1,1 @@
-"""The engine of flowyarn: what runs. It never knows that a command line exists."""
+"""The flowyarn runtime engine. It does not depend on the command-line interface."""

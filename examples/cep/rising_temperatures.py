@@ -1,8 +1,7 @@
-"""Patterns: three temperatures of a sensor, each higher than the one before, within 20 seconds.
+"""CEP: detect three rising temperatures from one sensor within 20 seconds.
 
-A pattern names the events that make a match, and says how they follow each other. Here one name
-stands for three events; readings that are not higher may be in between (`consecutive()` would not
-allow that).
+A pattern names the events of a match and defines their order. Here, the name "rising" matches three
+events. Readings that are not higher may occur between these events, unless you add `consecutive()`.
 """
 
 from pathlib import Path
@@ -21,20 +20,20 @@ def parse(line):
 
 
 class ReadingTime(TimestampAssigner):
-    """When a reading was taken: its second field, in ms."""
+    """Uses the reading's second field as its timestamp, in milliseconds."""
 
     def extract_timestamp(self, value, record_timestamp):
         return value[1]
 
 
 def higher(reading, ctx):
-    """A condition that takes a context knows what the match has so far."""
+    """Compare a reading with the previous event of the partial match, which `ctx` provides."""
     so_far = ctx.get_events_for_pattern("rising")
     return not so_far or reading[2] > so_far[-1][2]
 
 
 def describe(match):
-    """A match has the events of each name, in order."""
+    """Format a match, which maps each pattern name to its events in order."""
     readings = match["rising"]
     seconds = (readings[-1][1] - readings[0][1]) / 1000
     temperatures = " < ".join(str(temperature) for _, _, temperature in readings)
@@ -50,7 +49,7 @@ def main():
         .assign_timestamps_and_watermarks(in_order.with_timestamp_assigner(ReadingTime()))
     )
 
-    # No reading is in two alerts: after a match, the search goes on behind it.
+    # Resume matching after the last event of a match, so that no reading is in two alerts.
     skip = AfterMatchSkipStrategy.skip_past_last_event()
     rising = Pattern.begin("rising", skip).where(higher).times(3).within(Time.seconds(20))
 

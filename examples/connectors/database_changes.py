@@ -1,12 +1,12 @@
-"""What each customer has ordered, by a table of PostgreSQL, and how that changes with it.
+"""Change data capture: maintain order totals per customer from a PostgreSQL table.
 
-Needs a PostgreSQL. One for trying things out starts on this machine by
+Requires PostgreSQL. To start a local test server:
 
     scripts/services start postgresql
-    eval "$(scripts/services env postgresql)"      # its password: POSTGRESQL_PASSWORD
+    eval "$(scripts/services env postgresql)"      # sets POSTGRESQL_PASSWORD
 
-Change the table `orders` while this runs: the sums follow. Ctrl-C ends it. With --once it shows the
-sums as they are, and ends.
+Modify the `orders` table while the job runs to see the totals update. Press Ctrl-C to stop. With
+--once, the program prints the current totals and exits.
 """
 
 import argparse

@@ -1,10 +1,10 @@
-"""Sensor readings to an Elasticsearch index, each a document.
+"""Write sensor readings to an Elasticsearch index, one document per reading.
 
-Needs Elasticsearch. A server for trying things out starts on this machine (it needs Java) by
+Requires Elasticsearch. To start a local test server (requires Java):
 
     scripts/services start elasticsearch
 
-After the program has run, this shows the warmest readings:
+After running the program, query the highest temperatures:
 
     curl 'localhost:19200/sensor/_search?pretty&sort=temperature:desc&size=3'
 """
@@ -30,8 +30,8 @@ def main():
     env = StreamExecutionEnvironment.get_execution_environment()
     env.set_parallelism(1)
 
-    # A dict is a document. The field `key` becomes its id, so that a reading which is written a
-    # second time, by a job that has recovered or is started again, is still there once.
+    # Each dict becomes a document whose ID is the `key` field. Writing a reading again after a
+    # recovery or a rerun therefore does not create a duplicate.
     env.read_text_file(str(SENSORS)).map(document).sink_to(
         Elasticsearch7SinkBuilder()
         .set_hosts(options.host)

@@ -1,4 +1,4 @@
-"""Sensor readings to Parquet files, a directory for each sensor, few files rather than many.
+"""Write sensor readings to compacted Parquet files, with one directory per sensor.
 
 python examples/connectors/file_sink.py --output /tmp/readings
 python -c 'import pyarrow.dataset as d; print(d.dataset("/tmp/readings").to_table())'
@@ -27,7 +27,7 @@ READING = Types.ROW_NAMED(
 
 
 class BySensor(BucketAssigner):
-    """Readings of sensor_1 go to the directory `sensor_1`."""
+    """Assigns each reading to a directory named after its sensor, such as `sensor_1`."""
 
     def get_bucket_id(self, element, processing_time_ms):
         return element[0]
@@ -45,8 +45,8 @@ def main():
     )
     options = parser.parse_args()
 
-    # Each subtask completes a file for each sensor at every checkpoint. They stay hidden until
-    # there are ten checkpoints of them, or 128 MiB; then one file is made of them.
+    # Each subtask finishes one file per sensor at every checkpoint. The files stay hidden until
+    # they span ten checkpoints or reach 128 MiB, and are then compacted into one file.
     strategy = (
         FileCompactStrategy.builder()
         .enable_compaction_on_checkpoint(10)
@@ -63,7 +63,7 @@ def main():
 
     env = StreamExecutionEnvironment.get_execution_environment()
     env.set_parallelism(2)
-    env.enable_checkpointing(1000)  # each reading is in the files once, whatever fails
+    env.enable_checkpointing(1000)  # for exactly-once output
     source = FileSource.for_record_stream_format(StreamFormat.text_line_format(), str(SENSORS))
     lines = env.from_source(source.build(), WatermarkStrategy.no_watermarks(), "lines")
     lines.rebalance().map(parse, output_type=READING).sink_to(sink)

@@ -1,14 +1,14 @@
-"""Sensor readings of the past from a file, then new ones from Kafka: one stream.
+"""Hybrid source: read historical readings from a file, then new readings from Kafka.
 
-Needs a broker. One for trying things out starts on this machine (with Java and Maven) by
+Requires a Kafka broker. To start a local test broker (requires Java and Maven):
 
     scripts/services start kafka
 
-and this program writes the new readings before it reads them:
+Pass --fill to write the new readings to Kafka before the job starts:
 
     python examples/connectors/hybrid_source.py --fill
 
-With --follow it does not end, but waits for further readings. Stop it with Ctrl-C.
+With --follow, the job keeps waiting for more readings. Press Ctrl-C to stop.
 """
 
 import argparse
@@ -34,7 +34,7 @@ def main():
     if options.fill:
         fill(options.servers)
 
-    # Both give the same kind of record, a line: sensor_1,1547718199000,35.8
+    # Both sources emit the same record type, a line such as sensor_1,1547718199000,35.8
     past = FileSource.for_record_stream_format(StreamFormat.text_line_format(), str(SENSORS))
     new = (
         KafkaSource.builder()
@@ -44,12 +44,12 @@ def main():
         .set_value_only_deserializer(SimpleStringSchema())
     )
     if not options.follow:
-        new.set_bounded(KafkaOffsetsInitializer.latest())  # what is there now, then end
+        new.set_bounded(KafkaOffsetsInitializer.latest())  # stop at the current end offsets
     source = HybridSource.builder(past.build()).add_source(new.build()).build()
 
     env = StreamExecutionEnvironment.get_execution_environment()
     env.set_parallelism(1)
-    env.enable_checkpointing(1000)  # a job that fails goes on in the source where it was
+    env.enable_checkpointing(1000)  # after a failure, resume from the checkpointed position
     event_time = WatermarkStrategy.for_monotonous_timestamps().with_timestamp_assigner(
         lambda line, _: int(line.split(",")[1])
     )
@@ -66,11 +66,11 @@ def main():
 
 
 def fill(servers):
-    """Write the readings of the file again, a day later."""
+    """Write the file's readings to Kafka with their timestamps shifted by one day."""
     from confluent_kafka import Producer
     from confluent_kafka.admin import AdminClient, NewTopic
 
-    admin = AdminClient({"bootstrap.servers": servers, "log_level": 4})  # warnings, and worse
+    admin = AdminClient({"bootstrap.servers": servers, "log_level": 4})  # warnings and errors
     if TOPIC not in admin.list_topics(timeout=10).topics:
         admin.create_topics([NewTopic(TOPIC, num_partitions=1)])[TOPIC].result()
     producer = Producer({"bootstrap.servers": servers})

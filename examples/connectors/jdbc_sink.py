@@ -1,12 +1,12 @@
-"""Sensor readings to a database: the last temperature of each sensor, in a row of its own.
+"""Upsert the latest temperature of each sensor into a database, one row per sensor.
 
-Needs a MariaDB. One for trying things out starts on this machine by
+Requires MariaDB. To start a local test server:
 
     scripts/services start mariadb
-    eval "$(scripts/services env mariadb)"      # its password: MARIADB_PASSWORD
+    eval "$(scripts/services env mariadb)"      # sets MARIADB_PASSWORD
 
-The statement inserts a row, or changes the one that is there. So it does not matter if a reading is
-written twice after a failure: the table is the same.
+The statement inserts a row or updates the existing row. Because it is idempotent, writing a reading
+twice after a failure does not affect the result.
 """
 
 import argparse
@@ -30,7 +30,7 @@ UPSERT = """
     INSERT INTO sensor_temp (id, at, temperature) VALUES (?, ?, ?)
     ON DUPLICATE KEY UPDATE at = VALUES(at), temperature = VALUES(temperature)
 """
-READING = Types.ROW([Types.STRING(), Types.LONG(), Types.DOUBLE()])  # one type for each ?
+READING = Types.ROW([Types.STRING(), Types.LONG(), Types.DOUBLE()])  # one type per placeholder
 
 
 def main():
@@ -49,7 +49,7 @@ def main():
     )
 
     env = StreamExecutionEnvironment.get_execution_environment()
-    env.enable_checkpointing(1000)  # at each one, all readings before it are in the table
+    env.enable_checkpointing(1000)  # each checkpoint flushes all earlier readings to the table
 
     lines = env.from_source(
         FileSource.for_record_stream_format(StreamFormat.text_line_format(), str(SENSORS)).build(),
@@ -57,15 +57,15 @@ def main():
         "sensor.txt",
     )
     readings = lines.map(reading, output_type=READING)
-    # One subtask writes the readings of one sensor, so they stay in their order.
+    # Key by sensor so that one subtask writes all readings of a sensor in order.
     readings.key_by(lambda row: row[0]).add_sink(
         JdbcSink.sink(
             UPSERT,
             READING,
             connection,
             JdbcExecutionOptions.builder()
-            .with_batch_size(1000)  # so many go to the database together,
-            .with_batch_interval_ms(200)  # or what there is after a fifth of a second
+            .with_batch_size(1000)  # flush after 1000 rows
+            .with_batch_interval_ms(200)  # or after 200 ms
             .with_max_retries(5)
             .build(),
         )

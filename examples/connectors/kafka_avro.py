@@ -1,12 +1,12 @@
-"""Readings in Avro, whose schemas a registry keeps; written with an old one, read with a new one.
+"""Avro schema evolution: write with an old schema and read with a new schema.
 
-Needs a broker, and a schema registry: Confluent's, or one that speaks like it. Both start on this
-machine (with Java and Maven) by
+Requires a Kafka broker and a Confluent-compatible schema registry. To start both locally (requires
+Java and Maven):
 
     scripts/services start kafka
     scripts/services start registry
 
-and `pip install 'flowyarn[kafka,schema-registry]'` has what Python needs.
+Install the Python dependencies with `pip install 'flowyarn[kafka,schema-registry]'`.
 """
 
 import argparse
@@ -35,7 +35,7 @@ OLD = """{"type": "record", "name": "Reading", "fields": [
     {"name": "id", "type": "string"},
     {"name": "temperature", "type": "float"}
 ]}"""
-# A better thermometer, and a new field: in what was written before, it has its default.
+# Widens `temperature` to double and adds `unit`, which takes its default value in old records.
 NEW = """{"type": "record", "name": "Reading", "fields": [
     {"name": "id", "type": "string"},
     {"name": "temperature", "type": "double"},
@@ -54,7 +54,7 @@ def main():
 
 
 def write(servers, registry):
-    """Readings with the old schema, which is registered with the first of them."""
+    """Write readings with the old schema, which is registered on the first record."""
     env = StreamExecutionEnvironment.get_execution_environment()
     lines = env.from_source(
         FileSource.for_record_stream_format(StreamFormat.text_line_format(), str(SENSORS)).build(),
@@ -84,7 +84,7 @@ def reading(line):
 
 
 def read(servers, registry):
-    """All readings, as dicts with the fields of the new schema."""
+    """Read all readings as dicts with the fields of the new schema, and print them."""
     env = StreamExecutionEnvironment.get_execution_environment()
     source = (
         KafkaSource.builder()
@@ -99,14 +99,16 @@ def read(servers, registry):
         .build()
     )
     readings = env.from_source(source, WatermarkStrategy.no_watermarks(), TOPIC)
-    readings.map(lambda one: f"{one['id']}: {one['temperature']:.1f} {one['unit']}").print()
+    readings.map(
+        lambda record: f"{record['id']}: {record['temperature']:.1f} {record['unit']}"
+    ).print()
     env.execute("read readings")
 
 
 def make_topic(servers):
     from confluent_kafka.admin import AdminClient, NewTopic
 
-    admin = AdminClient({"bootstrap.servers": servers, "log_level": 4})  # warnings, and worse
+    admin = AdminClient({"bootstrap.servers": servers, "log_level": 4})  # warnings and errors
     if TOPIC not in admin.list_topics(timeout=10).topics:
         admin.create_topics([NewTopic(TOPIC, num_partitions=1)])[TOPIC].result()
 

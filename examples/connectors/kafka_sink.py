@@ -1,11 +1,11 @@
-"""Sensor readings to Kafka: those above a temperature, as JSON, each exactly once.
+"""Write sensor readings above a temperature threshold to Kafka as JSON, exactly once.
 
-Needs a broker. One for trying things out starts on this machine (with Java and Maven) by
+Requires a Kafka broker. To start a local test broker (requires Java and Maven):
 
     scripts/services start kafka
 
-What is written can be seen while the job runs, and after each checkpoint, by any consumer that
-reads committed records only (`isolation.level=read_committed`).
+While the job runs, consumers with `isolation.level=read_committed` see new records after each
+checkpoint.
 """
 
 import argparse
@@ -25,7 +25,7 @@ READING = Types.ROW_NAMED(
 
 
 class Sensor(SimpleStringSchema):
-    """The key: readings of one sensor are in one partition, and stay in their order."""
+    """Uses the sensor ID as the key, so a sensor's readings stay in order in one partition."""
 
     def serialize(self, element):
         return element.id.encode()
@@ -40,7 +40,7 @@ def main():
 
     env = StreamExecutionEnvironment.get_execution_environment()
     env.set_parallelism(1)
-    env.enable_checkpointing(1000)  # each one commits what was written since the last
+    env.enable_checkpointing(1000)  # each checkpoint commits the pending records
 
     lines = env.from_source(
         FileSource.for_record_stream_format(StreamFormat.text_line_format(), str(SENSORS)).build(),
@@ -52,7 +52,7 @@ def main():
         KafkaSink.builder()
         .set_bootstrap_servers(options.servers)
         .set_delivery_guarantee(DeliveryGuarantee.EXACTLY_ONCE)
-        .set_transactional_id_prefix("hot")  # no other job may use the same
+        .set_transactional_id_prefix("hot")  # must be unique to this job
         .set_record_serializer(
             KafkaRecordSerializationSchema.builder()
             .set_topic("hot")
@@ -75,7 +75,7 @@ def reading(line):
 def make_topic(servers):
     from confluent_kafka.admin import AdminClient, NewTopic
 
-    admin = AdminClient({"bootstrap.servers": servers, "log_level": 4})  # warnings, and worse
+    admin = AdminClient({"bootstrap.servers": servers, "log_level": 4})  # warnings and errors
     if "hot" not in admin.list_topics(timeout=10).topics:
         admin.create_topics([NewTopic("hot", num_partitions=2)])["hot"].result()
 

@@ -1,14 +1,14 @@
-"""Sensor readings from Kafka: the highest temperature of each sensor in every 5 seconds.
+"""Read from Kafka and compute each sensor's highest temperature per 5-second window.
 
-Needs a broker. One for trying things out starts on this machine (with Java and Maven) by
+Requires a Kafka broker. To start a local test broker (requires Java and Maven):
 
     scripts/services start kafka
 
-and this program fills the topic `sensors` before it reads it:
+Pass --fill to write readings to the `sensors` topic before the job starts:
 
     python examples/connectors/kafka_source.py --fill
 
-With --follow it does not end, but waits for further readings. Stop it with Ctrl-C.
+With --follow, the job keeps waiting for more readings. Press Ctrl-C to stop.
 """
 
 import argparse
@@ -33,7 +33,7 @@ def main():
     if options.fill:
         fill(options.servers)
 
-    # What a message looks like: {"id": "sensor_1", "at": 1547718199000, "temperature": 35.8}
+    # Example message: {"id": "sensor_1", "at": 1547718199000, "temperature": 35.8}
     reading = Types.ROW_NAMED(
         ["id", "at", "temperature"], [Types.STRING(), Types.LONG(), Types.DOUBLE()]
     )
@@ -41,21 +41,21 @@ def main():
         KafkaSource.builder()
         .set_bootstrap_servers(options.servers)
         .set_topics("sensors")
-        .set_group_id("hottest")  # for those who watch how far the job is
+        .set_group_id("hottest")  # lets monitoring tools track consumer lag
         .set_starting_offsets(KafkaOffsetsInitializer.earliest())
         .set_value_only_deserializer(
             JsonRowDeserializationSchema.builder().type_info(reading).build()
         )
     )
     if not options.follow:
-        builder.set_bounded(KafkaOffsetsInitializer.latest())  # what is there now, then end
+        builder.set_bounded(KafkaOffsetsInitializer.latest())  # stop at the current end offsets
 
     env = StreamExecutionEnvironment.get_execution_environment()
     env.set_parallelism(1)
-    env.enable_checkpointing(1000)  # whatever fails, each reading counts once
+    env.enable_checkpointing(1000)  # for exactly-once state
 
-    # Event time is made in the source, partition by partition: none makes another one late. A
-    # partition that is silent for 10 seconds is not waited for.
+    # The source generates watermarks per partition, so a fast partition does not make the records
+    # of a slow partition late. A partition with no records for 10 seconds is marked idle.
     event_time = (
         WatermarkStrategy.for_bounded_out_of_orderness(Duration.of_seconds(2))
         .with_timestamp_assigner(lambda row, _: row.at)
@@ -73,11 +73,11 @@ def main():
 
 
 def fill(servers):
-    """Write the readings of a file to the topic, which is made if it is not there."""
+    """Write the file's readings to the topic, creating the topic if necessary."""
     from confluent_kafka import Producer
     from confluent_kafka.admin import AdminClient, NewTopic
 
-    admin = AdminClient({"bootstrap.servers": servers, "log_level": 4})  # warnings, and worse
+    admin = AdminClient({"bootstrap.servers": servers, "log_level": 4})  # warnings and errors
     if "sensors" not in admin.list_topics(timeout=10).topics:
         admin.create_topics([NewTopic("sensors", num_partitions=2)])["sensors"].result()
     producer = Producer({"bootstrap.servers": servers})

@@ -1,11 +1,13 @@
-"""Readings go from Kafka to an Iceberg table, exactly once; then DuckDB queries that table.
+"""Copy readings from Kafka to an Iceberg table exactly once, then query it with DuckDB.
 
-Needs a broker, which starts on this machine (with Java and Maven) by
+Requires a Kafka broker. To start a local broker (requires Java and Maven):
 
     scripts/services start kafka
 
-and `pip install 'flowyarn[kafka,iceberg]' duckdb`. The catalog is an SQLite file here; on a Hadoop
-cluster it is `'catalog-type' = 'hive'`. Without `scan.bounded.mode` the job never ends.
+Install the Python dependencies with `pip install 'flowyarn[kafka,iceberg]' duckdb`.
+
+This example stores the catalog in an SQLite file. On a Hadoop cluster, use `'catalog-type' =
+'hive'`. Without `scan.bounded.mode`, the job runs indefinitely.
 """
 
 import argparse
@@ -34,8 +36,8 @@ def main():
 
 
 def fill(servers, topic):
-    """A new topic, with a message for each line of sensor.txt."""
-    options = {"bootstrap.servers": servers, "log_level": 4}  # warnings, and worse
+    """Create the topic and write one message for each line of sensor.txt."""
+    options = {"bootstrap.servers": servers, "log_level": 4}  # warnings and errors
     admin = AdminClient(options)
     admin.create_topics([NewTopic(topic, num_partitions=1)])[topic].result()
     producer = Producer(options)
@@ -45,7 +47,7 @@ def fill(servers, topic):
 
 
 def copy(servers, topic, directory):
-    """The job: each checkpoint adds a snapshot to the table."""
+    """Run the copy job, which adds an Iceberg snapshot at each checkpoint."""
     tables = TableEnvironment.create(EnvironmentSettings.in_streaming_mode())
     tables.get_config().set("execution.checkpointing.interval", "1 min")
     tables.execute_sql(f"""
@@ -64,11 +66,11 @@ def copy(servers, topic, directory):
 
 
 def query(directory):
-    """Nothing of flowyarn's: pyiceberg finds the table, DuckDB computes."""
+    """Query the table without flowyarn, using PyIceberg and DuckDB."""
     catalog = load_catalog("lake", uri=f"sqlite:///{directory}/catalog.db")
     duckdb = catalog.load_table("plant.readings").scan().to_duckdb("readings")
-    found = duckdb.sql("SELECT sensor, count(*), max(temperature) FROM readings GROUP BY 1")
-    for sensor, count, highest in sorted(found.fetchall()):
+    result = duckdb.sql("SELECT sensor, count(*), max(temperature) FROM readings GROUP BY 1")
+    for sensor, count, highest in sorted(result.fetchall()):
         print(f"{sensor}: {count} readings, up to {highest}")
 
 

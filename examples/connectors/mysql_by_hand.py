@@ -1,13 +1,13 @@
-"""A sink written by hand: sensor readings to MySQL, by way of its own driver.
+"""Custom sink: write sensor readings to MySQL directly with the PyMySQL driver.
 
-This is how sinks are written where there is no connector: `open` connects, `invoke` gets each
-record, `close` cleans up. For databases there is one, which writes many records at a time:
-see jdbc_sink.py.
+Use this approach for systems that have no connector. `open` connects, `invoke` receives each
+record, and `close` cleans up. For databases, the JDBC connector writes records in batches (see
+jdbc_sink.py).
 
-Needs a MySQL or MariaDB. One for trying things out starts on this machine by
+Requires MySQL or MariaDB. To start a local test server:
 
     scripts/services start mariadb
-    eval "$(scripts/services env mariadb)"      # its password: MARIADB_PASSWORD
+    eval "$(scripts/services env mariadb)"      # sets MARIADB_PASSWORD
 """
 
 import argparse
@@ -23,10 +23,11 @@ SENSORS = Path(__file__).parent.parent / "data" / "sensor.txt"
 
 
 class SensorTable(RichSinkFunction):
-    """Keeps the last temperature of each sensor in a table."""
+    """Stores the latest temperature of each sensor in a table."""
 
     def __init__(self, **server):
-        # This object travels to the tasks. What cannot travel, as a connection, is made in `open`.
+        # This object is pickled and shipped to the tasks. Create anything that cannot be pickled,
+        # such as a connection, in `open`.
         self.server = server
 
     def open(self, runtime_context):
@@ -38,7 +39,7 @@ class SensorTable(RichSinkFunction):
         changed = self.cursor.execute(
             "UPDATE sensor_temp SET temperature = %s WHERE id = %s", (temperature, sensor)
         )
-        if not changed:  # nobody has heard of the sensor yet, or it says the same again
+        if not changed:  # the sensor is new, or its temperature is unchanged
             self.cursor.execute(
                 "INSERT IGNORE INTO sensor_temp (id, temperature) VALUES (%s, %s)",
                 (sensor, temperature),
@@ -66,7 +67,7 @@ def main():
 
     env = StreamExecutionEnvironment.get_execution_environment()
     readings = env.read_text_file(str(SENSORS)).map(reading)
-    readings.key_by(lambda one: one[0]).add_sink(SensorTable(**server))
+    readings.key_by(lambda record: record[0]).add_sink(SensorTable(**server))
     env.execute("sensors by hand")
 
 

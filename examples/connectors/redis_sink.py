@@ -1,13 +1,13 @@
-"""The last temperature of each sensor, in a Redis hash.
+"""Store the latest temperature of each sensor in a Redis hash.
 
-Needs Redis, and its client: pip install 'flowyarn[redis]'. A server for trying things out starts on
-this machine by
+Requires Redis and its client (`pip install 'flowyarn[redis]'`). To start a local test server:
 
     scripts/services start redis
-    eval "$(scripts/services env redis)"      # its password: REDIS_PASSWORD
+    eval "$(scripts/services env redis)"      # sets REDIS_PASSWORD
 
-After the program has run, `REDISCLI_AUTH=$REDIS_PASSWORD redis-cli -p 16379 hgetall
-sensor_temp` shows the hash.
+After running the program, print the hash:
+
+    REDISCLI_AUTH=$REDIS_PASSWORD redis-cli -p 16379 hgetall sensor_temp
 """
 
 import argparse
@@ -27,7 +27,7 @@ SENSORS = Path(__file__).parent.parent / "data" / "sensor.txt"
 
 
 class SensorTemperature(RedisMapper):
-    """Says what is written of a reading: HSET sensor_temp <sensor> <temperature>."""
+    """Maps a reading to the command `HSET sensor_temp <sensor> <temperature>`."""
 
     def get_command_description(self):
         return RedisCommandDescription(RedisCommand.HSET, "sensor_temp")
@@ -46,8 +46,8 @@ def main():
     options = parser.parse_args()
 
     env = StreamExecutionEnvironment.get_execution_environment()
-    # One subtask writes in the order of the file. With more, key the stream by sensor first: then
-    # all readings of a sensor are written by one.
+    # A single subtask preserves the order of the file. With a higher parallelism, key the stream by
+    # sensor first, so that the same subtask writes all readings of a sensor.
     env.set_parallelism(1)
 
     readings = env.read_text_file(str(SENSORS)).map(reading)

@@ -1,8 +1,8 @@
-"""What the shop's jobs share: who changes it changes both."""
+"""Code shared by the shop's two jobs. A change to this module affects both jobs."""
 
 PAGES = ("/", "/search", "/shoes", "/hats", "/order")
 
 
 def page_of(visit):
-    """The page of a visit, by its number."""
+    """Return the page for a visit number."""
     return PAGES[visit * 7 % 11 % len(PAGES)]

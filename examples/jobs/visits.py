@@ -1,4 +1,4 @@
-"""How often the pages of a shop were visited; see jobs.yaml."""
+"""Count the visits to each page of a shop. See jobs.yaml."""
 
 import argparse
 import time
@@ -25,8 +25,8 @@ def main():
     numbers = env.from_source(source, WatermarkStrategy.no_watermarks(), "Visits").uid("visits")
     visits = numbers.map(visit, output_type=Types.TUPLE([Types.STRING(), Types.LONG()]))
     if options.page:
-        visits = visits.filter(lambda one: one[0] == options.page)
-    counts = visits.key_by(lambda one: one[0]).reduce(lambda a, b: (a[0], a[1] + b[1]))
+        visits = visits.filter(lambda pair: pair[0] == options.page)
+    counts = visits.key_by(lambda pair: pair[0]).reduce(lambda a, b: (a[0], a[1] + b[1]))
     counts.uid("counts").print().uid("print")
     env.execute()
 

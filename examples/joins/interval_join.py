@@ -1,4 +1,4 @@
-"""Interval join: each order with the payment that came within ten seconds of it."""
+"""Interval join: match each order with its payment within the next ten seconds."""
 
 from pathlib import Path
 
@@ -11,14 +11,14 @@ DATA = Path(__file__).parent.parent / "data"
 
 
 class SecondField(TimestampAssigner):
-    """Both files have their time, in ms, in the second field."""
+    """Uses the second field of both input files as the timestamp, in milliseconds."""
 
     def extract_timestamp(self, value, record_timestamp):
         return int(value[1])
 
 
 class Paid(ProcessJoinFunction):
-    """Makes a record of an order and its payment, with the time between them."""
+    """Combines an order, its payment and the time between them into one record."""
 
     def process_element(self, left, right, ctx):
         order, _, amount = left
@@ -39,7 +39,8 @@ def main():
     orders = timed("orders.txt").key_by(lambda order: order[0])
     payments = timed("payments.txt").key_by(lambda payment: payment[0])
 
-    # order + 0 s <= payment <= order + 10 s; what no longer can have a partner is forgotten.
+    # Join if order + 0 s <= payment <= order + 10 s. Records that can no longer match are removed
+    # from state.
     paid = orders.interval_join(payments).between(Time.seconds(0), Time.seconds(10))
     paid.process(Paid()).print()
 

@@ -1,4 +1,4 @@
-"""Records from a collection of the program's own."""
+"""Create a stream from an in-memory collection."""
 
 from flowyarn.common import Row, Types
 from flowyarn.datastream import StreamExecutionEnvironment
@@ -7,10 +7,10 @@ from flowyarn.datastream import StreamExecutionEnvironment
 def main():
     env = StreamExecutionEnvironment.get_execution_environment()
 
-    # Any Python objects ...
+    # Records can be arbitrary Python objects.
     env.from_collection([("sensor_1", 35.8), ("sensor_6", 15.4)]).print()
 
-    # ... or records of a declared type: they are checked here, and travel as columns.
+    # Records with a declared type are validated here and transferred in columnar format.
     readings = Types.ROW_NAMED(
         ["id", "timestamp", "temperature"], [Types.STRING(), Types.LONG(), Types.DOUBLE()]
     )

@@ -1,4 +1,4 @@
-"""CSV as columns: parsed by Arrow, summed up on columns, no Python call per record."""
+"""Vectorized CSV parsing and aggregation with Arrow, without a Python call per record."""
 
 from pathlib import Path
 

@@ -1,6 +1,6 @@
-"""Sources of one's own: a loop that emits until it is told to stop.
+"""Custom sources: a `run` loop emits records until it finishes or is canceled.
 
-The parallel one runs once in every subtask; the rich one knows which subtask it is.
+A parallel source runs once in every subtask. A rich source can also read its subtask index.
 """
 
 import random
@@ -14,20 +14,20 @@ from flowyarn.datastream.functions import (
 
 
 class SensorSource(SourceFunction):
-    """Temperatures of ten sensors that wander about, `rounds` times."""
+    """Emits randomly drifting temperatures for ten sensors, `rounds` times."""
 
     def __init__(self, rounds):
         self.rounds = rounds
         self.running = True
 
     def run(self, ctx):
-        chance = random.Random(7)
-        temperatures = {f"sensor_{n}": 60 + chance.gauss(0, 20) for n in range(1, 11)}
+        rng = random.Random(7)
+        temperatures = {f"sensor_{n}": 60 + rng.gauss(0, 20) for n in range(1, 11)}
         for _ in range(self.rounds):
             if not self.running:
                 return
             for sensor in temperatures:
-                temperatures[sensor] += chance.gauss(0, 1)
+                temperatures[sensor] += rng.gauss(0, 1)
                 ctx.collect((sensor, round(temperatures[sensor], 2)))
 
     def cancel(self):
@@ -35,18 +35,18 @@ class SensorSource(SourceFunction):
 
 
 class Countdown(ParallelSourceFunction):
-    """The same numbers from every subtask."""
+    """Emits the same numbers from every subtask."""
 
     def run(self, ctx):
         for number in (3, 2, 1):
             ctx.collect(number)
 
     def cancel(self):
-        """Nothing to stop: it ends by itself."""
+        """Do nothing, because `run` returns without being canceled."""
 
 
 class Greeter(RichParallelSourceFunction):
-    """Says which subtask it runs in."""
+    """Emits a greeting that contains the subtask index."""
 
     def open(self, runtime_context):
         self.index = runtime_context.get_index_of_this_subtask()
@@ -55,7 +55,7 @@ class Greeter(RichParallelSourceFunction):
         ctx.collect(f"hello from subtask {self.index}")
 
     def cancel(self):
-        """Nothing to stop: it ends by itself."""
+        """Do nothing, because `run` returns without being canceled."""
 
 
 def main():

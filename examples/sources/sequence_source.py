@@ -1,4 +1,4 @@
-"""A sequence of numbers, read by several subtasks at once."""
+"""Read a number sequence with several parallel subtasks."""
 
 from flowyarn.common import WatermarkStrategy
 from flowyarn.datastream import StreamExecutionEnvironment
@@ -10,7 +10,7 @@ def main():
     numbers = env.from_source(
         NumberSequenceSource(1, 10), WatermarkStrategy.no_watermarks(), "numbers"
     )
-    # Two readers share the range: each number comes exactly once, the order is theirs.
+    # Two readers share the range. Each number is emitted exactly once, in no guaranteed order.
     numbers.set_parallelism(2).map(lambda n: n * n).set_parallelism(2).print().set_parallelism(1)
     env.execute("sequence source")
 

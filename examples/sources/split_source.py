@@ -1,7 +1,7 @@
-"""A source that is read in parallel, piece by piece: its *splits* (Flink's FLIP-27).
+"""A custom parallel source based on *splits* (Flink's FLIP-27).
 
-An enumerator, one for the job, gives each reader that asks the next split. What a reader emitted of
-a split is counted, so that it can go on from there.
+The job has one enumerator, which assigns the next split to each reader that requests one. The
+position within each split is tracked, so that reading can resume from there.
 """
 
 import datetime
@@ -22,13 +22,13 @@ from flowyarn.records.batch import RecordBatch
 
 @dataclass(frozen=True)
 class Year(PositionedSplit):
-    """A split: a year to look through."""
+    """A split that covers one year."""
 
     year: int = 0
 
 
 class YearReader(SplitReader[Year]):
-    """Finds the Fridays that are a 13th, half a year at a time."""
+    """Finds every Friday the 13th in a year, reading six months per fetch."""
 
     def __init__(self, split):
         self.year = split.year
@@ -48,7 +48,7 @@ class Readers(SourceReaderBase[Year]):
 
 
 class UnluckyDays(Source):
-    """What the program configures: which years there are."""
+    """The user-facing source, configured with the range of years to search."""
 
     def __init__(self, first, last):
         self.years = range(first, last + 1)

@@ -1,4 +1,4 @@
-"""Lines of text files: a file, a directory of files, compressed ones, or a URL such as hdfs://...
+"""Read lines from a text file, a directory, compressed files or a URL such as hdfs://...
 
 python examples/sources/text_source.py --input examples/data
 """
@@ -16,11 +16,11 @@ def main():
     path = ParameterTool.from_args().get("input", str(SENSORS))
     env = StreamExecutionEnvironment.get_execution_environment()
 
-    # The short way ...
+    # `read_text_file` is a shortcut for the common case.
     env.read_text_file(path).print()
 
-    # ... and the long one, which gives every option. Large files are cut into byte ranges that
-    # the source's subtasks read side by side; no line is lost or read twice.
+    # `FileSource` offers all options. Large files are split into byte ranges that the source's
+    # subtasks read in parallel. No line is lost or read twice.
     source = FileSource.for_record_stream_format(StreamFormat.text_line_format(), path).build()
     lines = env.from_source(source, WatermarkStrategy.no_watermarks(), "text files")
     lines.filter(lambda line: line.startswith("sensor_1,")).print()

@@ -1,4 +1,4 @@
-"""Tables in a program: SQL, the Table API, a function of one's own, and streams beside them."""
+"""Combine SQL, the Table API, a user-defined function and a DataStream in one program."""
 
 from pathlib import Path
 
@@ -27,7 +27,7 @@ def main():
             WATERMARK FOR ts AS ts - INTERVAL '1' SECOND
         ) WITH ('connector' = 'filesystem', 'path' = '{DATA}/sensor.txt', 'format' = 'csv')""")
 
-    # SQL gives a table, which the Table API goes on with ...
+    # A SQL query returns a table, which the Table API can transform further.
     warm = tables.sql_query("SELECT *, fahrenheit(celsius) AS f FROM readings WHERE celsius > 10")
     by_window = (
         warm.window(Tumble.over(lit(10).seconds).on(col("ts")).alias("w"))
@@ -35,7 +35,7 @@ def main():
         .select(col("sensor"), col("f").max.alias("hottest"), col("f").count.alias("count"))
     )
 
-    # ... and a table becomes a stream.
+    # Convert the table to a DataStream.
     tables.to_data_stream(by_window).map(
         lambda row: f"{row.sensor}: {row.hottest:.1f} F, of {row['count']}"
     ).print()

@@ -1,8 +1,9 @@
-"""Broadcast state: limits that change while the job runs, applied to every reading.
+"""Broadcast state: check every reading against limits that change while the job runs.
 
-Each rule goes to all parallel instances, which keep it in broadcast state. Rules and readings come
-from two files, in no particular order to each other. Event time puts them in order: a reading waits
-for the watermark, which is the earlier one of both streams; then all rules up to it are known.
+Each rule is sent to all subtasks, which store it in broadcast state. Rules and readings are read
+from two files, so the two streams interleave arbitrarily. To order them by event time, each reading
+is buffered until the watermark reaches its timestamp. The watermark is the minimum of both streams,
+so all earlier rules have arrived by then.
 """
 
 from pathlib import Path
@@ -25,14 +26,14 @@ def parse(line):
 
 
 class SecondField(TimestampAssigner):
-    """Both files have their time, in ms, in the second field."""
+    """Uses the second field of both input files as the timestamp, in milliseconds."""
 
     def extract_timestamp(self, value, record_timestamp):
         return value[1]
 
 
 class ApplyLimits(KeyedBroadcastProcessFunction):
-    """Emits the readings that are above the limit of their sensor at their time."""
+    """Emits the readings that exceed the sensor's limit in effect at their timestamp."""
 
     def open(self, runtime_context):
         waiting = ListStateDescriptor("waiting", Types.PICKLED_BYTE_ARRAY())

@@ -1,8 +1,9 @@
-"""State from a table, and state as a table: a job takes over the points of an older system.
+"""Bootstrap state from a table, and read state back as a table.
 
-The older system's customers are in a Parquet file. They become a *savepoint*, from which the job
-starts: so it knows them as if it had counted their points itself. When it is stopped, what it knows
-then is read as a table again. Commands do the same on a cluster (docs/guides/savepoints.md):
+A job takes over the customer points of a legacy system from a Parquet file. The file is converted
+to a *savepoint*, and the job starts from that savepoint as if it had counted the points itself.
+After the job is stopped, its final state is read as a table. These commands do the same on a
+cluster (see docs/guides/savepoints.md):
 
     flow run -s SAVEPOINT job.py
     flow savepoint inspect SAVEPOINT --operator points --state total -o points.parquet
@@ -26,7 +27,7 @@ TOTAL = ValueStateDescriptor("total", Types.LONG())
 
 
 class Purchases(SourceFunction):
-    """What is bought from now on; the shop stays open until the job is stopped."""
+    """Emits the new purchases, then idles until the job is stopped."""
 
     def __init__(self):
         self.running = True
@@ -54,7 +55,7 @@ class Points(KeyedProcessFunction):
 
 
 def savepoint_of(file, path):
-    """A savepoint in which the operator "points" has the totals of a Parquet file."""
+    """Write a savepoint in which the "points" operator has the totals from a Parquet file."""
     customers = parquet.read_table(file)
     writer = SavepointWriter.new_savepoint()
     writer.with_state("points", TOTAL, customers, key="customer", value="points")
@@ -62,7 +63,7 @@ def savepoint_of(file, path):
 
 
 def run(savepoint, directory):
-    """Start the job from a savepoint, and stop it with another one."""
+    """Start the job from a savepoint, stop it with a new savepoint, and return the new path."""
     start = Configuration().set_string("execution.state-recovery.path", savepoint)  # flow run -s
     env = StreamExecutionEnvironment.get_execution_environment(start)
     env.set_parallelism(1)

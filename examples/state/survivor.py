@@ -1,11 +1,11 @@
-"""State that survives: kill the processes that count, and watch the counts go on.
+"""Fault tolerance: kill a process and watch the counts continue correctly.
 
 In one terminal:    scripts/flow run -p 2 examples/state/survivor.py
-In another:         kill -9 <one of the processes that it prints>
+In another:         kill -9 <a process ID from the output>
 
-Numbers are dealt out to five keys, and each key's are counted. So how many there must have been is
-known of every number, whatever was killed on the way: a count that is lost, or counted twice, would
-be printed as WRONG. So it is if the job is stopped, or moved (docs/guides/savepoints.md).
+The job distributes consecutive numbers over five keys and counts them per key, so the correct count
+can be computed from each number. A lost or duplicated update would be printed as WRONG. The counts
+also stay correct if the job is stopped and resumed, or migrated (see docs/guides/savepoints.md).
 """
 
 import os
@@ -43,12 +43,12 @@ def main():
     env.enable_checkpointing(1000)
     (
         env.generate_sequence(0, parameters.get_int("last", 1_000_000))
-        .set_parallelism(1)  # so that each key's numbers come in order
+        .set_parallelism(1)  # keeps each key's numbers in order
         .map(slowly)
         .set_parallelism(1)
         .key_by(lambda number: number % KEYS)
         .process(Count())
-        .uid("counts")  # by which a savepoint finds its state again
+        .uid("counts")  # identifies the operator's state in savepoints
         .print()
     )
     env.execute("survivor")

@@ -1,7 +1,7 @@
-"""Timers: an alert when a sensor's temperature has not fallen for ten seconds.
+"""Timers: alert when a sensor's temperature rises and does not fall for ten seconds.
 
-A KeyedProcessFunction has state and timers of its own for each key. A rise starts a clock; a fall
-stops it; a clock that is not stopped in time rings.
+A KeyedProcessFunction has separate state and timers for each key. A rise registers a timer, and a
+fall deletes it. If the timer fires, the function emits an alert.
 """
 
 from pathlib import Path
@@ -21,14 +21,14 @@ def parse(line):
 
 
 class ReadingTime(TimestampAssigner):
-    """When a reading was taken: its second field, in ms."""
+    """Uses the reading's second field as its timestamp, in milliseconds."""
 
     def extract_timestamp(self, value, record_timestamp):
         return value[1]
 
 
 class RisingAlert(KeyedProcessFunction):
-    """Emits (sensor, time of the alert) once the temperature has risen for so long."""
+    """Emits `(sensor, alert time)` if the temperature does not fall for `seconds` after a rise."""
 
     def __init__(self, seconds):
         self.millis = seconds * 1000
@@ -64,7 +64,7 @@ def main():
         .map(parse)
         .assign_timestamps_and_watermarks(in_order.with_timestamp_assigner(ReadingTime()))
     )
-    # The end of the file is the end of time: what has not rung by then rings now.
+    # At the end of the file, the final watermark fires all remaining timers.
     readings.key_by(lambda r: r[0]).process(RisingAlert(seconds=10)).print("rising")
 
     env.execute("temperature alerts")

@@ -1,4 +1,4 @@
-"""One record at a time: map, flat_map, filter, project."""
+"""Basic per-record transformations: map, flat_map, filter and project."""
 
 from pathlib import Path
 
@@ -12,13 +12,13 @@ def main():
     env = StreamExecutionEnvironment.get_execution_environment()
     lines = env.read_text_file(str(SENSORS))
 
-    # map: one in, one out
+    # map emits exactly one record per input record.
     lines.map(len).print("length")
-    # flat_map: one in, any number out
+    # flat_map emits zero or more records per input record.
     lines.flat_map(lambda line: line.split(",")).print("field")
-    # filter: keeps those for which it is true
+    # filter keeps the records that satisfy a predicate.
     lines.filter(lambda line: line.startswith("sensor_1,")).print("sensor_1")
-    # project: some fields of a tuple
+    # project selects fields of a tuple.
     fields = Types.TUPLE([Types.STRING(), Types.STRING(), Types.STRING()])
     lines.map(lambda line: tuple(line.split(",")), fields).project(0, 2).print("projected")
 

@@ -1,4 +1,4 @@
-"""Whole batches at once: `map_batches` gives a function Arrow record batches instead of records."""
+"""Vectorized processing: `map_batches` calls a function with Arrow record batches."""
 
 from pathlib import Path
 

@@ -1,7 +1,7 @@
-"""What runs together: chains of operators, and slots.
+"""Operator chaining and slot sharing groups.
 
-Operators that can be chained run in one task, one after the other, without an exchange between
-them. `flow info examples/transforms/chaining.py` shows the plan.
+Chained operators run sequentially in one task, without a data exchange between them. Run `flow info
+examples/transforms/chaining.py` to print the plan.
 """
 
 from flowyarn.datastream import StreamExecutionEnvironment
@@ -13,15 +13,15 @@ def main():
         env.from_collection([1, 2, 3])
         .map(lambda n: n + 1)
         .name("plus one")
-        .uid("plus-one")  # names the operator's state for good, whatever the job becomes
+        .uid("plus-one")  # a stable ID for the operator's state across job changes
         .map(lambda n: n * 2)
         .name("double")
-        .start_new_chain()  # a new task begins here
+        .start_new_chain()  # starts a new task at this operator
         .filter(lambda n: n > 4)
         .name("large")
-        .disable_chaining()  # alone in its task
+        .disable_chaining()  # runs this operator in a separate task
         .map(str)
-        .slot_sharing_group("separate")  # and this one in slots of its own
+        .slot_sharing_group("separate")  # runs this operator in separate slots
         .print()
     )
     env.execute("chaining")

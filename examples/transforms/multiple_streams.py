@@ -1,4 +1,4 @@
-"""Streams that part and meet: split and select, side outputs, connect with coMap, union."""
+"""Split and merge streams: split and select, side outputs, connect and union."""
 
 from pathlib import Path
 
@@ -14,7 +14,7 @@ def parse(line):
 
 
 class WarnHigh(CoMapFunction):
-    """Two streams of different types become one: warnings and plain reports."""
+    """Merges two streams of different types into one stream of warnings and status reports."""
 
     def map1(self, value):
         sensor, temperature = value
@@ -28,7 +28,7 @@ COLD = OutputTag("cold")
 
 
 class SplitCold(ProcessFunction):
-    """The way without `split`: what is cold goes to a side output."""
+    """Sends cold readings to a side output, as an alternative to `split`."""
 
     def process_element(self, value, ctx):
         if value[2] < 10:
@@ -41,7 +41,7 @@ def main():
     env = StreamExecutionEnvironment.get_execution_environment()
     readings = env.read_text_file(str(SENSORS)).map(parse)
 
-    # split gives every record one or several names, select takes the records of some names
+    # split tags each record with one or more names, and select picks records by name
     temperatures = readings.split(lambda r: ["high"] if r[2] > 30 else ["low"])
     high = temperatures.select("high")
     low = temperatures.select("low")
@@ -49,10 +49,10 @@ def main():
     low.print("low")
     temperatures.select("high", "low").print("all")
 
-    # connect: two streams, one function, types of their own
+    # connect: one function processes two streams that may have different types
     high.map(lambda r: (r[0], r[2])).connect(low).map(WarnHigh()).print("connected")
 
-    # union: several streams of one type
+    # union: merges streams of the same type
     high.union(low).map(lambda r: r[0]).print("union")
 
     # side outputs

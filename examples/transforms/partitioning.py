@@ -1,4 +1,4 @@
-"""How records find the subtask that works on them next."""
+"""Partitioning: control how records are distributed to downstream subtasks."""
 
 from flowyarn.datastream import StreamExecutionEnvironment
 
@@ -7,11 +7,11 @@ def main():
     env = StreamExecutionEnvironment.get_execution_environment()
     numbers = env.from_collection(list(range(8)))
 
-    numbers.rebalance().print("rebalance").set_parallelism(2)  # in turn, one after the other
-    numbers.shuffle().print("shuffle").set_parallelism(2)  # by chance
-    numbers.broadcast().print("broadcast").set_parallelism(2)  # each record to all
-    numbers.key_by(lambda n: n % 3).print("key_by").set_parallelism(2)  # equal keys together
-    numbers.partition_custom(  # by a function of the key and the number of partitions
+    numbers.rebalance().print("rebalance").set_parallelism(2)  # round-robin
+    numbers.shuffle().print("shuffle").set_parallelism(2)  # random
+    numbers.broadcast().print("broadcast").set_parallelism(2)  # to every subtask
+    numbers.key_by(lambda n: n % 3).print("key_by").set_parallelism(2)  # by key hash
+    numbers.partition_custom(  # by a function of the key and the partition count
         lambda key, partitions: key % partitions, lambda n: n // 4
     ).print("custom").set_parallelism(2)
 

@@ -1,4 +1,4 @@
-"""Running aggregates by key: every record gives the key's new value."""
+"""Rolling aggregations: emit a key's updated aggregate for every input record."""
 
 from pathlib import Path
 from typing import NamedTuple
@@ -9,7 +9,7 @@ SENSORS = Path(__file__).parent.parent / "data" / "sensor.txt"
 
 
 class Reading(NamedTuple):
-    """One measurement: sensor, time in ms, degrees."""
+    """A measurement with a sensor ID, a timestamp in milliseconds and a temperature."""
 
     id: str
     timestamp: int
@@ -25,12 +25,12 @@ def main():
     env = StreamExecutionEnvironment.get_execution_environment()
     readings = env.read_text_file(str(SENSORS)).map(parse)
 
-    # max replaces the field and keeps the other fields of the key's first record;
-    # max_by gives the whole record that has the maximum.
+    # max updates only the aggregated field and keeps the other fields of the key's first record.
+    # max_by emits the entire record that has the maximum.
     readings.key_by("id").max("temperature").print("max")
     readings.key_by("id").max_by("temperature").print("max_by")
 
-    # reduce is for everything else: here the highest temperature with the latest time.
+    # reduce handles custom logic. Here it pairs the highest temperature with the latest timestamp.
     readings.key_by(lambda r: r.id).reduce(
         lambda old, new: Reading(old.id, new.timestamp, max(old.temperature, new.temperature))
     ).print("reduce")

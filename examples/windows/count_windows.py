@@ -1,4 +1,4 @@
-"""Count windows: so many readings of a sensor, however long they take to come."""
+"""Count windows: group a fixed number of readings per sensor, regardless of time."""
 
 from pathlib import Path
 
@@ -14,7 +14,7 @@ def parse(line):
 
 
 class Mean(WindowFunction):
-    """The mean temperature of a window, and of how many readings."""
+    """Emits the sensor, the number of readings and the mean temperature of a window."""
 
     def apply(self, key, window, inputs):
         temperatures = [reading[2] for reading in inputs]
@@ -25,10 +25,10 @@ def main():
     env = StreamExecutionEnvironment.get_execution_environment()
     readings = env.read_text_file(str(SENSORS)).map(parse).key_by(lambda r: r[0])
 
-    # Five readings of a sensor make a window; a sensor with fewer gives nothing.
+    # Each window has five readings. A sensor with fewer readings produces no output.
     readings.count_window(5).apply(Mean()).print("tumbling")
 
-    # After every third reading: the last six (or three, when there are no more yet).
+    # Every third reading fires a window of the last six readings. The first window has only three.
     readings.count_window(6, 3).apply(Mean()).print("sliding")
 
     env.execute("count windows")

@@ -1,7 +1,7 @@
-"""Late data: a window that has fired is kept a while; what comes after that goes elsewhere.
+"""Late data: allowed lateness, and a side output for records that arrive even later.
 
-The watermark says how far time has come. Here it comes with each record, so that one can follow
-what happens; the usual strategies send it now and then.
+The watermark tracks the progress of event time. This example emits a watermark with every record to
+make the behavior easy to follow. The usual strategies emit watermarks periodically.
 """
 
 from flowyarn.common import Time, Types, WatermarkStrategy
@@ -10,14 +10,14 @@ from flowyarn.datastream import OutputTag, StreamExecutionEnvironment
 
 READING = Types.TUPLE([Types.STRING(), Types.LONG(), Types.DOUBLE()])
 
-#: (sensor, second, degrees), in the order in which they arrive.
+#: (sensor, timestamp in seconds, temperature), in arrival order.
 ARRIVALS = [
     ("sensor_1", 1, 20.0),
     ("sensor_1", 7, 21.0),
     ("sensor_1", 10, 22.0),  # the watermark reaches 10 s: the window from 0 to 10 s fires
-    ("sensor_1", 3, 25.0),  # late, but the window is still kept: it fires again
-    ("sensor_1", 16, 23.0),  # 16 s: 5 s after its end, the first window is forgotten
-    ("sensor_1", 4, 30.0),  # too late: the side output
+    ("sensor_1", 3, 25.0),  # late, but within the allowed lateness: the window fires again
+    ("sensor_1", 16, 23.0),  # the watermark passes 10 s + 5 s: the first window is dropped
+    ("sensor_1", 4, 30.0),  # too late: sent to the side output
     ("sensor_1", 12, 24.0),  # out of order, but its window is still open
 ]
 
@@ -25,14 +25,14 @@ TOO_LATE = OutputTag("too-late", READING)
 
 
 class Seconds(TimestampAssigner):
-    """Timestamps are in ms."""
+    """Converts the second field from seconds to a timestamp in milliseconds."""
 
     def extract_timestamp(self, value, record_timestamp):
         return value[1] * 1000
 
 
 class WithEachRecord(WatermarkGenerator):
-    """Nothing older than the latest record is expected."""
+    """Emits a watermark at each record's timestamp, allowing no out-of-orderness."""
 
     def on_event(self, event, event_timestamp, output):
         output.emit_watermark(event_timestamp)

@@ -1,4 +1,4 @@
-"""Session windows: clicks of a user belong together until none comes for ten seconds."""
+"""Session windows: group a user's clicks until there is a gap of ten seconds."""
 
 from pathlib import Path
 
@@ -17,14 +17,14 @@ def parse(line):
 
 
 class ClickTime(TimestampAssigner):
-    """When the click was made: its second field, in ms."""
+    """Uses the click's second field as its timestamp, in milliseconds."""
 
     def extract_timestamp(self, value, record_timestamp):
         return value[1]
 
 
 class Visit(ProcessWindowFunction):
-    """Makes a line of a session: how long it took, and the pages in order."""
+    """Formats a session as one line with the visited pages in order and the duration."""
 
     def process(self, key, context, elements):
         clicks = sorted(elements, key=lambda click: click[1])
@@ -34,7 +34,7 @@ class Visit(ProcessWindowFunction):
 
 def main():
     env = StreamExecutionEnvironment.get_execution_environment()
-    # The file is not quite in order: clicks may be up to thirty seconds late.
+    # Clicks in the file may be up to 30 seconds out of order.
     strategy = WatermarkStrategy.for_bounded_out_of_orderness(Duration.of_seconds(30))
     (
         env.read_text_file(str(CLICKS))

@@ -1,6 +1,7 @@
-"""Time windows: each sensor's highest temperature in every 15 seconds, tumbling and sliding.
+"""Tumbling and sliding time windows: each sensor's highest temperature per 15 seconds.
 
-Event time: a reading belongs to the windows of the time when it was taken, whenever it arrives.
+The windows use event time, so a reading is assigned by its timestamp rather than by its arrival
+time.
 """
 
 from pathlib import Path
@@ -19,7 +20,7 @@ def parse(line):
 
 
 class ReadingTime(TimestampAssigner):
-    """When a reading was taken: its second field, in ms."""
+    """Uses the reading's second field as its timestamp, in milliseconds."""
 
     def extract_timestamp(self, value, record_timestamp):
         return value[1]
@@ -30,7 +31,7 @@ def higher(a, b):
 
 
 class WithWindow(ProcessWindowFunction):
-    """Sees the window and the one record that `reduce` has left of it."""
+    """Adds the window's start and end to the single record produced by `reduce`."""
 
     def process(self, key, context, elements):
         (highest,) = elements
@@ -39,7 +40,7 @@ class WithWindow(ProcessWindowFunction):
 
 def main():
     env = StreamExecutionEnvironment.get_execution_environment()
-    # Readings may be up to two seconds late: windows wait that long for them.
+    # Readings may be up to two seconds out of order, so the watermark lags by two seconds.
     strategy = WatermarkStrategy.for_bounded_out_of_orderness(Duration.of_seconds(2))
     readings = (
         env.read_text_file(str(SENSORS))
@@ -48,11 +49,11 @@ def main():
         .key_by(lambda r: r[0])
     )
 
-    # A window keeps only what `reduce` makes of it, not its records.
+    # The window stores only the running result of `reduce`, not the individual records.
     tumbling = readings.time_window(Time.seconds(15))
     tumbling.reduce(higher, WithWindow()).print("tumbling")
 
-    # Windows of 15 s, a new one every 5 s: each reading is in three of them.
+    # A 15-second window starts every 5 seconds, so each reading belongs to three windows.
     readings.time_window(Time.seconds(15), Time.seconds(5)).reduce(higher).print("sliding")
 
     env.execute("time windows")

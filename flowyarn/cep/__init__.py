@@ -1,9 +1,9 @@
-"""Complex event processing: sequences of events that follow a pattern, found in a stream.
+"""Complex event processing (CEP): detects event patterns in a stream.
 
     pattern = Pattern.begin("low").where(is_low).followed_by("high").where(is_high).within(...)
     CEP.pattern(keyed_stream, pattern).select(make_alert)
 
-Names and meaning are those of Flink's CEP library, which PyFlink does not have.
+Names and semantics follow Flink's CEP library, which is not available in PyFlink.
 """
 
 from __future__ import annotations

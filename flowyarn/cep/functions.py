@@ -1,4 +1,4 @@
-"""The functions of a pattern: its conditions, and what is made of its matches."""
+"""User function interfaces for CEP: pattern conditions and match processing."""
 
 from __future__ import annotations
 
@@ -7,96 +7,149 @@ from typing import Any
 
 from flowyarn.datastream.functions import Function
 
-#: A match or a part of one: name of a pattern -> the events that it took.
+#: A complete or partial match. Maps each pattern name to the events accepted for it.
 Match = dict[str, list[Any]]
 
 
 class IterativeCondition(ABC):
-    """Decides about an event, knowing what the match has so far. It keeps nothing itself."""
+    """A condition that can inspect the previously accepted events of a partial match.
+
+    Implementations must be stateless.
+    """
 
     class Context(ABC):
-        """The match so far."""
+        """Provides access to the partial match and to time attributes."""
 
         @abstractmethod
         def get_events_for_pattern(self, name: str) -> list[Any]:
-            """The events that were accepted for a pattern, in order; [] for none."""
+            """Return the events accepted so far for a pattern, in order.
+
+            Args:
+                name: The name of the pattern. The result is empty if it has accepted no events.
+            """
 
         @abstractmethod
         def timestamp(self) -> int:
-            """The event's time, ms."""
+            """Return the timestamp of the current event, in milliseconds."""
 
         @abstractmethod
         def current_processing_time(self) -> int:
-            """What the processing-time clock says now, ms."""
+            """Return the current processing time, in milliseconds."""
 
     @abstractmethod
     def filter(self, value: Any, ctx: IterativeCondition.Context) -> bool:
-        """Whether the event is accepted."""
+        """Return whether to accept an event.
+
+        Args:
+            value: The event to test.
+            ctx: The context, which provides the previously accepted events and time attributes.
+        """
 
 
 class RichIterativeCondition(IterativeCondition, Function):
-    """An IterativeCondition with `open(runtime_context)` and `close()`."""
+    """An `IterativeCondition` with the lifecycle methods `open(runtime_context)` and `close()`."""
 
 
 class SimpleCondition(ABC):
-    """Decides about an event by itself."""
+    """A condition that depends only on the current event."""
 
     @abstractmethod
     def filter(self, value: Any) -> bool:
-        """Whether the event is accepted."""
+        """Return whether to accept an event.
+
+        Args:
+            value: The event to test.
+        """
 
 
 class PatternProcessFunction(Function):
-    """Makes records of matches."""
+    """A function that converts each match into zero or more records, for
+    `PatternStream.process`.
+    """
 
     class Context(ABC):
-        """What is known about a match."""
+        """Provides access to the time attributes of a match."""
 
         @abstractmethod
         def timestamp(self) -> int:
-            """When the match was complete (or timed out), ms."""
+            """Return the time at which the match completed or timed out, in milliseconds."""
 
         @abstractmethod
         def current_processing_time(self) -> int:
-            """What the processing-time clock says now, ms."""
+            """Return the current processing time, in milliseconds."""
 
     @abstractmethod
     def process_match(self, match: Match, ctx: PatternProcessFunction.Context) -> Any:
-        """The records made of a match: usually a generator; `yield tag, value` for a side output.
+        """Convert a match into zero or more records.
 
         Args:
-            match: the events of each pattern, by its name; a pattern without any is not in it.
-            ctx: time.
+            match: The matched events by pattern name. Patterns without events are omitted.
+            ctx: The context, which provides the match timestamp and the processing time.
+
+        Returns:
+            An iterable of records, usually a generator. Use `yield tag, value` to emit to a side
+            output.
         """
 
 
 class TimedOutPartialMatchHandler(ABC):
-    """What a PatternProcessFunction is as well if it wants to see what `within` cut off."""
+    """A mixin that lets a `PatternProcessFunction` handle partial matches that exceed `within`."""
 
     @abstractmethod
     def process_timed_out_match(self, match: Match, ctx: PatternProcessFunction.Context) -> Any:
-        """The records made of the part of a match that was there when its time was up."""
+        """Convert a timed-out partial match into zero or more records.
+
+        Args:
+            match: The events accepted before the timeout, by pattern name.
+            ctx: The context, which provides the timeout timestamp and the processing time.
+
+        Returns:
+            An iterable of records, usually a generator.
+        """
 
 
 class PatternSelectFunction(Function):
-    """Makes one record of each match, for `select`."""
+    """A function that converts each match into one record, for `PatternStream.select`."""
 
     @abstractmethod
     def select(self, pattern: Match) -> Any:
-        """The record made of a match."""
+        """Convert a match into one record.
+
+        Args:
+            pattern: The matched events by pattern name.
+
+        Returns:
+            The record to emit.
+        """
 
 
 class PatternFlatSelectFunction(Function):
-    """Makes any number of records of each match, for `flat_select`."""
+    """A function that converts each match into zero or more records, for `flat_select`."""
 
     @abstractmethod
     def flat_select(self, pattern: Match) -> Any:
-        """The records made of a match: usually a generator."""
+        """Convert a match into zero or more records.
+
+        Args:
+            pattern: The matched events by pattern name.
+
+        Returns:
+            An iterable of records, usually a generator.
+        """
 
 
 class PatternTimeoutFunction(Function):
-    """Makes a record of the part of a match that `within` cut off (for `flat_select`: several)."""
+    """A function that converts partial matches that exceed `within` into side output records."""
 
     @abstractmethod
     def timeout(self, pattern: Match, timeout_timestamp: int) -> Any:
-        """What is made of the part that was there when its time was up, at that time in ms."""
+        """Convert a timed-out partial match into side output.
+
+        Args:
+            pattern: The events accepted before the timeout, by pattern name.
+            timeout_timestamp: The time at which the partial match timed out, in milliseconds.
+
+        Returns:
+            One record when used with `select`, or an iterable of records when used with
+            `flat_select`.
+        """

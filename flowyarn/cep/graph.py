@@ -1,11 +1,11 @@
-"""A pattern as a graph: what an event can lead to.
+"""Compilation of a pattern into the state graph of an NFA.
 
-A node is what a match in the making waits for. An edge is a way on that an event opens: it takes
-the event into the match, ignores it, or leads on to another node that decides about the same event.
+A node is a state in which a partial match waits. An edge is a conditional transition that takes the
+event into the match, ignores the event, or proceeds to another node that evaluates the same event.
 
-Whoever moves a pattern here from Flink expects the same matches, in the same order. Many of them
-follow from no rule but from which nodes there are and the order of their edges: change nothing here
-for its looks.
+Patterns migrated from Flink must produce the same matches in the same order. Many results depend on
+the exact set of nodes and the order of their edges, not on a general rule. Do not restructure the
+graph for cosmetic reasons.
 """
 
 from __future__ import annotations
@@ -20,25 +20,25 @@ from flowyarn.errors import ProgramError
 
 
 class ConditionContext(Protocol):
-    """An event as one match in the making sees it, which is the context of conditions."""
+    """The context for evaluating conditions: the current event and one partial match."""
 
     value: Any
 
     def meets(self, condition: Condition) -> bool:
-        """Whether the event is accepted by a condition that wants no context."""
+        """Return whether the event satisfies a non-iterative condition."""
 
 
-#: Tells whether an edge may be taken with an event.
+#: A predicate that determines whether an edge can be followed for an event.
 Test = Callable[[ConditionContext], bool]
 
 
 def always(look: ConditionContext) -> bool:
-    """An edge that is open for any event."""
+    """Accept every event."""
     return True
 
 
 class Action(Enum):
-    """What becomes of the event on an edge."""
+    """The effect of an edge on the current event."""
 
     TAKE = "it is part of the match"
     IGNORE = "it is not"
@@ -46,7 +46,7 @@ class Action(Enum):
 
 
 class NodeKind(Enum):
-    """What it means to be there."""
+    """The role of a node in the graph."""
 
     WAITING = "for an event"
     PENDING = "for the time to pass without one"
@@ -56,22 +56,22 @@ class NodeKind(Enum):
 
 @dataclass(eq=False)
 class Node:
-    """What a match in the making waits for."""
+    """An NFA state in which a partial match waits."""
 
     name: str
     kind: NodeKind = NodeKind.WAITING
-    #: How long after the last taken event the node may still be left, ms.
+    #: The time limit for leaving this node, in milliseconds since the last accepted event.
     gap_ms: int | None = None
     edges: list[Edge] = field(default_factory=list)
 
     def add(self, action: Action, target: Node, test: Test) -> None:
-        """One more way on."""
+        """Add an outgoing edge."""
         self.edges.append(Edge(action, self, target, test))
 
 
 @dataclass(eq=False)
 class Edge:
-    """A way on."""
+    """A conditional transition between two nodes."""
 
     action: Action
     source: Node
@@ -80,12 +80,12 @@ class Edge:
 
 
 class Graph:
-    """The nodes of a pattern, the first one first."""
+    """The compiled nodes of a pattern, beginning with the start node."""
 
     def __init__(self, stages: Sequence[Stage]) -> None:
         compiler = _Compiler()
         self.nodes = _reachable(compiler.sequence(stages, Node("", NodeKind.END), None))
-        #: The longest time that a match may take, ms.
+        #: The maximum duration of a match, in milliseconds.
         self.within_ms = compiler.within_ms
         _check_rounds(self.nodes)
         for node in self.nodes:
@@ -114,13 +114,13 @@ def _reachable(first: Node) -> list[Node]:
 
 
 def _check_rounds(nodes: list[Node]) -> None:
-    """A round without any event would never end."""
+    """Reject cycles that consume no event, because they would never terminate."""
     done: set[Node] = set()
 
     def visit(node: Node, path: tuple[Node, ...]) -> None:
         if node in path:
             path = path[path.index(node) :]
-            name = next(one.name for one in path if one.name != GROUP_NAME)
+            name = next(member.name for member in path if member.name != GROUP_NAME)
             raise ProgramError(
                 "a group that may have no event at all cannot occur several times",
                 hint=f"make a pattern of the group mandatory, such as {name!r}",
@@ -137,13 +137,13 @@ def _check_rounds(nodes: list[Node]) -> None:
 
 @dataclass(frozen=True)
 class _Place:
-    """A stage where it stands."""
+    """The position of a stage in its sequence and enclosing group."""
 
     stages: Sequence[Stage]
     index: int
-    #: The place of the group that this stage is in; None outside of groups.
+    #: The position of the enclosing group, or None for a top-level stage.
     group: _Place | None
-    #: Whether the stage belongs to the first round of its group, not to a repetition.
+    #: Whether the stage belongs to the first iteration of its group.
     first_round: bool = True
 
     @property
@@ -158,11 +158,11 @@ class _Place:
 
     @property
     def head(self) -> Stage | None:
-        """The group that begins with this stage."""
+        """The group that begins with this stage, or None."""
         return self.group.stage if self.group is not None and self.index == 0 else None
 
     def nots(self) -> Iterator[Stage]:
-        """What must not come before this stage's event: also that of stages left out before it."""
+        """Yield the preceding `not_followed_by` stages, looking past optional stages."""
         for stage in reversed(self.stages[: self.index]):
             if stage.kind is StageKind.NOT_FOLLOWED_BY:
                 yield stage
@@ -171,20 +171,20 @@ class _Place:
 
 
 class _Compiler:
-    """Makes nodes from the end of a pattern to its beginning."""
+    """Builds the nodes of a pattern backward, from the last stage to the first."""
 
     def __init__(self) -> None:
         self.within_ms: int | None = None
         self._stops: dict[str, Node] = {}
-        #: Names of the stages that have a node already.
+        #: Names of the stages that already have a node.
         self._begun: set[str] = set()
-        #: Node behind a greedy loop -> the node to go on with once `until` has ended the loop.
+        #: Maps the node after a greedy loop to the node to use once `until` has ended the loop.
         self._freed: dict[Node, Node] = {}
 
     def sequence(
         self, stages: Sequence[Stage], sink: Node, group: _Place | None, first_round: bool = True
     ) -> Node:
-        """The first node of stages that lead to `sink`."""
+        """Compile a sequence of stages that leads to `sink` and return its first node."""
         for index in reversed(range(len(stages))):
             place = _Place(stages, index, group, first_round)
             stage = place.stage
@@ -198,13 +198,13 @@ class _Compiler:
                 sink = self._not_until_the_end(place)
         return sink
 
-    # ------------------------------------------------------------------- nots
+    # -------------------------------------------------------------------------------- NOT patterns
 
     def _not_next(self, place: _Place, sink: Node) -> Node:
         node = Node(place.stage.name, gap_ms=place.stage.previous_ms)
         unwanted = _wanted(place, place.stage)
-        # A match that ends with a forbidden event is complete only when another event has come
-        # instead.
+        # A match that ends with `not_next` completes only when another event arrives and is not the
+        # forbidden event.
         action = Action.IGNORE if sink.kind is NodeKind.END else Action.PROCEED
         node.add(action, sink, _not(unwanted))
         node.add(Action.PROCEED, self._stop(place, place.stage), unwanted)
@@ -225,15 +225,18 @@ class _Compiler:
             node.add(Action.PROCEED, self._stop(place, stage), _wanted(place, stage))
 
     def _add_following_not(self, place: _Place, node: Node) -> None:
-        """What must not follow a loop ends it as well."""
+        """Add a stop edge to a loop node if a `not_followed_by` stage follows the loop."""
         stage = place.following
         if stage is not None and stage.kind is StageKind.NOT_FOLLOWED_BY:
             node.add(Action.PROCEED, self._stop(place, stage), _wanted(place, stage))
 
     def _without_nots(self, place: _Place, sink: Node) -> Node:
-        """What follows an optional stage that had its event: nots before it are over."""
-        over = {self._stops.get(stage.name) for stage in place.nots()}
-        if not over or not place.stage.optional:
+        """Return `sink` without the stop edges of the NOT patterns before an optional stage.
+
+        These NOT patterns no longer apply once the optional stage has accepted an event.
+        """
+        stop_nodes = {self._stops.get(stage.name) for stage in place.nots()}
+        if not stop_nodes or not place.stage.optional:
             return sink
         copies: dict[Node, Node] = {}
 
@@ -243,7 +246,7 @@ class _Compiler:
                 for edge in node.edges:
                     if edge.action is not Action.PROCEED:
                         target = copy if edge.target is node else edge.target
-                    elif edge.target in over:
+                    elif edge.target in stop_nodes:
                         continue
                     else:
                         target = edge.target
@@ -257,9 +260,9 @@ class _Compiler:
     # ------------------------------------------------------------------- events
 
     def _node(self, stage: Stage) -> Node:
-        """Where an event of the stage is waited for.
+        """Create a node that waits for an event of the stage.
 
-        As in Flink, the time between events is that of a stage's earlier nodes, not of the last.
+        As in Flink, the time limit between events applies to all nodes of a stage except the last.
         """
         last = stage.name not in self._begun
         self._begun.add(stage.name)
@@ -280,7 +283,7 @@ class _Compiler:
         return first
 
     def _times(self, place: _Place, sink: Node, leave: Node, most: int) -> Node:
-        """So many events; from the least number on it can be left."""
+        """Build nodes for up to `most` repetitions, with an exit once the minimum is reached."""
         stage = place.stage
         take = _unless(stage.until, _wanted(place, stage))
         ignore = _inner_ignored(place)
@@ -293,14 +296,14 @@ class _Compiler:
         return self._once(place, sink, leave, take, _ignored(place), stage.optional)
 
     def _loop(self, place: _Place, sink: Node) -> Node:
-        """Any number of further events; then `sink` follows."""
+        """Build a loop that accepts any number of further events and then leads to `sink`."""
         stage = place.stage
-        on = _on(place)
+        proceed = _on(place)
         if stage.group is not None:
-            again = self._node(stage)
-            first = self.sequence(stage.group, again, place, first_round=False)
-            first.add(Action.PROCEED, sink, on)
-            again.add(Action.PROCEED, first, on)
+            repeat_node = self._node(stage)
+            first = self.sequence(stage.group, repeat_node, place, first_round=False)
+            first.add(Action.PROCEED, sink, proceed)
+            repeat_node.add(Action.PROCEED, first, proceed)
             return first
         node = self._node(stage)
         take = _unless(stage.until, _wanted(place, stage))
@@ -313,8 +316,8 @@ class _Compiler:
         node.add(Action.TAKE, node, take)
         self._add_following_not(place, node)
         if ignore is not None:
-            # After an ignored event the run waits in a node of its own, without the edges that lead
-            # on: another run has taken those already.
+            # After ignoring an event, the run waits in a separate node without the proceed edges to
+            # `sink`, because another run has already followed them.
             waiting = Node(stage.name)
             waiting.add(Action.TAKE, node, take)
             waiting.add(Action.IGNORE, waiting, ignore)
@@ -323,13 +326,18 @@ class _Compiler:
         return node
 
     def _leave(self, place: _Place, node: Node, sink: Node) -> None:
-        """A way on without an event. Once `until` has ended a greedy loop, it claims no more."""
+        """Add proceed edges from `node` to `sink`.
+
+        Once `until` has ended a greedy loop, the loop no longer withholds events from later stages.
+        """
         stage = place.stage
-        on = _on(place)
+        proceed = _on(place)
         if stage.greedy and stage.until is not None:
-            node.add(Action.PROCEED, self._freed.get(sink, sink), _both(on, _meets(stage.until)))
-            on = _unless(stage.until, on)
-        node.add(Action.PROCEED, sink, on)
+            node.add(
+                Action.PROCEED, self._freed.get(sink, sink), _both(proceed, _meets(stage.until))
+            )
+            proceed = _unless(stage.until, proceed)
+        node.add(Action.PROCEED, sink, proceed)
 
     def _once(
         self,
@@ -341,13 +349,13 @@ class _Compiler:
         optional: bool,
         inner: bool = False,
     ) -> Node:
-        """One event, or round of a group; `sink` follows it, or `leave` if it is left out."""
+        """Build nodes for one event or group iteration, followed by `sink` (`leave` if skipped)."""
         stage = place.stage
-        on = _on(place)
+        proceed = _on(place)
         if stage.group is not None:
             first = self.sequence(stage.group, sink, place, first_round=not inner)
             if optional:
-                first.add(Action.PROCEED, leave, on)
+                first.add(Action.PROCEED, leave, proceed)
             return first
         node = self._node(stage)
         sink = self._without_nots(place, sink)
@@ -359,8 +367,8 @@ class _Compiler:
         waiting = node
         head = place.head
         if optional or (head is not None and place.first_round and head.optional):
-            # After an ignored event the run waits in a node of its own: the stage can no longer be
-            # left out.
+            # After ignoring an event, the run waits in a separate node, because the stage can no
+            # longer be skipped.
             waiting = Node(stage.name)
             waiting.add(Action.TAKE, sink, take)
             waiting.add(Action.IGNORE, waiting, ignore)
@@ -377,12 +385,12 @@ def _copy(node: Node) -> Node:
 
 
 def _keep_from(sink: Node, take: Test) -> None:
-    """What a greedy stage can take goes to no later one."""
+    """Prevent the edges of `sink` from matching events that a greedy stage can accept."""
     for edge in sink.edges:
         edge.test = _both(edge.test, _not(take))
 
 
-# ------------------------------------------------------------------- tests
+# --------------------------------------------------------------------------------- edge conditions
 
 
 def _wanted(place: _Place, stage: Stage) -> Test:
@@ -394,7 +402,7 @@ def _on(place: _Place) -> Test:
 
 
 def _ignored(place: _Place) -> Test | None:
-    """Which events may come before the stage's first one; None for no event at all."""
+    """Return the test for events to ignore before the stage's first event; None if strict."""
     contiguity, head = place.stage.contiguity, place.head
     if head is not None:
         contiguity = head.contiguity if place.first_round else head.inner
@@ -402,7 +410,7 @@ def _ignored(place: _Place) -> Test | None:
 
 
 def _inner_ignored(place: _Place) -> Test | None:
-    """Which events may come between the stage's own."""
+    """Return the test for events to ignore between the stage's events; None if strict."""
     head = place.head
     test = _between(place, place.stage.inner if head is None else head.inner)
     return test and _unless(place.stage.until, test)

@@ -1,9 +1,8 @@
-"""The automaton of a pattern: events in, matches out.
+"""The nondeterministic finite automaton (NFA) that matches events against a pattern.
 
-A *run* is a match in the making: the events that it has, and the node of the pattern's graph at
-which it waits for the next. Where it can go on in several ways (an event is taken, or ignored for
-the sake of a later one), it becomes several runs. Runs are never changed: a state can be kept, and
-gone back to.
+A *run* is a partial match. It consists of the accepted events and the graph node at which it waits
+for the next event. A run branches when several transitions apply, for example when an event can be
+either taken or ignored. Runs are immutable, so a state can be saved and restored.
 """
 
 from __future__ import annotations
@@ -31,7 +30,7 @@ _WALL_CLOCK: Final = SystemClock()
 
 
 class MatchedEvent(NamedTuple):
-    """An event of a match."""
+    """An event that was accepted into a match."""
 
     stage: str
     event_id: int
@@ -39,46 +38,46 @@ class MatchedEvent(NamedTuple):
 
 
 class Run(NamedTuple):
-    """A match in the making, or a complete one. Without events: where all of them begin."""
+    """A partial or complete match. The run without events is the start of all other runs."""
 
-    #: The number of the graph's node in which the run waits.
+    #: The index of the graph node at which the run waits.
     node: int = 0
     #: The id of the first event.
     start: float = _NEVER
-    #: The times of the first and the last event, ms.
+    #: The timestamps of the first and last events, in milliseconds.
     start_time: int = 0
     last_time: int = 0
     taken: tuple[MatchedEvent, ...] = ()
-    #: The time after which the run is given up, ms.
+    #: The time at which the run times out, in milliseconds.
     deadline: float = _NEVER
 
 
 @immutable
 class State(NamedTuple):
-    """Everything that the automaton remembers. Runs are a heap by `start`, see `_push`."""
+    """The complete state of the NFA. Runs form a heap ordered by `start`; see `_push`."""
 
     next_id: int = 0
     runs: tuple[Run, ...] = (Run(),)
-    #: Complete matches that wait for runs which have begun earlier (with a skip strategy).
+    #: Complete matches that the skip strategy delays until earlier runs have ended.
     completed: tuple[Run, ...] = ()
 
     @property
     def idle(self) -> bool:
-        """Nothing is under way."""
+        """Whether there are no partial matches and no delayed complete matches."""
         return len(self.runs) == 1 and not self.completed
 
 
 class Result(NamedTuple):
-    """What came of an event, or of time that passed."""
+    """The result of processing an event or advancing time."""
 
     state: State
     matches: list[Match]
-    #: Unfinished matches that exceeded `within`, each with the time at which it did.
+    #: Partial matches that exceeded `within`, each with its timeout timestamp.
     timed_out: list[tuple[Match, int]]
 
 
 class _Look(IterativeCondition.Context):
-    """An event as a run sees it; answers of plain conditions are kept from run to run."""
+    """The condition context of one event. Caches non-iterative condition results across runs."""
 
     __slots__ = ("_answers", "_processing_time", "event_id", "run", "time", "value")
 
@@ -93,14 +92,13 @@ class _Look(IterativeCondition.Context):
         self._answers: dict[int, bool] = {}
 
     def meets(self, condition: Condition) -> bool:
-        """See Look."""
         answer = self._answers.get(id(condition))
         if answer is None:
             answer = self._answers[id(condition)] = bool(condition(self.value, None))
         return answer
 
     def get_events_for_pattern(self, name: str) -> list[Any]:
-        return [one.value for one in self.run.taken if one.stage == name]
+        return [event.value for event in self.run.taken if event.stage == name]
 
     def timestamp(self) -> int:
         return self.time
@@ -113,7 +111,7 @@ class NFA:
     """A compiled pattern.
 
     Raises:
-        ProgramError: the pattern cannot work; the message says why.
+        ProgramError: If the pattern is invalid.
     """
 
     def __init__(self, pattern: Pattern) -> None:
@@ -129,8 +127,8 @@ class NFA:
         self._within_ms = graph.within_ms or _NEVER
 
     def __getstate__(self) -> tuple[Any, ...]:
-        # The graph is left out, and built again from the stages: pickle would recurse from node to
-        # node too deeply.
+        # Omit the graph and rebuild it from the stages when unpickling. Pickling the linked nodes
+        # would recurse too deeply.
         return self._stages, self._skip
 
     def __setstate__(self, state: tuple[Any, ...]) -> None:
@@ -147,12 +145,14 @@ class NFA:
 
     @property
     def waits_for(self) -> str:
-        """What runs can wait for, in order: where this is another, `Run.node` means another."""
+        """A description of the nodes, in order. `Run.node` is valid only while this is
+        unchanged.
+        """
         names = [f"{node.name} {node.kind.name}" if node.name else "end" for node in self._nodes]
         return ", ".join(name.removesuffix(f" {NodeKind.WAITING.name}") for name in names)
 
     def functions(self) -> list[Function]:
-        """Conditions that are to be opened and closed."""
+        """Return the conditions that must be opened and closed."""
         functions: dict[int, Function] = {}
         todo = [*self._stages]
         while todo:
@@ -171,21 +171,24 @@ class NFA:
         time: int,
         processing_time: Callable[[], int] = _WALL_CLOCK.now_ms,
     ) -> Result:
-        """Look at one event; times never go back. Conditions may ask for the processing time."""
+        """Process one event. Successive values of `time` must not decrease.
+
+        `processing_time` is the clock that conditions can read.
+        """
         state, matches, timed_out = self.advance(state, time)
-        look = _Look(state.next_id, value, time, processing_time)
+        context = _Look(state.next_id, value, time, processing_time)
         runs: list[Run] = []
         completed: list[Run] = []
         for run in state.runs:
-            look.run = run
-            for one in self._step(look, completed):
-                _push(runs, one)
-        more = self._settle(runs, waiting := [*state.completed], completed)
+            context.run = run
+            for successor in self._step(context, completed):
+                _push(runs, successor)
+        new_matches = self._settle(runs, waiting := [*state.completed], completed)
         state = State(state.next_id + 1, tuple(runs), tuple(waiting))
-        return Result(state, matches + more, timed_out)
+        return Result(state, matches + new_matches, timed_out)
 
     def advance(self, state: State, time: int) -> Result:
-        """Let time pass: runs that are too old end."""
+        """Advance time and end the runs that have reached their deadline."""
         if not any(run.deadline <= time for run in state.runs):
             return Result(state, [], [])
         runs: list[Run] = []
@@ -202,37 +205,37 @@ class NFA:
         return Result(State(state.next_id, tuple(runs), tuple(waiting)), matches, timed_out)
 
     def _time_out(self, run: Run, time: int) -> int:
-        """When the time of a run was up; that since the last event counts more."""
+        """Return the timeout timestamp of a run. The limit between events takes precedence."""
         gap_ms = self._nodes[run.node].gap_ms
         if gap_ms is not None and run.last_time + gap_ms <= time:
             return run.last_time + gap_ms
         return int(run.start_time + self._within_ms)
 
     def _step(self, look: _Look, completed: list[Run]) -> list[Run]:
-        """What becomes of a run when an event comes."""
+        """Apply the event to a run and return its successors. Add full matches to `completed`."""
         run = look.run
         node = self._nodes[run.node]
         edges, stopped = _open_edges(node, look)
-        begins = not run.taken
+        is_start = not run.taken
         runs: list[Run] = []
         for edge in edges:
             if edge.action is Action.TAKE:
                 event = MatchedEvent(edge.source.name, look.event_id, look.value)
-                taken = run._replace(taken=(*run.taken, event), last_time=look.time)
-                if begins:
-                    taken = taken._replace(start=look.event_id, start_time=look.time)
-                self._arrive(taken, edge.target, runs, completed)
+                extended = run._replace(taken=(*run.taken, event), last_time=look.time)
+                if is_start:
+                    extended = extended._replace(start=look.event_id, start_time=look.time)
+                self._arrive(extended, edge.target, runs, completed)
                 end = _end_behind(edge.target, look)
                 if end is not None:
-                    self._arrive(taken, end, runs, completed)
+                    self._arrive(extended, end, runs, completed)
             elif edge.target is node:
-                if not begins:
+                if not is_start:
                     runs.append(run)
-            elif not begins:
+            elif not is_start:
                 self._arrive(run, edge.target, runs, completed)
         if stopped:
             runs = []
-        if begins:
+        if is_start:
             runs.append(run)
         return runs
 
@@ -248,13 +251,13 @@ class NFA:
     # ------------------------------------------------------------------- matches
 
     def _settle(self, runs: list[Run], waiting: list[Run], completed: list[Run]) -> list[Match]:
-        """Which complete matches are given, and what they discard (of `runs` and `waiting`)."""
+        """Return the matches that are ready and apply the skip strategy to `runs` and `waiting`."""
         for run in completed:
             _push(waiting, run)
         matches: list[Match] = []
         skips = self._skip.kind is not SkipKind.NO_SKIP
-        # With a skip strategy, a match waits as long as there is an earlier run whose match could
-        # discard it.
+        # With a skip strategy, delay a match while an earlier run could still produce a match that
+        # discards it.
         while waiting and not (skips and runs and waiting[0].start > runs[0].start):
             run = _pop(waiting)
             matches.append(_match(run))
@@ -265,35 +268,35 @@ class NFA:
         return matches
 
     def _first_kept(self, run: Run) -> float:
-        """The first event with which a match may begin, after this one."""
+        """Return the lowest event ID at which a match may start after `run` has matched."""
         skip: AfterMatchSkipStrategy = self._skip
         if skip.kind is SkipKind.TO_NEXT:
             return run.start + 1
         if skip.kind is SkipKind.PAST_LAST_EVENT:
             return run.taken[-1].event_id + 1
-        named = [one.event_id for one in run.taken if one.stage == skip.pattern_name]
-        if not named:  # the named stage is optional and took no event, so nothing is discarded
-            kept = 0
+        event_ids = [event.event_id for event in run.taken if event.stage == skip.pattern_name]
+        if not event_ids:  # the named stage is optional and took no event, so nothing is discarded
+            first_id = 0
         else:
-            kept = named[0] if skip.kind is SkipKind.TO_FIRST else named[-1]
-        if skip.throws and kept <= run.start:
+            first_id = event_ids[0] if skip.kind is SkipKind.TO_FIRST else event_ids[-1]
+        if skip.throws and first_id <= run.start:
             raise ProgramError(
                 f"a match has no event of {skip.pattern_name!r} behind its first, to skip to",
                 detail=f"the match: {short(_match(run))}",
             )
-        return kept
+        return first_id
 
 
 def _match(run: Run) -> Match:
-    """The events by the names of their stages."""
+    """Return the events of a run, grouped by stage name."""
     match: Match = {}
-    for one in run.taken:
-        match.setdefault(one.stage, []).append(one.value)
+    for event in run.taken:
+        match.setdefault(event.stage, []).append(event.value)
     return match
 
 
 def _open_edges(node: Node, look: _Look) -> tuple[list[Edge], bool]:
-    """The edges that take or ignore an event, and whether it is one that must not come."""
+    """Return the applicable take and ignore edges, and whether a stop node was reached."""
     edges: list[Edge] = []
     stopped = False
     nodes = [node]
@@ -310,7 +313,10 @@ def _open_edges(node: Node, look: _Look) -> tuple[list[Edge], bool]:
 
 
 def _end_behind(node: Node, look: _Look) -> Node | None:
-    """The end, if no further event is needed from here; the event just taken has a say."""
+    """Return the end node if proceed edges lead to it from `node`, or None.
+
+    The edge conditions are evaluated against the event that was just accepted.
+    """
     nodes = [node]
     while nodes:
         for edge in nodes.pop().edges:
@@ -321,9 +327,9 @@ def _end_behind(node: Node, look: _Look) -> Node | None:
     return None
 
 
-# Runs are kept in a binary heap, the earliest beginning first. Among those that began together its
-# inner order decides which match comes first. That order is the one of Java's PriorityQueue, so
-# results come in Flink's order (heapq has another one).
+# Runs are stored in a binary heap ordered by their first event. For runs with the same first event,
+# the heap layout determines the order of the matches. This heap behaves like Java's PriorityQueue
+# so that the results are in Flink's order. heapq orders ties differently.
 
 
 def _push(heap: list[Run], run: Run) -> None:
@@ -354,9 +360,9 @@ def _sink(heap: list[Run], index: int, run: Run) -> None:
 
 
 def _keep(heap: list[Run], first: float) -> None:
-    """Only runs that began with that event or later."""
-    kept = [run for run in heap if run.start >= first]
-    if len(kept) < len(heap):
-        heap[:] = kept
+    """Remove the runs that started before the event with ID `first`."""
+    remaining = [run for run in heap if run.start >= first]
+    if len(remaining) < len(heap):
+        heap[:] = remaining
         for index in reversed(range(len(heap) // 2)):
             _sink(heap, index, heap[index])

@@ -1,4 +1,4 @@
-"""How a pattern is written down: stages, how often each occurs, and how one follows another."""
+"""The Pattern API: stages, conditions, quantifiers, contiguity and skip strategies."""
 
 from __future__ import annotations
 
@@ -13,15 +13,15 @@ from flowyarn.datastream.functions import Function
 from flowyarn.datastream.utils import ArgumentTypeError, ArgumentValueError, milliseconds
 from flowyarn.errors import ProgramError
 
-#: The name of patterns that are groups of others.
+#: The name used for group patterns.
 GROUP_NAME: Final = "GroupPattern"
 
-#: A condition that can be called: with the event and, if it is iterative, the context.
+#: A predicate that receives the event and, if it is iterative, the context.
 Test = Callable[..., bool]
 
 
 class Contiguity(Enum):
-    """What may be between an event of a match and the next one."""
+    """The events that are allowed between two successive events of a match."""
 
     STRICT = "nothing"
     RELAXED = "events that do not match"
@@ -29,14 +29,19 @@ class Contiguity(Enum):
 
 
 class WithinType(Enum):
-    """What `within` measures."""
+    """The interval that `Pattern.within` limits.
+
+    `FIRST_AND_LAST` is the interval between the first and last events of a match.
+    `PREVIOUS_AND_CURRENT` is the interval between the previously accepted event and the event of
+    the current stage.
+    """
 
     FIRST_AND_LAST = "from a match's first event to its last one"
     PREVIOUS_AND_CURRENT = "from the event before to the stage's own"
 
 
 class StageKind(Enum):
-    """Whether a stage wants an event, or wants that there is none."""
+    """Whether a stage requires an event or forbids it."""
 
     TAKE = "take"
     NOT_NEXT = "not next"
@@ -44,39 +49,39 @@ class StageKind(Enum):
 
 
 class Part(NamedTuple):
-    """One of several tests."""
+    """A single predicate of a compound condition."""
 
     test: Test
-    #: Whether the condition is called with the context, too.
+    #: Whether the predicate also receives the context.
     iterative: bool
-    #: Whether this condition is joined to those before it by OR, not by AND.
+    #: Whether the predicate is combined with the preceding ones by OR instead of AND.
     alternative: bool = False
 
 
 @dataclass(frozen=True)
 class Condition:
-    """Tests, each joined to what those before it say."""
+    """A sequence of predicates, combined from left to right by AND or OR."""
 
     parts: tuple[Part, ...] = ()
 
     @property
     def iterative(self) -> bool:
-        """Whether some part wants to know the match so far."""
+        """Whether any predicate needs access to the partial match."""
         return any(part.iterative for part in self.parts)
 
     def functions(self) -> Iterator[Function]:
-        """The parts that are opened before the first event."""
+        """Yield the condition objects that must be opened before the first event."""
         for part in self.parts:
             owner = getattr(part.test, "__self__", None)
-            # Only conditions of these classes are opened: a method of any other object may be a
-            # condition, too, but its object has its own life.
+            # Open only instances of these classes. A bound method of any other object can also be a
+            # condition, but that object has its own lifecycle.
             if isinstance(owner, IterativeCondition | SimpleCondition) and isinstance(
                 owner, Function
             ):
                 yield owner
 
     def __call__(self, value: Any, context: Any) -> bool:
-        """Whether an event is accepted."""
+        """Return whether the event satisfies the condition."""
         holds = True
         for test, iterative, alternative in self.parts:
             if holds is not alternative:
@@ -86,7 +91,7 @@ class Condition:
 
 @dataclass
 class Stage:
-    """One named step of a pattern."""
+    """A named element of a pattern sequence."""
 
     name: str
     kind: StageKind = StageKind.TAKE
@@ -102,21 +107,22 @@ class Stage:
     until: Condition | None = None
     #: The stages of a group, which are repeated together.
     group: tuple[Stage, ...] | None = None
-    #: The longest time from the first to the last event of a match, ms.
+    #: The time limit between the first and last events of a match, in milliseconds.
     within_ms: int | None = None
-    #: The longest time from the previous stage's last event to this stage's first one, ms.
+    #: The time limit between the previous stage's last event and this stage's first event, in
+    #: milliseconds.
     previous_ms: int | None = None
-    #: The longest time between two events of this stage, ms.
+    #: The time limit between two events of this stage, in milliseconds.
     between_ms: int | None = None
 
 
 def copied(stages: Iterable[Stage]) -> tuple[Stage, ...]:
-    """The stages as they are now, whatever is done to the pattern later."""
+    """Return copies of the stages that later changes to the pattern do not affect."""
     return tuple(replace(stage, group=stage.group and copied(stage.group)) for stage in stages)
 
 
 class SkipKind(Enum):
-    """What a match does to others that share events with it."""
+    """The rule by which a match discards overlapping matches."""
 
     NO_SKIP = "no skip"
     TO_NEXT = "skip to next"
@@ -127,48 +133,82 @@ class SkipKind(Enum):
 
 @dataclass(frozen=True)
 class AfterMatchSkipStrategy:
-    """In how many matches an event may be. Made by its static methods."""
+    """A strategy that controls which overlapping matches are discarded after a match.
+
+    Create a strategy with one of the static methods and pass it to `Pattern.begin`.
+
+    Args:
+        kind: The rule for discarding matches.
+        pattern_name: The pattern to skip to, for `skip_to_first` and `skip_to_last`.
+        throws: Whether to fail if a match has no event to skip to.
+    """
 
     kind: SkipKind = SkipKind.NO_SKIP
     pattern_name: str | None = None
-    #: Whether a match without an event to skip to is an error.
+    #: Whether to fail if a match has no event to skip to.
     throws: bool = False
 
     @staticmethod
     def no_skip() -> AfterMatchSkipStrategy:
-        """Every match is given."""
+        """Return a strategy that emits every match. This is the default."""
         return AfterMatchSkipStrategy()
 
     @staticmethod
     def skip_to_next() -> AfterMatchSkipStrategy:
-        """Only the first match that begins with an event."""
+        """Return a strategy that emits only the first match that starts with each event."""
         return AfterMatchSkipStrategy(SkipKind.TO_NEXT)
 
     @staticmethod
     def skip_past_last_event() -> AfterMatchSkipStrategy:
-        """Only matches that begin after the last one's last event."""
+        """Return a strategy that resumes matching after the last event of each emitted match."""
         return AfterMatchSkipStrategy(SkipKind.PAST_LAST_EVENT)
 
     @staticmethod
     def skip_to_first(pattern_name: str) -> AfterMatchSkipStrategy:
-        """Only matches that begin at or after the last one's first event of a pattern."""
+        """Return a strategy that resumes matching at the first event of a named pattern.
+
+        After a match is emitted, matches that started before its first event of `pattern_name` are
+        discarded.
+
+        Args:
+            pattern_name: The name of the pattern to skip to. The pattern must not be inside a
+                group.
+        """
         return AfterMatchSkipStrategy(SkipKind.TO_FIRST, pattern_name)
 
     @staticmethod
     def skip_to_last(pattern_name: str) -> AfterMatchSkipStrategy:
-        """Only matches that begin at or after the last one's last event of a pattern."""
+        """Return a strategy that resumes matching at the last event of a named pattern.
+
+        After a match is emitted, matches that started before its last event of `pattern_name` are
+        discarded.
+
+        Args:
+            pattern_name: The name of the pattern to skip to. The pattern must not be inside a
+                group.
+        """
         return AfterMatchSkipStrategy(SkipKind.TO_LAST, pattern_name)
 
     def throw_exception_on_miss(self) -> AfterMatchSkipStrategy:
-        """The same, failing where a match has no such event, or begins with it."""
+        """Return a copy of this strategy that fails if a match has no event to skip to.
+
+        With `skip_to_first` or `skip_to_last`, the job fails with a `ProgramError` if the target
+        event is missing or is the first event of the match.
+        """
         return replace(self, throws=True)
 
 
 class Pattern:
-    """A sequence of stages; made by `begin`, extended by `next` and the like.
+    """A sequence of named stages to detect in a stream.
 
-    Conditions and quantifiers are for the stage that was added last. A condition is a callable
-    `(event)` or `(event, context)`, a SimpleCondition or an IterativeCondition.
+    Create a pattern with `begin` and append stages with methods such as `next` and `followed_by`.
+    Conditions and quantifiers modify the last stage in place. A condition is a `SimpleCondition`,
+    an `IterativeCondition`, or a callable that takes `(event)` or `(event, context)`.
+
+    Args:
+        stage: The last stage of the pattern.
+        previous: The pattern that precedes `stage`, or None for the first stage.
+        skip: The after-match skip strategy.
     """
 
     def __init__(
@@ -178,34 +218,163 @@ class Pattern:
         self._previous = previous
         self._skip = skip
 
-    # ------------------------------------------------------------------- the sequence
+    # ------------------------------------------------------------------------------------ sequence
 
     @staticmethod
     def begin(
         name: str | Pattern, after_match_skip_strategy: AfterMatchSkipStrategy | None = None
     ) -> Pattern:
-        """The first stage; like every one that takes events, a name or a pattern as a group."""
+        """Start a new pattern.
+
+        Args:
+            name: The name of the first stage, or a `Pattern` to use as a group.
+            after_match_skip_strategy: The strategy for discarding overlapping matches. By default,
+                every match is emitted.
+
+        Returns:
+            A pattern with one stage.
+
+        Raises:
+            ArgumentTypeError: If `name` is neither a non-empty string nor a `Pattern`.
+
+        Example:
+            >>> from flowyarn.cep import CEP, Pattern
+            >>> events = env.from_collection([1, 20, 3])
+            >>> pattern = Pattern.begin("high").where(lambda n: n > 10)
+            >>> matches = CEP.pattern(events, pattern).in_processing_time()
+            >>> list(matches.select(lambda match: match).execute_and_collect())
+            [{'high': [20]}]
+        """
         skip = after_match_skip_strategy or AfterMatchSkipStrategy.no_skip()
         return Pattern(_stage(name, Contiguity.STRICT), None, skip)
 
     def next(self, name: str | Pattern) -> Pattern:
-        """A stage whose event comes directly after the one before."""
+        """Append a stage whose event must directly follow the previous event (strict contiguity).
+
+        Args:
+            name: The name of the new stage, or a `Pattern` to append as a group.
+
+        Returns:
+            A new pattern that ends with the new stage.
+
+        Raises:
+            ArgumentTypeError: If `name` is neither a non-empty string nor a `Pattern`.
+            ProgramError: If a stage name is already in use.
+
+        Example:
+            >>> from flowyarn.cep import CEP, Pattern
+            >>> events = env.from_collection([0, -1, 1, 0, 2])
+            >>> pattern = Pattern.begin("a").where(lambda n: n == 0)
+            >>> pattern = pattern.next("b").where(lambda n: n > 0)
+            >>> matches = CEP.pattern(events, pattern).in_processing_time()
+            >>> list(matches.select(lambda match: match).execute_and_collect())
+            [{'a': [0], 'b': [2]}]
+        """
         return self._append(_stage(name, Contiguity.STRICT))
 
     def followed_by(self, name: str | Pattern) -> Pattern:
-        """A stage that takes the first matching event; others may be in between."""
+        """Append a stage that accepts the next matching event (relaxed contiguity).
+
+        Non-matching events in between are ignored.
+
+        Args:
+            name: The name of the new stage, or a `Pattern` to append as a group.
+
+        Returns:
+            A new pattern that ends with the new stage.
+
+        Raises:
+            ArgumentTypeError: If `name` is neither a non-empty string nor a `Pattern`.
+            ProgramError: If a stage name is already in use.
+
+        Example:
+            >>> from flowyarn.cep import CEP, Pattern
+            >>> events = env.from_collection([0, -1, 1, 2])
+            >>> pattern = Pattern.begin("a").where(lambda n: n == 0)
+            >>> pattern = pattern.followed_by("b").where(lambda n: n > 0)
+            >>> matches = CEP.pattern(events, pattern).in_processing_time()
+            >>> list(matches.select(lambda match: match).execute_and_collect())
+            [{'a': [0], 'b': [1]}]
+        """
         return self._append(_stage(name, Contiguity.RELAXED))
 
     def followed_by_any(self, name: str | Pattern) -> Pattern:
-        """A stage that takes any later matching event: each one makes a match."""
+        """Append a stage that accepts any later matching event.
+
+        Each matching event produces a separate match. Flink calls this non-deterministic relaxed
+        contiguity.
+
+        Args:
+            name: The name of the new stage, or a `Pattern` to append as a group.
+
+        Returns:
+            A new pattern that ends with the new stage.
+
+        Raises:
+            ArgumentTypeError: If `name` is neither a non-empty string nor a `Pattern`.
+            ProgramError: If a stage name is already in use.
+
+        Example:
+            >>> from flowyarn.cep import CEP, Pattern
+            >>> events = env.from_collection([0, -1, 1, 2])
+            >>> pattern = Pattern.begin("a").where(lambda n: n == 0)
+            >>> pattern = pattern.followed_by_any("b").where(lambda n: n > 0)
+            >>> matches = CEP.pattern(events, pattern).in_processing_time()
+            >>> list(matches.select(lambda match: match).execute_and_collect())
+            [{'a': [0], 'b': [1]}, {'a': [0], 'b': [2]}]
+        """
         return self._append(_stage(name, Contiguity.ANY))
 
     def not_next(self, name: str) -> Pattern:
-        """There must not be such an event directly after the one before."""
+        """Append a stage that forbids a matching event directly after the previous event.
+
+        Args:
+            name: The name of the new stage.
+
+        Returns:
+            A new pattern that ends with the new stage.
+
+        Raises:
+            ArgumentTypeError: If `name` is not a non-empty string.
+            ProgramError: If the name is already in use or the previous stage is optional.
+
+        Example:
+            >>> from flowyarn.cep import CEP, Pattern
+            >>> events = env.from_collection([1, -1, 2, 0])
+            >>> pattern = Pattern.begin("a").where(lambda n: n > 0)
+            >>> pattern = pattern.not_next("b").where(lambda n: n < 0)
+            >>> matches = CEP.pattern(events, pattern).in_processing_time()
+            >>> list(matches.select(lambda match: match).execute_and_collect())
+            [{'a': [2]}]
+        """
         return self._append(Stage(_checked_name(name), StageKind.NOT_NEXT))
 
     def not_followed_by(self, name: str) -> Pattern:
-        """There must not be such an event until the next stage's (or, at the end, in time)."""
+        """Append a stage that forbids a matching event before the event of the next stage.
+
+        At the end of a pattern, this stage requires `within` and forbids a matching event until the
+        time limit has passed.
+
+        Args:
+            name: The name of the new stage.
+
+        Returns:
+            A new pattern that ends with the new stage.
+
+        Raises:
+            ArgumentTypeError: If `name` is not a non-empty string.
+            ProgramError: If the name is already in use or the previous stage is optional.
+
+        Example:
+            >>> from flowyarn.cep import CEP, Pattern
+            >>> events = env.from_collection([0, -1, 1, 0, 2])
+            >>> pattern = Pattern.begin("a").where(lambda n: n == 0)
+            >>> pattern = pattern.not_followed_by("b").where(lambda n: n < 0)
+            >>> pattern = pattern.followed_by("c").where(lambda n: n > 0)
+            >>> matches = CEP.pattern(events, pattern).in_processing_time()
+            >>> list(matches.select(lambda match: match).execute_and_collect())
+            [{'a': [0], 'c': [2]}]
+        """
         return self._append(Stage(_checked_name(name), StageKind.NOT_FOLLOWED_BY))
 
     def _append(self, stage: Stage) -> Pattern:
@@ -223,11 +392,53 @@ class Pattern:
     # ------------------------------------------------------------------- conditions
 
     def where(self, condition: Any) -> Pattern:
-        """The stage's events meet this condition, and those given before."""
+        """Add a condition to the last stage, combined with its existing conditions by AND.
+
+        Args:
+            condition: A `SimpleCondition`, an `IterativeCondition`, or a callable that takes
+                `(event)` or `(event, context)`.
+
+        Returns:
+            This pattern, for chaining.
+
+        Raises:
+            ArgumentTypeError: If `condition` is neither a condition nor a callable.
+            ProgramError: If the last stage is a group.
+
+        Example:
+            >>> from flowyarn.cep import CEP, Pattern
+            >>> events = env.from_collection([1, 5, 20])
+            >>> pattern = Pattern.begin("a").where(lambda n: n > 1)
+            >>> pattern = pattern.where(lambda n: n < 10)
+            >>> matches = CEP.pattern(events, pattern).in_processing_time()
+            >>> list(matches.select(lambda match: match).execute_and_collect())
+            [{'a': [5]}]
+        """
         return self._join(condition, alternative=False)
 
     def or_where(self, condition: Any) -> Pattern:
-        """The stage's events meet this condition, or those given before."""
+        """Add a condition to the last stage, combined with its existing conditions by OR.
+
+        Args:
+            condition: A `SimpleCondition`, an `IterativeCondition`, or a callable that takes
+                `(event)` or `(event, context)`.
+
+        Returns:
+            This pattern, for chaining.
+
+        Raises:
+            ArgumentTypeError: If `condition` is neither a condition nor a callable.
+            ProgramError: If the last stage is a group.
+
+        Example:
+            >>> from flowyarn.cep import CEP, Pattern
+            >>> events = env.from_collection([0, 5, 20])
+            >>> pattern = Pattern.begin("a").where(lambda n: n == 0)
+            >>> pattern = pattern.or_where(lambda n: n > 10)
+            >>> matches = CEP.pattern(events, pattern).in_processing_time()
+            >>> list(matches.select(lambda match: match).execute_and_collect())
+            [{'a': [0]}, {'a': [20]}]
+        """
         return self._join(condition, alternative=True)
 
     def _join(self, condition: Any, *, alternative: bool) -> Pattern:
@@ -241,11 +452,55 @@ class Pattern:
         return self
 
     def subtype(self, subtype_class: type) -> Pattern:
-        """The stage's events are of this class."""
+        """Restrict the last stage to events that are instances of a class.
+
+        Args:
+            subtype_class: The required class of the events.
+
+        Returns:
+            This pattern, for chaining.
+
+        Raises:
+            ProgramError: If the last stage is a group.
+
+        Example:
+            >>> from flowyarn.cep import CEP, Pattern
+            >>> events = env.from_collection([1, "x", 2])
+            >>> pattern = Pattern.begin("a").subtype(str)
+            >>> matches = CEP.pattern(events, pattern).in_processing_time()
+            >>> list(matches.select(lambda match: match).execute_and_collect())
+            [{'a': ['x']}]
+        """
         return self.where(lambda event: isinstance(event, subtype_class))
 
     def until(self, condition: Any) -> Pattern:
-        """The stage takes nothing more once such an event came (only without an upper limit)."""
+        """Set a stop condition for a looping stage.
+
+        The stage accepts no more events once an event satisfies the condition. Call `one_or_more`
+        or `times_or_more` first.
+
+        Args:
+            condition: A `SimpleCondition`, an `IterativeCondition`, or a callable that takes
+                `(event)` or `(event, context)`.
+
+        Returns:
+            This pattern, for chaining.
+
+        Raises:
+            ArgumentTypeError: If `condition` is neither a condition nor a callable.
+            ProgramError: If the stage has a maximum number of repetitions or already has a stop
+                condition.
+
+        Example:
+            >>> from flowyarn.cep import CEP, Pattern
+            >>> events = env.from_collection([0, 1, 2, -1, 3])
+            >>> pattern = Pattern.begin("a").where(lambda n: n == 0)
+            >>> pattern = pattern.next("b").where(lambda n: n > 0).one_or_more()
+            >>> pattern = pattern.until(lambda n: n < 0)
+            >>> matches = CEP.pattern(events, pattern).in_processing_time()
+            >>> list(matches.select(lambda match: match).execute_and_collect())
+            [{'a': [0], 'b': [1]}, {'a': [0], 'b': [1, 2]}]
+        """
         self._once("until()", self._stage.until is not None)
         if self._stage.at_most is not None:
             raise ProgramError(
@@ -256,10 +511,34 @@ class Pattern:
         return self
 
     def within(self, time: Any, within_type: WithinType = WithinType.FIRST_AND_LAST) -> Pattern:
-        """The last event comes less than this time after the first: Time, Duration or ms.
+        """Set a time limit for the match.
 
-        With PREVIOUS_AND_CURRENT: the stage's event comes less than this after the one before (a
-        stage of several events has `window_time` for that).
+        Args:
+            time: The exclusive limit, as a `Time`, `Duration`, `timedelta` or number of
+                milliseconds.
+            within_type: The interval to limit. `FIRST_AND_LAST` limits the time between the first
+                and last events of the match. `PREVIOUS_AND_CURRENT` limits the time between the
+                previously accepted event and the event of the last stage. For a stage with a
+                quantifier, use the quantifier's `window_time` instead of `PREVIOUS_AND_CURRENT`.
+
+        Returns:
+            This pattern, for chaining.
+
+        Raises:
+            ArgumentTypeError: If `time` is not a duration.
+            ArgumentValueError: If `time` is not positive.
+
+        Example:
+            >>> from flowyarn.cep import CEP, Pattern
+            >>> from flowyarn.common import WatermarkStrategy
+            >>> strategy = WatermarkStrategy.for_monotonous_timestamps()
+            >>> strategy = strategy.with_timestamp_assigner(lambda millis, _: millis)
+            >>> events = env.from_collection([1000, 5000, 5500])
+            >>> events = events.assign_timestamps_and_watermarks(strategy)
+            >>> pattern = Pattern.begin("a").next("b").within(1000)
+            >>> matches = CEP.pattern(events, pattern)
+            >>> list(matches.select(lambda match: match).execute_and_collect())
+            [{'a': [5000], 'b': [5500]}]
         """
         millis = _above_0(time)
         if within_type is WithinType.PREVIOUS_AND_CURRENT:
@@ -268,26 +547,87 @@ class Pattern:
             self._stage.within_ms = millis
         return self
 
-    # ------------------------------------------------------------------- how often
+    # --------------------------------------------------------------------------------- quantifiers
 
     def one_or_more(self, window_time: Any = None) -> Pattern:
-        """Any number of events, at least one.
+        """Let the last stage occur one or more times.
 
         Args:
-            window_time: the time from event to event: Time, Duration or ms. As in Flink it holds
-                from the event before the stage on, but not for the last of `times` events, nor
-                for what one_or_more adds to the first.
+            window_time: The time limit between events, as a `Time`, `Duration`, `timedelta` or
+                number of milliseconds, or None for no limit. As in Flink, the limit also applies
+                between the preceding event and the stage's first event. It does not apply to the
+                last repetition of `times` or to the repetitions that `one_or_more` adds after the
+                first.
+
+        Returns:
+            This pattern, for chaining.
+
+        Raises:
+            ArgumentValueError: If `window_time` is not positive.
+            ProgramError: If the stage is a NOT pattern or already has a quantifier.
+
+        Example:
+            >>> from flowyarn.cep import CEP, Pattern
+            >>> events = env.from_collection([0, 1, 2])
+            >>> pattern = Pattern.begin("a").where(lambda n: n == 0)
+            >>> pattern = pattern.next("b").where(lambda n: n > 0).one_or_more()
+            >>> matches = CEP.pattern(events, pattern).in_processing_time()
+            >>> list(matches.select(lambda match: match).execute_and_collect())
+            [{'a': [0], 'b': [1]}, {'a': [0], 'b': [1, 2]}]
         """
         return self._quantify(1, None, window_time)
 
     def times_or_more(self, times: int, window_time: Any = None) -> Pattern:
-        """Any number of events, at least so many; see `one_or_more`."""
+        """Let the last stage occur at least `times` times.
+
+        Args:
+            times: The minimum number of occurrences.
+            window_time: The time limit between events, or None for no limit. See `one_or_more`.
+
+        Returns:
+            This pattern, for chaining.
+
+        Raises:
+            ArgumentValueError: If `times` or `window_time` is not positive.
+            ProgramError: If the stage is a NOT pattern or already has a quantifier.
+
+        Example:
+            >>> from flowyarn.cep import CEP, Pattern
+            >>> events = env.from_collection([0, 1, 2, 3])
+            >>> pattern = Pattern.begin("a").where(lambda n: n == 0)
+            >>> pattern = pattern.next("b").where(lambda n: n > 0).times_or_more(2)
+            >>> matches = CEP.pattern(events, pattern).in_processing_time()
+            >>> list(matches.select(lambda match: match).execute_and_collect())
+            [{'a': [0], 'b': [1, 2]}, {'a': [0], 'b': [1, 2, 3]}]
+        """
         return self._quantify(times, None, window_time)
 
     def times(
         self, from_times: int, to_times: int | None = None, window_time: Any = None
     ) -> Pattern:
-        """So many events, or from `from_times` to `to_times` of them; see `one_or_more`."""
+        """Let the last stage occur an exact number of times, or a number within a range.
+
+        Args:
+            from_times: The exact number of occurrences, or the minimum if `to_times` is set. A
+                minimum of 0 makes the stage optional.
+            to_times: The maximum number of occurrences, inclusive.
+            window_time: The time limit between events, or None for no limit. See `one_or_more`.
+
+        Returns:
+            This pattern, for chaining.
+
+        Raises:
+            ArgumentValueError: If the number or range is invalid, or `window_time` is not positive.
+            ProgramError: If the stage is a NOT pattern or already has a quantifier.
+
+        Example:
+            >>> from flowyarn.cep import CEP, Pattern
+            >>> events = env.from_collection([1, 2, 3])
+            >>> pattern = Pattern.begin("a").times(2)
+            >>> matches = CEP.pattern(events, pattern).in_processing_time()
+            >>> list(matches.select(lambda match: match).execute_and_collect())
+            [{'a': [1, 2]}, {'a': [2, 3]}]
+        """
         if to_times is not None and from_times == 0:
             self._quantify(1, to_times, window_time)
             self._stage.optional = True
@@ -308,7 +648,26 @@ class Pattern:
         return self
 
     def optional(self) -> Pattern:
-        """The stage may be left out."""
+        """Make the last stage optional.
+
+        Call this method after a quantifier, because a quantifier resets it.
+
+        Returns:
+            This pattern, for chaining.
+
+        Raises:
+            ProgramError: If the stage is a NOT pattern, is already optional, or follows a greedy
+                stage.
+
+        Example:
+            >>> from flowyarn.cep import CEP, Pattern
+            >>> events = env.from_collection([0, 1])
+            >>> pattern = Pattern.begin("a").where(lambda n: n == 0)
+            >>> pattern = pattern.next("b").where(lambda n: n > 0).optional()
+            >>> matches = CEP.pattern(events, pattern).in_processing_time()
+            >>> list(matches.select(lambda match: match).execute_and_collect())
+            [{'a': [0]}, {'a': [0], 'b': [1]}]
+        """
         self._takes("optional()")
         self._once("optional()", self._stage.optional)
         if self._previous is not None and self._previous._stage.greedy:
@@ -320,7 +679,26 @@ class Pattern:
         return self
 
     def greedy(self) -> Pattern:
-        """The stage takes as many events as there are: none of them goes to a later stage."""
+        """Make the last stage accept as many events as possible.
+
+        Events that this stage can accept are not offered to the following stage.
+
+        Returns:
+            This pattern, for chaining.
+
+        Raises:
+            ProgramError: If the stage has no quantifier, is a group, or uses `allow_combinations`.
+
+        Example:
+            >>> from flowyarn.cep import CEP, Pattern
+            >>> events = env.from_collection([0, 1, 2, -1])
+            >>> pattern = Pattern.begin("a").where(lambda n: n == 0)
+            >>> pattern = pattern.next("b").where(lambda n: n > 0).one_or_more().greedy()
+            >>> pattern = pattern.next("c")
+            >>> matches = CEP.pattern(events, pattern).in_processing_time()
+            >>> list(matches.select(lambda match: match).execute_and_collect())
+            [{'a': [0], 'b': [1, 2], 'c': [-1]}]
+        """
         self._loops("greedy()")
         if self._stage.group is not None:
             raise ProgramError("greedy() cannot be applied to a group of patterns")
@@ -329,7 +707,24 @@ class Pattern:
         return self
 
     def consecutive(self) -> Pattern:
-        """The stage's events come directly one after the other."""
+        """Require the events of the last stage to directly follow each other (strict contiguity).
+
+        Returns:
+            This pattern, for chaining.
+
+        Raises:
+            ProgramError: If the stage has no quantifier, or already uses `consecutive` or
+                `allow_combinations`.
+
+        Example:
+            >>> from flowyarn.cep import CEP, Pattern
+            >>> events = env.from_collection([1, -1, 2, 3])
+            >>> pattern = Pattern.begin("a").where(lambda n: n > 0)
+            >>> pattern = pattern.times(2).consecutive()
+            >>> matches = CEP.pattern(events, pattern).in_processing_time()
+            >>> list(matches.select(lambda match: match).execute_and_collect())
+            [{'a': [2, 3]}]
+        """
         self._loops("consecutive()")
         self._once("consecutive()", self._stage.inner is Contiguity.STRICT)
         self._exclusive("consecutive()", "allow_combinations()", Contiguity.ANY)
@@ -337,7 +732,23 @@ class Pattern:
         return self
 
     def allow_combinations(self) -> Pattern:
-        """The stage may leave out matching events: every choice is a match."""
+        """Let the last stage skip matching events, so that each combination produces a match.
+
+        Returns:
+            This pattern, for chaining.
+
+        Raises:
+            ProgramError: If the stage has no quantifier, or already uses `consecutive` or
+                `allow_combinations`.
+
+        Example:
+            >>> from flowyarn.cep import CEP, Pattern
+            >>> events = env.from_collection([1, 2, 3])
+            >>> pattern = Pattern.begin("a").times(2).allow_combinations()
+            >>> matches = CEP.pattern(events, pattern).in_processing_time()
+            >>> list(matches.select(lambda match: match).execute_and_collect())
+            [{'a': [1, 2]}, {'a': [1, 3]}, {'a': [2, 3]}]
+        """
         self._loops("allow_combinations()")
         self._once("allow_combinations()", self._stage.inner is Contiguity.ANY)
         self._exclusive("allow_combinations()", "consecutive()", Contiguity.STRICT)
@@ -364,22 +775,28 @@ class Pattern:
         if before:
             raise ProgramError(f"the pattern {self._stage.name!r} has {what} already")
 
-    # ------------------------------------------------------------------- what it is
+    # ----------------------------------------------------------------------------------- accessors
 
     def get_name(self) -> str:
-        """The last stage's name."""
+        """Return the name of the last stage."""
         return self._stage.name
 
     def get_previous(self) -> Pattern | None:
-        """The pattern without its last stage."""
+        """Return the pattern without its last stage, or None if it has only one stage."""
         return self._previous
 
     def get_after_match_skip_strategy(self) -> AfterMatchSkipStrategy:
-        """What a match does to others."""
+        """Return the after-match skip strategy of this pattern."""
         return self._skip
 
     def stages(self) -> list[Stage]:
-        """The stages, in order."""
+        """Return the stages of this pattern, in order.
+
+        Example:
+            >>> from flowyarn.cep import Pattern
+            >>> [stage.name for stage in Pattern.begin("a").next("b").stages()]
+            ['a', 'b']
+        """
         before = [] if self._previous is None else self._previous.stages()
         return [*before, self._stage]
 
@@ -412,7 +829,7 @@ def _checked_name(name: Any) -> str:
 
 
 def _part(condition: Any) -> Part:
-    """A condition as a callable, and whether it wants the context."""
+    """Convert a condition to a `Part`, detecting whether it takes the context argument."""
     if isinstance(condition, IterativeCondition):
         return Part(condition.filter, True)
     if isinstance(condition, SimpleCondition):
@@ -423,9 +840,10 @@ def _part(condition: Any) -> Part:
         parameters = inspect.signature(condition).parameters.values()
     except ValueError:  # built-in functions may have no signature
         return Part(condition, False)
-    needed = [
-        one
-        for one in parameters
-        if one.default is one.empty and one.kind in (one.POSITIONAL_ONLY, one.POSITIONAL_OR_KEYWORD)
+    required = [
+        parameter
+        for parameter in parameters
+        if parameter.default is parameter.empty
+        and parameter.kind in (parameter.POSITIONAL_ONLY, parameter.POSITIONAL_OR_KEYWORD)
     ]
-    return Part(condition, len(needed) == 2)
+    return Part(condition, len(required) == 2)

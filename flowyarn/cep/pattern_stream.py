@@ -1,7 +1,7 @@
-"""Patterns on streams: `CEP.pattern(stream, pattern).select(function)`.
+"""Pattern matching on streams: `CEP.pattern(stream, pattern).select(function)`.
 
-Events are handled in the order of their time: in event time each waits until the watermark has
-reached it; in processing time that is the order in which they come.
+Events are processed in time order. In event time, each event is buffered until the watermark
+reaches its timestamp. In processing time, events are processed in arrival order.
 """
 
 from __future__ import annotations
@@ -43,22 +43,40 @@ from flowyarn.records.values import own_all
 
 
 class CEP:
-    """Where complex event processing begins."""
+    """The entry point for complex event processing (CEP)."""
 
     @staticmethod
     def pattern(
         stream: DataStream, pattern: Pattern, comparator: Callable[[Any, Any], int] | None = None
     ) -> PatternStream:
-        """The matches of a pattern: of each key by itself on a keyed stream, else of all events.
+        """Apply a pattern to a stream.
+
+        On a keyed stream, the pattern is matched separately for each key. Otherwise, it is matched
+        against all events with a parallelism of 1.
 
         Args:
-            stream: the events.
-            pattern: what is looked for.
-            comparator: orders events of the same time: below 0 where the first one comes first. A
-                function, or an object with the method `compare`.
+            stream: The stream of input events.
+            pattern: The pattern to detect.
+            comparator: A function, or an object with a `compare` method, that orders events with
+                the same timestamp. It returns a negative number if its first argument sorts first.
+                By default, such events keep their arrival order.
+
+        Returns:
+            A `PatternStream` that converts the matches to records.
 
         Raises:
-            ProgramError: the pattern cannot work.
+            ArgumentTypeError: If an argument has the wrong type.
+            ProgramError: If the pattern is invalid.
+
+        Example:
+            >>> from flowyarn.cep import CEP, Pattern
+            >>> readings = env.from_collection([5, 1, 9, 4])
+            >>> low = Pattern.begin("low").where(lambda n: n < 2)
+            >>> jump = low.next("high").where(lambda n: n > 8)
+            >>> matches = CEP.pattern(readings, jump).in_processing_time()
+            >>> pairs = matches.select(lambda match: (match["low"][0], match["high"][0]))
+            >>> list(pairs.execute_and_collect())
+            [(1, 9)]
         """
         if not isinstance(stream, DataStream) or not isinstance(pattern, Pattern):
             raise ArgumentTypeError(
@@ -71,7 +89,17 @@ class CEP:
 
 
 class PatternStream:
-    """The matches of a pattern, of which records are to be made."""
+    """A stream of pattern matches, created by `CEP.pattern`.
+
+    Call `select`, `flat_select` or `process` to convert the matches to records. A match is a dict
+    that maps each pattern name to the list of events that it matched.
+
+    Args:
+        stream: The stream of input events.
+        nfa: The pattern, compiled to a nondeterministic finite automaton (NFA).
+        compare: A function that orders events with the same timestamp, or `None` to keep their
+            arrival order.
+    """
 
     def __init__(
         self, stream: DataStream, nfa: NFA, compare: Callable[[Any, Any], int] | None
@@ -83,17 +111,26 @@ class PatternStream:
         self._late_tag: OutputTag | None = None
 
     def in_processing_time(self) -> PatternStream:
-        """Take events as they come."""
+        """Match in processing time, which processes events in arrival order."""
         self._event_time = False
         return self
 
     def in_event_time(self) -> PatternStream:
-        """Take events in the order of their timestamps (the default)."""
+        """Match in event time, which processes events in timestamp order (the default)."""
         self._event_time = True
         return self
 
     def side_output_late_data(self, late_data_output_tag: OutputTag) -> PatternStream:
-        """Send events that come behind the watermark there; otherwise they are dropped."""
+        """Send late events to a side output instead of dropping them.
+
+        An event is late if the watermark has already reached its timestamp.
+
+        Args:
+            late_data_output_tag: The tag of the side output.
+
+        Raises:
+            ArgumentTypeError: If `late_data_output_tag` is not an `OutputTag`.
+        """
         if not isinstance(late_data_output_tag, OutputTag):
             raise ArgumentTypeError(f"not an OutputTag: {late_data_output_tag!r}")
         self._late_tag = late_data_output_tag
@@ -107,14 +144,23 @@ class PatternStream:
         timeout_tag: OutputTag | None = None,
         timeout_function: PatternTimeoutFunction | Callable[[Match, int], Any] | None = None,
     ) -> DataStream:
-        """One record of each match: `function(match)`, where match has the events by name.
+        """Emit one record for each match.
 
         Args:
-            function: makes it.
-            output_type: the type of the records.
-            timeout_tag: the side output of `timeout_function`.
-            timeout_function: makes a record of what `within` cut off: of the part of the match
-                that was there, and the time (ms).
+            function: A callable or `PatternSelectFunction` that takes a match and returns a record.
+                The match is a dict from pattern names to lists of events.
+            output_type: The type of the records. By default, it is inferred from `function`.
+            timeout_tag: The side output for the records of `timeout_function`.
+            timeout_function: A callable or `PatternTimeoutFunction` that returns a record for a
+                partial match that exceeded the `within` time limit. It takes the partial match and
+                the timeout timestamp in milliseconds.
+
+        Returns:
+            A stream of the records that `function` returns.
+
+        Raises:
+            ArgumentTypeError: If an argument has the wrong type, or if only one of `timeout_tag`
+                and `timeout_function` is set.
         """
         check_function(function, PatternSelectFunction)
         selected = _Made(function, "select", many=False)
@@ -128,7 +174,24 @@ class PatternStream:
         timeout_tag: OutputTag | None = None,
         timeout_function: PatternTimeoutFunction | Callable[[Match, int], Any] | None = None,
     ) -> DataStream:
-        """Any number of records of each match, and of what `within` cut off; see `select`."""
+        """Emit zero or more records for each match.
+
+        Args:
+            function: A callable or `PatternFlatSelectFunction` that takes a match and returns an
+                iterable of records. The match is a dict from pattern names to lists of events.
+            output_type: The type of the records. By default, it is inferred from `function`.
+            timeout_tag: The side output for the records of `timeout_function`.
+            timeout_function: A callable or `PatternTimeoutFunction` that returns an iterable of
+                records for a partial match that exceeded the `within` time limit. It takes the
+                partial match and the timeout timestamp in milliseconds.
+
+        Returns:
+            A stream of the records that `function` returns.
+
+        Raises:
+            ArgumentTypeError: If an argument has the wrong type, or if only one of `timeout_tag`
+                and `timeout_function` is set.
+        """
         check_function(function, PatternFlatSelectFunction)
         selected = _Made(function, "flat_select", many=True)
         return self._select(selected, output_type, timeout_tag, timeout_function)
@@ -144,7 +207,21 @@ class PatternStream:
         return self._apply(made, output_type, made.function, made.method, made.many)
 
     def process(self, function: PatternProcessFunction, output_type: Any = None) -> DataStream:
-        """Records by a PatternProcessFunction: with time, side outputs and timed-out parts."""
+        """Apply a `PatternProcessFunction` to each match.
+
+        The function can read timestamps and emit to side outputs. If it also implements
+        `TimedOutPartialMatchHandler`, it receives partial matches that timed out.
+
+        Args:
+            function: The `PatternProcessFunction` to apply.
+            output_type: The type of the records. By default, it is inferred from `function`.
+
+        Returns:
+            A stream of the records that `function` emits.
+
+        Raises:
+            ArgumentTypeError: If `function` is not a `PatternProcessFunction`.
+        """
         if not isinstance(function, PatternProcessFunction):
             raise ArgumentTypeError(f"not a PatternProcessFunction: {function!r}")
         return self._apply(function, output_type, function, "process_match", many=True)
@@ -169,7 +246,7 @@ class PatternStream:
 
 
 class _Made(PatternProcessFunction):
-    """Records made by a function of select or flat_select."""
+    """An adapter that runs a `select` or `flat_select` function as a process function."""
 
     def __init__(self, function: Any, method: str, *, many: bool) -> None:
         self.function = function
@@ -194,7 +271,7 @@ class _Made(PatternProcessFunction):
 
 
 class _MadeInTimeOrNot(_Made, TimedOutPartialMatchHandler):
-    """The same, with records of what was cut off in a side output."""
+    """A select adapter that also emits records for timed-out matches to a side output."""
 
     def __init__(self, made: _Made, tag: OutputTag, timeout_function: Any) -> None:
         super().__init__(made.function, made.method, many=made.many)
@@ -208,8 +285,8 @@ class _MadeInTimeOrNot(_Made, TimedOutPartialMatchHandler):
         self, match: Match, ctx: PatternProcessFunction.Context
     ) -> Iterator[Any]:
         result = self._late._call(match, ctx.timestamp())
-        for one in result or () if self.many else [result]:
-            yield self._tag, one
+        for record in result or () if self.many else [result]:
+            yield self._tag, record
 
 
 class _Context(PatternProcessFunction.Context):
@@ -225,7 +302,7 @@ class _Context(PatternProcessFunction.Context):
 
 
 class _StateTypeInfo(TypeInformation):
-    """The state of an automaton."""
+    """The type information of the NFA state."""
 
     def __init__(self, waits_for: str) -> None:
         self._waits_for = waits_for
@@ -238,7 +315,7 @@ class _StateTypeInfo(TypeInformation):
 
 
 class _CepFunction(KeyedProcessFunction):
-    """Feeds the automaton of each key, in order of time."""
+    """The CEP operator's function, which feeds each key's NFA with events in time order."""
 
     def __init__(
         self,
@@ -255,10 +332,10 @@ class _CepFunction(KeyedProcessFunction):
         self._late_tag = late_tag
 
     def open(self, runtime_context: RuntimeContext) -> None:
-        """Get the state: the automaton's, and the events that wait for the watermark."""
+        """Register the NFA state and the event buffer, and open the user functions."""
         pickled = Types.PICKLED_BYTE_ARRAY()
-        # Savepoints contain the declared type. It names the pattern, so that the state of another
-        # pattern is refused.
+        # Savepoints contain the declared type. The type identifies the pattern, so restoring the
+        # state of a different pattern is rejected.
         state_type = _StateTypeInfo(self._nfa.waits_for)
         self._state = runtime_context.get_state(ValueStateDescriptor("nfa", state_type))
         waiting = MapStateDescriptor("waiting-events", Types.LONG(), pickled)
@@ -275,13 +352,13 @@ class _CepFunction(KeyedProcessFunction):
         return [*self._nfa.functions(), self._function]
 
     def process_element(self, value: Any, ctx: KeyedProcessFunction.Context) -> Iterator[Any]:
-        """Take an event, or let it wait for its time."""
+        """Process an event immediately, or buffer it until its timer fires."""
         timers = ctx.timer_service()
         if not self._event_time:
             now = timers.current_processing_time()
             if self._compare is None:
                 yield from self._feed([value], now, timers)
-            else:  # events of one millisecond are compared, so they wait for its end
+            else:  # buffer until the millisecond ends so that its events can be sorted
                 self._wait(value, now)
                 timers.register_processing_time_timer(now + 1)
             return
@@ -304,17 +381,17 @@ class _CepFunction(KeyedProcessFunction):
         self._waiting.put(time, [*(self._waiting.get(time) or ()), value])
 
     def on_timer(self, timestamp: int, ctx: KeyedProcessFunction.OnTimerContext) -> Iterator[Any]:
-        """It is time for events that waited, and for runs to end."""
+        """Process the buffered events that are due and time out expired partial matches."""
         timers = ctx.timer_service()
         events: list[Any] = []
-        came = timestamp if self._event_time else timestamp - 1
+        buffered_time = timestamp if self._event_time else timestamp - 1
         if self._event_time or self._compare is not None:
-            events = self._waiting.get(came) or []
-            self._waiting.remove(came)
+            events = self._waiting.get(buffered_time) or []
+            self._waiting.remove(buffered_time)
         if self._compare is not None:
             events = sorted(events, key=cmp_to_key(self._compare))
-        if events and came < timestamp:
-            yield from self._feed(events, came, timers)
+        if events and buffered_time < timestamp:
+            yield from self._feed(events, buffered_time, timers)
             events = []
         yield from self._feed(events, timestamp, timers)
         # After the last watermark no timers fire, so open deadlines expire now.
@@ -331,7 +408,7 @@ class _CepFunction(KeyedProcessFunction):
             yield from self._emit(result, time, timers)
         state = result.state
         if state is not before:
-            # A key without unfinished matches needs no state (its event ids begin anew).
+            # A key without partial matches needs no state. Its event IDs then start over.
             self._state.update(None if state.idle else state)
         deadlines = {run.deadline for run in state.runs} - {run.deadline for run in before.runs}
         for deadline in deadlines - {math.inf}:
@@ -351,5 +428,5 @@ class _CepFunction(KeyedProcessFunction):
 
 
 def _own(match: Match) -> Match:
-    """A match whose events the user's function may change: other matches have them too."""
+    """Copy a match so that user code can mutate events that other matches share."""
     return {name: own_all(events) for name, events in match.items()}

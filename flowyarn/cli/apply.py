@@ -1,4 +1,4 @@
-"""`flow apply`: a directory of jobs becomes what a cluster runs."""
+"""`flow apply`: reconcile the jobs of a cluster with a directory of job definitions."""
 
 from __future__ import annotations
 
@@ -74,23 +74,23 @@ def apply(
     if not (cluster.target or cluster.jobmanager or cluster.executor or yarn.application_id):
         cluster = replace(cluster, target=manifest.target)
     refuse_clusters_of_one_job(cluster, yarn, "`flow apply`")
-    if named := cluster.config_dir or os.environ.get("FLOW_CONF_DIR"):
-        # Programs run in their directory, where a relative path leads elsewhere.
-        cluster = replace(cluster, config_dir=os.path.abspath(named))
+    if config_dir := cluster.config_dir or os.environ.get("FLOW_CONF_DIR"):
+        # Programs run in the manifest's directory, where a relative path would be wrong.
+        cluster = replace(cluster, config_dir=os.path.abspath(config_dir))
     rest = cluster_client(cluster, yarn)
     upgrades = Upgrades(rest, timeout_s=timeout_s, say=click.echo)
     with contextlib.chdir(manifest.directory), tempfile.TemporaryDirectory() as scratch:
         # The comparison never executes DDL, so the tables of unchanged jobs are left alone.
         exempt = allowed if dry_run or rehearse else (EVERYTHING,)
         built = _build_all(manifest, manifest.jobs, cluster, yarn, Path(scratch, "plan"), exempt)
-        found = list(found_jobs(rest, manifest.name))
-        found += _from_earlier_applications(manifest, found, cluster, yarn)
-        changes = decide([wanted for wanted, _ in built.values()], found, prune=prune)
+        observed = list(found_jobs(rest, manifest.name))
+        observed += _from_earlier_applications(manifest, observed, cluster, yarn)
+        changes = decide([desired for desired, _ in built.values()], observed, prune=prune)
         click.echo("\n".join(describe(changes)))
         if dry_run:
             return 0
         if rehearse:
-            specs = {name: wanted.spec for name, (wanted, _) in built.items()}
+            specs = {name: desired.spec for name, (desired, _) in built.items()}
             return _rehearse(changes, specs, cluster, yarn, allowed)
         names = {change.name for change in changes if change.action is not Action.KEEP}
         changed = [spec for spec in manifest.jobs if spec.name in names]
@@ -111,7 +111,7 @@ def apply(
 def _from_earlier_applications(
     manifest: Manifest, known: Sequence[ObservedJob], cluster: ClusterOptions, yarn: YarnOptions
 ) -> list[ObservedJob]:
-    """Return what other YARN applications ran last for the entries that are not running here."""
+    """Return the latest jobs of other YARN applications for entries not running here."""
     from msgspec.structs import replace as replace_fields
 
     from flowyarn.tools.apply.discovery import recorded_jobs
@@ -165,7 +165,7 @@ def _build(
     from flowyarn.tools.apply.plan import DesiredJob
     from flowyarn.tools.apply.versions import version_of
 
-    # Options of `-D` hold for every job, as if they stood in the file.
+    # `-D` options apply to every job, as if they were set in the manifest.
     configuration = {**spec.configuration, **cluster.properties}
     spec = msgspec.structs.replace(spec, configuration=configuration)
     options = {"pipeline.name": spec.name, **configuration}
@@ -178,7 +178,7 @@ def _build(
 
 
 def _program_of(spec: JobSpec) -> ProgramOptions:
-    """An entry's program, as `flow run` takes it."""
+    """Convert a manifest entry to the program options of `flow run`."""
     return ProgramOptions(
         program=spec.program or None,
         arguments=spec.args,
@@ -203,7 +203,7 @@ def _rehearse(
     yarn: YarnOptions,
     allowed: Sequence[str],
 ) -> int:
-    """Try the changed jobs out beside those that run; 1 if rows of any differ, else 0."""
+    """Rehearse the changed jobs, and return 1 if any rows differ and 0 otherwise."""
     from flowyarn.cli.rehearse import rehearse_program
     from flowyarn.tools.apply.plan import Action
 
@@ -230,10 +230,10 @@ def _carry_out(
         assert change.job is not None, "it runs"
         upgrades.stop(change.name, change.job.job_id)
         return
-    wanted, submission = built[change.name]
+    desired, submission = built[change.name]
     if change.action is Action.START:
         upgrades.start(change.name, submission, change.begins_from)
     else:
         assert change.job is not None, "it runs"
-        stateless = wanted.spec.upgrade_mode == STATELESS
+        stateless = desired.spec.upgrade_mode == STATELESS
         upgrades.upgrade(change.name, submission, change.job.job_id, stateless=stateless)

@@ -1,4 +1,4 @@
-"""`flow cancel`: ends a job now."""
+"""`flow cancel`: cancel a job immediately."""
 
 from __future__ import annotations
 
@@ -48,25 +48,25 @@ def cancel(
 def _with_savepoint(client: RestClient, job_id: str, directory: str | None) -> None:
     from flowyarn.client.operations import carry_out
 
-    where = directory or "default savepoint directory"
-    click.echo(f"Cancelling job {job_id} with savepoint to {where}.")
+    destination = directory or "default savepoint directory"
+    click.echo(f"Cancelling job {job_id} with savepoint to {destination}.")
     body = {"target-directory": directory, "cancel-job": True}
-    done = carry_out(client, f"/jobs/{job_id}/savepoints", body)
-    click.echo(f"Cancelled job {job_id}. Savepoint stored in {done['location']}.")
+    result = carry_out(client, f"/jobs/{job_id}/savepoints", body)
+    click.echo(f"Cancelled job {job_id}. Savepoint stored in {result['location']}.")
 
 
 def _kept_checkpoints(client: RestClient, path: str) -> str:
-    """The directory of the job's checkpoints if they outlive it, else "".
+    """Return the directory of the job's retained checkpoints, or "" if there are none.
 
-    Which one is the last is not certain yet: one may just be being completed.
+    The latest checkpoint is not known yet, because another checkpoint may be about to complete.
     """
     try:
-        kept = client.get(f"{path}/config")["externalization"]
-        if not kept["enabled"] or kept["delete_on_cancellation"]:
+        externalization = client.get(f"{path}/config")["externalization"]
+        if not externalization["enabled"] or externalization["delete_on_cancellation"]:
             return ""
         last = client.get(path)["latest"]["completed"]
     except FlowyarnError:
-        return ""  # if the cluster was for this job alone, it may have ended with it
+        return ""  # a per-job cluster may have shut down with the job
     if not last:
         return ""
     directory = str(last["external_path"])

@@ -1,4 +1,4 @@
-"""`flow cluster`: starts and stops a standalone cluster; `scripts/start-cluster.sh` is the same."""
+"""`flow cluster`: start and stop a standalone cluster, like `scripts/start-cluster.sh`."""
 
 from __future__ import annotations
 
@@ -19,8 +19,9 @@ def cluster() -> None:
 def start(properties: dict[str, str], **_: Any) -> None:
     """Starts a JobManager and a TaskManager on this machine.
 
-    Or on others: the files `masters` and `workers` beside the configuration name hosts, one a line.
-    They are reached by ssh, and have flowyarn in the same place.
+    To use other machines, list their hosts, one per line, in the files `masters` and `workers` in
+    the configuration directory. Each host must be reachable by SSH and have flowyarn installed at
+    the same path.
     """
     from flowyarn.deployment.standalone import start_cluster
 
@@ -30,7 +31,7 @@ def start(properties: dict[str, str], **_: Any) -> None:
 @cluster.command("stop", cls=FlowCommand)
 @configuration_options
 def stop(**_: Any) -> None:
-    """Stops the cluster; the next one goes on with its jobs."""
+    """Stops the cluster. Its jobs resume when the cluster is started again."""
     from flowyarn.deployment.standalone import stop_cluster
 
     stop_cluster()
@@ -39,12 +40,12 @@ def stop(**_: Any) -> None:
 @cluster.command("status", cls=FlowCommand)
 @configuration_options
 def status(**_: Any) -> int:
-    """Shows which of its processes run on this machine; ends with 1 if none does."""
+    """Shows the cluster processes on this machine. Exits with 1 if none is running."""
     from flowyarn.client.discovery import StandaloneCluster, find_standalone
     from flowyarn.deployment.standalone import Daemons
 
-    found = find_standalone()
-    address = {found.pid: found.rest} if isinstance(found, StandaloneCluster) else {}
+    standalone = find_standalone()
+    address = {standalone.pid: standalone.rest} if isinstance(standalone, StandaloneCluster) else {}
     masters, workers = Daemons("jobmanager").pids(), Daemons("taskmanager").pids()
     for pid in masters:
         click.echo(", ".join([f"JobManager: process {pid}", *filter(None, [address.get(pid)])]))

@@ -1,4 +1,4 @@
-"""What a shell's Tab adds to a command line, beside commands and options: ids of jobs."""
+"""Shell completion of job IDs."""
 
 from __future__ import annotations
 
@@ -21,16 +21,16 @@ if TYPE_CHECKING:
 def jobs_of_cluster(
     ctx: click.Context, parameter: click.Parameter | None, incomplete: str
 ) -> list[CompletionItem]:
-    """The jobs of the cluster that the line names; none if it does not answer."""
+    """Return completions for the selected cluster's jobs, or none if it is unreachable."""
     from click.shell_completion import CompletionItem
 
-    names = {one.name for one in fields(ClusterOptions)}
-    said: dict[str, Any] = {name: ctx.params[name] for name in names if ctx.params.get(name)}
+    names = {field.name for field in fields(ClusterOptions)}
+    values: dict[str, Any] = {name: ctx.params[name] for name in names if ctx.params.get(name)}
     yarn = YarnOptions(application_id=ctx.params.get("application_id"))
     try:
         # Errors would be printed into the line that is being typed.
         with contextlib.redirect_stderr(io.StringIO()):
-            jobs = cluster_client(ClusterOptions(**said), yarn).get("/jobs/overview")["jobs"]
+            jobs = cluster_client(ClusterOptions(**values), yarn).get("/jobs/overview")["jobs"]
     except FlowyarnError:
         return []
     return [
@@ -40,7 +40,7 @@ def jobs_of_cluster(
     ]
 
 
-#: The argument `job_id`.
+#: The `job_id` argument, with shell completion.
 job_argument: Final = click.argument(
     "job_id", required=False, metavar="JOBID", shell_complete=jobs_of_cluster
 )

@@ -1,4 +1,4 @@
-"""`flow debug`: pdb at the line where a job's function has failed, with its record and state."""
+"""`flow debug`: open pdb at the line where a function failed, with its record and state."""
 
 from __future__ import annotations
 
@@ -22,21 +22,22 @@ from flowyarn.system.text import printable
 from flowyarn.tools.debug.failed_jobs import directory_of
 from flowyarn.tools.options import ClusterOptions, ProgramOptions, YarnOptions
 
-#: Environment variables by which the child process gets its task; see
+#: Environment variables that pass the failed call to the child process. See
 #: `flowyarn/tools/debug/process.py`.
 CALL_VARIABLE, ALONE_VARIABLE = "FLOWYARN_FAILED_CALL", "FLOWYARN_CALL_ALONE"
 TRUSTED_VARIABLE = "FLOWYARN_CALL_TRUSTED"
-#: The same for `flowyarn/tools/debug/post_mortem.py`: the port where an editor is waited for.
+#: The environment variable with the port on which `flowyarn/tools/debug/post_mortem.py` waits for
+#: an editor.
 LISTEN_VARIABLE = "FLOWYARN_DEBUG_LISTEN"
 RESULT_SUFFIX = ".result"
 
-#: Options -> those of which one has to be given, too.
+#: Maps an option to the options of which it requires at least one.
 _NEEDS = {
     "--operator": ("--record",),
     **dict.fromkeys(("--record", "--key", "--timestamp", "--input"), ("--operator",)),
     "--fromSavepoint": ("--operator", "--replay"),
 }
-#: Options -> those that would have no meaning beside them.
+#: Maps an option to the options that cannot be combined with it.
 _EXCLUDES = {
     "--operator": ("--replay", "--case", "--list", "--number", "--output", "--test", "--mask"),
     "--replay": ("--case", "--list", "--number"),
@@ -49,17 +50,17 @@ if TYPE_CHECKING:
 
 
 class _DebugCommand(FlowCommand):
-    """Options stand before the job, or between it and the program."""
+    """A command that accepts options before the job and between the job and the program."""
 
     def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
-        """As other commands do, and once more for what follows the job."""
+        """Parse the arguments, then parse them again without the job to find later options."""
         rest = super().parse_args(ctx, args)
-        job, behind = ctx.params["program"], list(ctx.params["arguments"])
+        job, trailing = ctx.params["program"], list(ctx.params["arguments"])
         if job is None or ctx.params["case"] is not None:
             ctx.params["job"] = None
             return rest
         ctx.params.clear()
-        rest = super().parse_args(ctx, args[: len(args) - len(behind) - 1] + behind)
+        rest = super().parse_args(ctx, args[: len(args) - len(trailing) - 1] + trailing)
         ctx.params["job"] = job
         return rest
 
@@ -178,7 +179,7 @@ def debug(
         os.environ[LISTEN_VARIABLE] = str(listen)
     with tempfile.TemporaryDirectory(prefix="flowyarn-debug-") as temporary:
         path = Path(temporary, "call")
-        given = path.with_name(path.name + RESULT_SUFFIX)
+        result_path = path.with_name(path.name + RESULT_SUFFIX)
         directory: Path | None = None
         if operator is not None or replays:
             from flowyarn.tools.debug.state_replay import DebuggedJob
@@ -186,10 +187,10 @@ def debug(
             debugged = DebuggedJob(job, cluster, yarn, Path(temporary))
             version = _version(program, debugged.program)
             if operator is not None:
-                said = {"operator": operator, "record": record, "key": key}
-                more = {"timestamp_ms": timestamp_ms, "input_index": input_number - 1}
-                _write(path, debugged.own_record(from_savepoint, **said, **more))
-                return _call(path, version, cluster, yarn, allowed) or int(not given.exists())
+                record_fields = {"operator": operator, "record": record, "key": key}
+                extra_fields = {"timestamp_ms": timestamp_ms, "input_index": input_number - 1}
+                _write(path, debugged.own_record(from_savepoint, **record_fields, **extra_fields))
+                return _call(path, version, cluster, yarn, allowed) or int(not result_path.exists())
             if (directory := debugged.replay(version, from_savepoint, allowed)) is None:
                 if output_file or test:
                     raise FlowyarnError(
@@ -203,8 +204,8 @@ def debug(
             directory = directory_of(job, cluster, yarn, Path(temporary))
         calls = [Path(case or "")] if directory is None else calls_of(directory)
         if lists:
-            for index, one in enumerate(calls, 1):
-                click.echo(printable(f"{index:>4}  {FailedCall.of_file(one).summary()}"))
+            for index, call_path in enumerate(calls, 1):
+                click.echo(printable(f"{index:>4}  {FailedCall.of_file(call_path).summary()}"))
             return 0
         if number > len(calls):
             raise UsageError(f"the job has {len(calls)} calls", hint="--list shows them")
@@ -224,10 +225,10 @@ def debug(
             os.environ[TRUSTED_VARIABLE] = "1"
         version = _version(program, directory)
         code = _call(path, version, cluster, yarn, allowed, alone=result is not None)
-        if result is not None and given.exists():
-            shutil.copyfile(given, result)
+        if result is not None and result_path.exists():
+            shutil.copyfile(result_path, result)
         if test is not None:
-            output = given.read_text() if given.exists() else None
+            output = result_path.read_text() if result_path.exists() else None
             # The function may have found a masked value elsewhere, such as in a lookup table.
             original.check_masked(masked, [read_literals(output or "None"), program.arguments])
             _write_test(Path(test), call, program, output)
@@ -235,29 +236,31 @@ def debug(
 
 
 def _check_options(context: click.Context) -> None:
-    """See that each option that is given has a meaning beside the others.
+    """Validate the combination of command-line options.
 
     Raises:
-        UsageError: one has none.
+        UsageError: If an option lacks an option that it requires or conflicts with another.
     """
-    given = {
-        max(one.opts, key=len)
-        for one in context.command.params
-        if context.get_parameter_source(one.name or "") is ParameterSource.COMMANDLINE
+    specified = {
+        max(parameter.opts, key=len)
+        for parameter in context.command.params
+        if context.get_parameter_source(parameter.name or "") is ParameterSource.COMMANDLINE
     }
     for name, needed in _NEEDS.items():
-        if name in given and given.isdisjoint(needed):
+        if name in specified and specified.isdisjoint(needed):
             raise UsageError(f"{name} needs {' or '.join(needed)}", hint="see flow debug --help")
     for name, excluded in _EXCLUDES.items():
-        if name in given and (both := given.intersection(excluded)):
-            raise UsageError(f"{name} does not go with {min(both)}", hint="leave one of them out")
+        if name in specified and (conflicts := specified.intersection(excluded)):
+            raise UsageError(
+                f"{name} does not go with {min(conflicts)}", hint="leave one of them out"
+            )
 
 
 def _check_listens(port: int) -> None:
-    """See that an editor can be waited for, before a replay has taken its time.
+    """Check that an editor can attach, before spending time on a replay.
 
     Raises:
-        FlowyarnError: debugpy is missing or too old, or the port is taken.
+        FlowyarnError: If debugpy is missing or too old, or the port is unavailable.
     """
     import socket
 
@@ -278,10 +281,10 @@ def _check_listens(port: int) -> None:
 
 
 def _version(program: ProgramOptions, directory: Path | None) -> ProgramOptions | Path:
-    """The program that is named, else the deployed one in a directory.
+    """Return the specified program, or else the directory of the deployed program.
 
     Raises:
-        UsageError: there is neither.
+        UsageError: If neither is available.
     """
     if program.program or program.module or program.python:
         return program
@@ -303,12 +306,12 @@ def _call(
     *,
     alone: bool = False,
 ) -> int:
-    """Make the call of a file in a child process; its exit code.
+    """Run the call that is stored at `path` in a child process and return the exit code.
 
     Args:
-        version: the program as it is now, or the directory of the deployed one.
+        version: The current program, or the directory of the deployed program.
         allowed: The targets that are exempt from read-only mode.
-        alone: nobody is there to debug it.
+        alone: Whether to run without an interactive debugger.
     """
     from flowyarn.tools.launch import launch
 
@@ -326,7 +329,7 @@ def _call(
 
 
 def _write_test(path: Path, call: FailedCall, program: ProgramOptions, given: str | None) -> None:
-    """Write a test of a call, with what it has given if it went well."""
+    """Write a test that reproduces a call and, if it succeeded, expects its output."""
     from flowyarn.tools.debug.reproducer import test_of
 
     assert program.program is not None, "looked at before"
@@ -337,10 +340,10 @@ def _write_test(path: Path, call: FailedCall, program: ProgramOptions, given: st
 
 
 def _write(path: Path, text: str) -> None:
-    """Write a file that nobody else can read: there are records in it.
+    """Write a file that only its owner can read, because it contains records.
 
     Raises:
-        FlowyarnError: it cannot be written.
+        FlowyarnError: If the file cannot be written.
     """
     try:
         with open(os.open(path, os.O_WRONLY | os.O_CREAT | os.O_TRUNC, 0o600), "w") as file:

@@ -1,4 +1,4 @@
-"""`flow history-server`: shows jobs whose clusters are gone."""
+"""`flow history-server`: show archived jobs of clusters that have shut down."""
 
 from __future__ import annotations
 
@@ -8,12 +8,12 @@ import click
 
 from flowyarn.cli.options import FlowCommand, configuration_options
 
-#: What is done with a process that stands beside a cluster.
+#: The actions for a daemon that runs separately from a cluster.
 ACTIONS = ("start", "start-foreground", "stop")
 
 
 def act(name: str, action: str, properties: dict[str, str]) -> None:
-    """Start or stop such a process (`deployment.standalone.Daemons`)."""
+    """Start or stop the daemon `name`. See `deployment.standalone.Daemons`."""
     from flowyarn.deployment.standalone import Daemons
 
     daemons = Daemons(name)

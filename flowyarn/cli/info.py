@@ -1,4 +1,4 @@
-"""`flow info`: what a program would run, without running it; or how a job is that runs."""
+"""`flow info`: show a program's execution plan without running the job, or a job's status."""
 
 from __future__ import annotations
 
@@ -29,15 +29,15 @@ def _is_job(named: str | None) -> bool:
 
 
 class _InfoCommand(FlowCommand):
-    """What follows a program is the program's; what follows a job's id are options as any."""
+    """A command that passes arguments after a program to it, but parses those after a job ID."""
 
     def complete_program(self, ctx: click.Context, incomplete: str) -> list[CompletionItem]:
-        """Files, and jobs."""
+        """Return completions for files and job IDs."""
         files = super().complete_program(ctx, incomplete)
         return [*files, *jobs_of_cluster(ctx, None, incomplete)]
 
     def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
-        """As other commands do, once it is known what is asked for."""
+        """Parse the arguments, allowing options after the first argument if it is a job ID."""
         rest = super().parse_args(ctx, args)
         if not _is_job(ctx.params["program"]):
             return rest
@@ -66,13 +66,13 @@ def info(
     With the id of a job, or its beginning, in place of a program: how that job is, what is wrong
     with it, its last errors.
     """
-    named = program.program
-    if named is not None and _is_job(named):
+    program_or_job = program.program
+    if program_or_job is not None and _is_job(program_or_job):
         if allowed:
             raise UsageError("--allow applies to a program, not to a job ID")
         from flowyarn.cli.job_info import show_job
 
-        show_job(named, cluster, yarn, as_json=as_json)
+        show_job(program_or_job, cluster, yarn, as_json=as_json)
         return 0
     from flowyarn.tools.launch import launch
 

@@ -1,4 +1,4 @@
-"""What `flow info JOB` shows of a job that a cluster has."""
+"""The job status report of `flow info JOB`."""
 
 from __future__ import annotations
 
@@ -14,20 +14,21 @@ from flowyarn.system.text import printable
 from flowyarn.tools.options import ClusterOptions, YarnOptions
 from flowyarn.tools.targets import cluster_client, whole_id
 
-#: The number of different errors that are shown; the web page has more.
+#: The maximum number of distinct errors to print. The web UI shows more.
 _ERRORS_MAX: Final = 3
 
 
 def show_job(job_id: str, cluster: ClusterOptions, yarn: YarnOptions, *, as_json: bool) -> None:
-    """Print how a job is: its tasks, what is wrong with it, its last errors, how it can go on.
+    """Print a job's status, tasks, diagnosis, recent errors and, if needed, how to resume it.
 
     Args:
-        job_id: a job's id, or the beginning of one.
-        cluster, yarn: the cluster that has it.
-        as_json: print what the REST API says of the job.
+        job_id: A job ID or ID prefix.
+        cluster: The options that select the cluster.
+        yarn: The options that select the YARN application.
+        as_json: Whether to print the job's REST API response instead.
 
     Raises:
-        UsageError: no job has that id, or several have.
+        UsageError: If the ID matches no job or several jobs.
     """
     client = cluster_client(cluster, yarn)
     path = f"/jobs/{whole_id(client, job_id)}"
@@ -46,12 +47,12 @@ def show_job(job_id: str, cluster: ClusterOptions, yarn: YarnOptions, *, as_json
     print_diagnosis(job)
     click.echo("\n" + _table(job["vertices"]))
     failures = client.get(f"{path}/exceptions")["exceptionHistory"]["entries"]
-    times = Counter(failure["stacktrace"] for failure in failures)
-    for stack_trace, count in [*times.items()][:_ERRORS_MAX]:
+    counts = Counter(failure["stacktrace"] for failure in failures)
+    for stack_trace, count in [*counts.items()][:_ERRORS_MAX]:
         last = next(failure for failure in failures if failure["stacktrace"] == stack_trace)
         task = f" in {last['taskName']}" if last.get("taskName") else ""
-        often = f", {count} times" if count > 1 else ""
-        click.echo(f"\n{moment(last['timestamp'])}{printable(task)}{often}")
+        repeats = f", {count} times" if count > 1 else ""
+        click.echo(f"\n{moment(last['timestamp'])}{printable(task)}{repeats}")
         click.echo(printable(stack_trace.rstrip(), lines=True))
     if job["state"] in ("FAILED", "SUSPENDED"):
         checkpoint = client.get(f"{path}/checkpoints").get("latest", {}).get("completed")
@@ -61,7 +62,7 @@ def show_job(job_id: str, cluster: ClusterOptions, yarn: YarnOptions, *, as_json
 
 
 def _table(vertices: Iterable[Mapping[str, Any]]) -> str:
-    """The job's vertices, a line each."""
+    """Format the job's vertices as a table with one row per vertex."""
     lines = [f"{'tasks':>11} {'records in':>14} {'out':>14} {'busy':>6} {'held up':>8}  vertex"]
     for vertex in vertices:
         running = vertex["tasks"].get("RUNNING", 0)

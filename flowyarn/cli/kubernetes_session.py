@@ -1,4 +1,4 @@
-"""The `kubernetes-session` command: a cluster on Kubernetes that stays, for job after job."""
+"""The `kubernetes-session` command: start a session cluster on Kubernetes."""
 
 from __future__ import annotations
 
@@ -45,5 +45,5 @@ def cli(properties: Mapping[str, str], config_dir: str | None, verbose: bool) ->
 
 
 def kubernetes_session(arguments: Sequence[str] | None = None) -> int:
-    """Run the command line (None: the process's own); the exit code."""
+    """Run the command with `arguments` (default: `sys.argv`) and return the exit code."""
     return run_command(cli, "kubernetes-session", arguments)

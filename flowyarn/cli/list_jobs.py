@@ -1,4 +1,4 @@
-"""`flow list`: the jobs of a cluster, in Flink's words."""
+"""`flow list`: list the jobs of a cluster in Flink's output format."""
 
 from __future__ import annotations
 
@@ -55,18 +55,18 @@ def list_jobs(
     except ClusterError:
         if not archived:
             raise
-        jobs = []  # clusters of archived jobs have ended, and there may be no other
-    jobs += [archived[one] for one in archived.keys() - {job["jid"] for job in jobs}]
+        jobs = []  # archived jobs outlive their clusters, so no cluster needs to be running
+    jobs += [archived[job_id] for job_id in archived.keys() - {job["jid"] for job in jobs}]
     terminated = [job for job in jobs if job["state"] in _TERMINATED]
     waiting = [job for job in jobs if job["state"] in _SCHEDULED]
     active = [job for job in jobs if job not in terminated and job not in waiting]
     if as_json:
-        wanted = [
+        selected = [
             *(active if running else ()),
             *(waiting if scheduled else ()),
             *(terminated if everything else ()),
         ]
-        click.echo(json.dumps([_plain(job) for job in wanted], indent=2))
+        click.echo(json.dumps([_plain(job) for job in selected], indent=2))
         return
     if running:
         _print("------------------ Running/Restarting Jobs -------------------", active, "running")
@@ -83,7 +83,7 @@ def list_jobs(
 
 
 def _archived(properties: Mapping[str, str], config_dir: str | None) -> dict[str, Any]:
-    """What clusters that are gone have left of their jobs, by id, if it is said where."""
+    """Return the overviews of archived jobs by ID, if an archive directory is configured."""
     from flowyarn.config import options
     from flowyarn.config.file import load_configuration
 
@@ -104,40 +104,40 @@ def _print(title: str, jobs: Iterable[Mapping[str, Any]], what: str) -> None:
     for job in ordered:
         started = moment(job["start-time"])
         click.echo(printable(f"{started} : {job['jid']} : {job['name']} ({job['state']})"))
-        if news := news_of(job):
-            click.echo(printable(f"    {news}"))
+        if summary := news_of(job):
+            click.echo(printable(f"    {summary}"))
         print_diagnosis(job)
     click.echo(_DASHES)
 
 
 def moment(at_ms: int) -> str:
-    """A point in time as Flink's commands write it, by this machine's clock."""
+    """Format a timestamp in local time, as Flink's CLI does."""
     return datetime.fromtimestamp(at_ms / 1000).strftime("%d.%m.%Y %H:%M:%S")
 
 
 def print_diagnosis(job: Mapping[str, Any]) -> None:
-    """Print what is wrong with a job, and what helps."""
+    """Print the problems diagnosed for a job, each with advice."""
     for finding in job.get("diagnosis", ()):
-        told = f"    ! {finding['sentence']}\n      {finding['advice']}"
-        click.echo(printable(told, lines=True))
+        message = f"    ! {finding['sentence']}\n      {finding['advice']}"
+        click.echo(printable(message, lines=True))
 
 
 def news_of(job: Mapping[str, Any]) -> str:
-    """The job's last checkpoint and its restarts, if there are any."""
-    news = []
+    """Summarize the job's latest checkpoint, restarts and rescaling, if any."""
+    parts = []
     if checkpoint := job.get("checkpoint"):
         since_ms = job["start-time"] + job["duration"] - checkpoint["timestamp"]
         age = "" if job["state"] in _TERMINATED else f", {_rounded(since_ms)} ago"
-        news.append(f"checkpoint {checkpoint['id']}{age}")
+        parts.append(f"checkpoint {checkpoint['id']}{age}")
     if restarts := job.get("restarts"):
-        news.append("restarted once" if restarts == 1 else f"restarted {restarts} times")
+        parts.append("restarted once" if restarts == 1 else f"restarted {restarts} times")
     if rescaled := job.get("rescaled"):
-        news.append(rescaled)
-    return "; ".join(news)
+        parts.append(rescaled)
+    return "; ".join(parts)
 
 
 def _rounded(duration_ms: int) -> str:
-    """A duration in its largest unit: "42 s", "5 min"."""
+    """Format a duration in its largest unit, such as "42 s" or "5 min"."""
     seconds = max(duration_ms, 0) // 1000
     for size, unit in ((86400, "d"), (3600, "h"), (60, "min")):
         if seconds >= size:

@@ -1,4 +1,4 @@
-"""`flow logs`: the logs of all processes of a cluster, as one."""
+"""`flow logs`: show the merged logs of all processes of a cluster."""
 
 from __future__ import annotations
 
@@ -85,7 +85,7 @@ def logs(
 
     if sum((only_jobmanager, taskmanager is not None, container is not None)) > 1:
         raise UsageError("--jobmanager, --taskmanager and --container exclude each other")
-    # In log messages a job may be named by the first digits of its id.
+    # Log messages may refer to a job by a prefix of its ID.
     job = whose[:SHORT_ID_HEX_DIGITS].lower() if whose and begins_id(whose) else None
     if whose and not job:
         if yarn.application_id:
@@ -93,30 +93,30 @@ def logs(
         yarn = replace(yarn, application_id=whose)
     cluster = ClusterOptions(**of_cluster)
     now = SystemClock().now_ms() / 1000
-    choice = LogFilter(
+    log_filter = LogFilter(
         files=file,
         since=None if since is None else parse_since(since, now),
-        grep=tuple(_pattern(one) for one in (grep, job) if one),
+        grep=tuple(_pattern(expression) for expression in (grep, job) if expression),
         last=last,
     )
     if taskmanager is not None:
         container = process_of_task_manager(_source(lambda _: True, cluster, yarn), taskmanager)
-    wanted = Processes(only_jobmanager, container)
-    source = _source(wanted, cluster, yarn)
-    view = LogView(source, choice, _warn, time.sleep)
+    processes = Processes(only_jobmanager, container)
+    source = _source(processes, cluster, yarn)
+    view = LogView(source, log_filter, _warn, time.sleep)
     out = sys.stdout
     write = _json if as_json else _Plain(coloured=out.isatty())
     if follow:
         _print(view.follow(out.flush), write)
     else:
         _print(view.lines(), write)
-        wanted.check(_warn)
+        processes.check(_warn)
 
 
 def _source(
     wanted: Callable[[LogProcess], bool], cluster: ClusterOptions, yarn: YarnOptions
 ) -> LogSource:
-    """Where the logs come from: an application on YARN, or a cluster's REST server."""
+    """Return the log source, which is a YARN application or a cluster's REST server."""
     if cluster.jobmanager not in (None, YARN_CLUSTER) and yarn.application_id:
         raise UsageError("-m names a cluster and -yid another one")
     application_id = yarn.application_id or _application_id(cluster)
@@ -140,7 +140,7 @@ def _source(
 
 
 def _application_id(cluster: ClusterOptions) -> str | None:
-    """The application that the configuration or the properties file names."""
+    """Return the YARN application ID from -m, the configuration or the properties file."""
     from flowyarn.config.file import load_configuration
     from flowyarn.deployment.yarn.properties_file import properties_file, read_properties
 
@@ -148,12 +148,12 @@ def _application_id(cluster: ClusterOptions) -> str | None:
     if jobmanager not in (None, YARN_CLUSTER):
         return jobmanager if jobmanager.startswith("application_") else None
     values = load_configuration(cluster.config_dir, cluster.properties).to_dict()
-    named = jobmanager or cluster.target or cluster.executor
-    chosen = named or values.get("execution.target")
+    specified = jobmanager or cluster.target or cluster.executor
+    chosen = specified or values.get("execution.target")
     if chosen in (LOCAL, REMOTE, KUBERNETES_SESSION, KUBERNETES_APPLICATION):
         return None
-    if found := values.get("yarn.application.id"):
-        return found
+    if application_id := values.get("yarn.application.id"):
+        return application_id
     if chosen is None and values.get("rest.address"):
         return None
     path = properties_file(values)
@@ -177,7 +177,7 @@ def _print(lines: Iterable[LogLine], write: Callable[[LogLine], str]) -> None:
 
 def _json(line: LogLine) -> str:
     process = line.file.process
-    said = {
+    entry = {
         "container": process.id,
         "host": process.host,
         "role": process.role,
@@ -185,11 +185,13 @@ def _json(line: LogLine) -> str:
         "offset": line.offset,
         "line": line.text,
     }
-    return json.dumps(said) + "\n"
+    return json.dumps(entry) + "\n"
 
 
 class _Plain:
-    """A line behind the name of its process; where it is not the log, with the file's name."""
+    """A formatter that prefixes each line with its process and, except for the main log, its
+    file.
+    """
 
     def __init__(self, *, coloured: bool) -> None:
         self._coloured = coloured
@@ -204,8 +206,8 @@ class _Plain:
 
     def _prefix(self, line: LogLine) -> str:
         process = line.file.process
-        # Most lines come from the log itself, so only lines of other files show a name: the part in
-        # which it differs.
+        # Most lines are from the main log, so only lines from other files show a file name. The
+        # role prefix is omitted from that name.
         name = line.file.name.removeprefix(process.role)
         text = printable(f"{process.short}@{process.host}{f' {name}' if name != '.log' else ''} |")
         if not self._coloured:

@@ -1,6 +1,6 @@
-"""The `flow` command: finds the subcommand, and turns whatever goes wrong into words and a code.
+"""The `flow` command: dispatches to subcommands and maps errors to messages and exit codes.
 
-0  done      1  it failed      2  the command line is wrong      130  Ctrl-C
+The exit code is 0 on success, 1 on failure, 2 for a usage error and 130 after Ctrl-C.
 """
 
 from __future__ import annotations
@@ -39,19 +39,19 @@ EXIT_INTERRUPTED = 130
 
 
 class FlowGroup(click.Group):
-    """Who misspells a command is told the nearest one."""
+    """A command group that suggests the closest match for a misspelled command."""
 
     def resolve_command(
         self, ctx: click.Context, args: list[str]
     ) -> tuple[str | None, click.Command | None, list[str]]:
-        """As click does; an unknown name gets the nearest known ones."""
+        """Resolve a subcommand, or raise a `UsageError` that suggests the closest match."""
         name = args[0]
         if self.get_command(ctx, name) is None and not name.startswith("-"):
-            known = sorted(self.commands)
-            near = difflib.get_close_matches(name, known, n=1)
+            commands = sorted(self.commands)
+            near = difflib.get_close_matches(name, commands, n=1)
             raise UsageError(
                 f"there is no command {name!r}",
-                hint=f"did you mean `flow {near[0]}`?" if near else f"known: {', '.join(known)}",
+                hint=f"did you mean `flow {near[0]}`?" if near else f"known: {', '.join(commands)}",
             )
         return super().resolve_command(ctx, args)
 
@@ -82,12 +82,12 @@ for _command in (
 
 
 def flow(arguments: Sequence[str] | None = None) -> int:
-    """Run the command line (None: the process's own); the exit code."""
+    """Run `flow` with `arguments` (default: `sys.argv`) and return the exit code."""
     return run_command(cli, "flow", arguments)
 
 
 def run_command(command: click.Command, name: str, arguments: Sequence[str] | None) -> int:
-    """Run one of our commands: the loop that no error gets out of."""
+    """Run a click command, report any error, and return the exit code."""
     open_missing_streams()
     arguments = sys.argv[1:] if arguments is None else list(arguments)
     verbose = "-v" in arguments or "--verbose" in arguments
@@ -109,16 +109,16 @@ def run_command(command: click.Command, name: str, arguments: Sequence[str] | No
         _fail(error, verbose)
         return error.exit_code
     except BrokenPipeError:
-        _drop_output()  # the reader of our output has ended (`flow list | head`)
+        _drop_output()  # the reader closed the pipe (`flow list | head`)
         return 1
     except Exception as error:
-        surroundings = _surroundings(error) if isinstance(error, OSError) else None
-        _fail(surroundings or error, verbose or surroundings is None)
+        environment_error = _surroundings(error) if isinstance(error, OSError) else None
+        _fail(environment_error or error, verbose or environment_error is None)
         return 1
 
 
 def _surroundings(error: OSError) -> FlowyarnError | None:
-    """What is wrong where the command runs, which any of its calls may have found out."""
+    """Return an error for a full disk or a deleted working directory, otherwise `None`."""
     if error.errno == errno.ENOSPC:
         return FlowyarnError(
             f"{error.filename or 'the output, or a temporary file,'} cannot be written: "
@@ -145,22 +145,22 @@ def _fail(error: BaseException, verbose: bool) -> None:
 
 
 def _drop_output() -> None:
-    """Nothing more can be said there; Python would try once more at its end."""
+    """Redirect stdout to the null device so that Python's flush at exit does not fail."""
     os.dup2(os.open(os.devnull, os.O_WRONLY), sys.stdout.fileno())
 
 
 def _usage_error(error: click.UsageError, name: str) -> UsageError:
-    """click's usage errors in our words, with the nearest option where one was misspelt."""
+    """Convert a click usage error, suggesting the closest match for an unknown option."""
     path = error.ctx.command_path if error.ctx else name
     hint = f"`{path} --help` shows what it takes"
     if isinstance(error, click.NoSuchOption):
-        known = [
+        options = [
             option
             for parameter in (error.ctx.command.params if error.ctx else [])
             if isinstance(parameter, click.Option) and not parameter.hidden
             for option in parameter.opts
         ]
-        near = difflib.get_close_matches(error.option_name, known, n=1, cutoff=0.5)
+        near = difflib.get_close_matches(error.option_name, options, n=1, cutoff=0.5)
         if near:
             hint = f"did you mean {near[0]}? {hint}"
         return UsageError(f"there is no option {error.option_name}", hint=hint)

@@ -24,19 +24,19 @@ _DIRECTORY_VARIABLE = "FLOW_CONF_DIR"
 
 
 class FlowCommand(click.Command):
-    """A command whose options may be Flink's: one dash and several letters.
+    """A command that supports Flink-style options with one dash and several letters.
 
-    click would read an unknown `-xyz` as `-x yz`; here it is an unknown option.
+    click would parse an unknown `-xyz` as `-x yz`. This class reports it as an unknown option.
     """
 
     def complete_program(self, ctx: click.Context, incomplete: str) -> list[CompletionItem]:
-        """What a shell's Tab offers for PROGRAM: files."""
+        """Return the shell completions for PROGRAM, which are files."""
         from click.shell_completion import CompletionItem
 
         return [CompletionItem(incomplete, type="file")]
 
     def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
-        """As click does, after a look for options that there are not."""
+        """Reject unknown Flink-style options, then parse the arguments with click."""
         takes_value = {
             name: not option.is_flag
             for option in self.get_params(ctx)
@@ -51,12 +51,12 @@ class FlowCommand(click.Command):
             if takes_value.get(arg):
                 next(rest, None)
             elif takes_value.get(arg[:3]) and arg.startswith("-yD"):
-                # `-yDkey=value` is split into option and value, as `-Dkey=value`.
+                # Split `-yDkey=value` into option and value, like `-Dkey=value`.
                 args[position : position + 1] = ["-yD", arg[3:]]
                 next(rest)
             elif not arg.startswith("-"):
                 if not ctx.allow_interspersed_args:
-                    break  # this is the program; the arguments behind it belong to it
+                    break  # this is the program, and the remaining arguments belong to it
             elif _LETTERS.fullmatch(arg) and arg not in takes_value:
                 raise click.NoSuchOption(arg, ctx=ctx)
         try:
@@ -66,14 +66,14 @@ class FlowCommand(click.Command):
             raise
 
 
-#: Several letters behind one dash are an old form of a long option; but `-Dkey=value` is `-D` with
-#: its value.
+#: Matches a legacy long option, which has one dash and several letters. `-Dkey=value` is excluded
+#: because it is `-D` with a value.
 _LETTERS = re.compile(r"-(?!D)[A-Za-z]{2,}")
 
 
 def _as_one(function: F, argument: str, options_type: type) -> F:
-    """Let options arrive as one argument: a dataclass, whose fields have their names."""
-    names = {one.name for one in fields(options_type)}
+    """Group the options named like the fields of a dataclass into a single argument."""
+    names = {field.name for field in fields(options_type)}
 
     @functools.wraps(function)
     def call(**said: Any) -> Any:
@@ -86,13 +86,13 @@ def _as_one(function: F, argument: str, options_type: type) -> F:
 
 
 def cluster_options(function: F) -> F:
-    """As `where_options`, and the old name of -t."""
+    """Add `where_options` and -e, the legacy alias of -t."""
     executor = click.option("-e", "--executor", hidden=True, help="The old name of -t.")
     return executor(where_options(function))
 
 
 def where_options(function: F) -> F:
-    """Which cluster: -m, -t and `configuration_options`. They arrive as the argument `cluster`."""
+    """Add -m, -t and `configuration_options` as the parameter `cluster`."""
     function = configuration_options(_as_one(function, "cluster", ClusterOptions))
     for decorate in reversed(
         (
@@ -117,7 +117,7 @@ def where_options(function: F) -> F:
 
 
 def configuration_options(function: F) -> F:
-    """-D and --configDir; and -v."""
+    """Add the options -D, --configDir and -v."""
     for decorate in reversed(
         (
             click.option(
@@ -150,7 +150,7 @@ def _complete_program(
 
 
 def program_options(function: F) -> F:
-    """Which program, and what it brings along: all arrive as the argument `program`."""
+    """Add the options for the program and its dependencies as the parameter `program`."""
     function = _as_one(function, "program", ProgramOptions)
     for decorate in reversed(
         (
@@ -243,7 +243,7 @@ def program_options(function: F) -> F:
 
 
 def _of_java(short: str, long: str) -> Callable[[F], F]:
-    """An option that names jars: scripts that start PyFlink programs have it."""
+    """Create an ignored JAR option, for compatibility with PyFlink launch scripts."""
 
     def warn(ctx: click.Context, parameter: click.Parameter, values: tuple[str, ...]) -> None:
         if values:
@@ -257,8 +257,9 @@ def _of_java(short: str, long: str) -> Callable[[F], F]:
 
 
 def optional_directory(short: str, long: str, *, help: str) -> Callable[[F], F]:
-    """An option whose value may be missing, as the argument `directory`; see
-    `directory_and_job`.
+    """Add an option with an optional value as the parameter `directory`.
+
+    See `directory_and_job`.
     """
     return click.option(
         short, long, "directory", is_flag=False, flag_value="", metavar="DIR", help=help
@@ -268,18 +269,18 @@ def optional_directory(short: str, long: str, *, help: str) -> Callable[[F], F]:
 def directory_and_job(
     directory: str | None, job_id: str | None, purpose: str
 ) -> tuple[str | None, str]:
-    """What an `optional_directory` and a job's id stand for.
+    """Resolve the values of an `optional_directory` option and a job ID argument.
 
     Args:
-        directory: as given; of `-s ID` it is the id, as in Flink.
-        job_id: as given.
-        purpose: what the id is for, for the error.
+        directory: The option's value. In `-s ID`, this value is the job ID, as in Flink.
+        job_id: The job ID argument.
+        purpose: The action to name in the error message, such as "cancel a job".
 
     Returns:
-        The directory, absolute, or None if none was named; and the id, or its beginning.
+        The absolute directory, or `None` if none was specified, and the job ID or ID prefix.
 
     Raises:
-        UsageError: there is no id, or it is none.
+        UsageError: If the job ID is missing or malformed.
     """
     if job_id is None and directory:
         job_id, directory = directory, None
@@ -312,14 +313,12 @@ def allow_option(function: F) -> F:
 
 
 def json_option(function: F) -> F:
-    """--json."""
+    """Add `--json` as the parameter `as_json`."""
     return click.option("--json", "as_json", is_flag=True, help="Print JSON.")(function)
 
 
 def _use_directory(ctx: click.Context, parameter: click.Parameter, value: str | None) -> str | None:
-    """Have all that the command starts find the directory, also what comes later than its
-    values.
-    """
+    """Export the configuration directory for all code and processes that the command runs."""
     if value:
         before = os.environ.get(_DIRECTORY_VARIABLE)
         os.environ[_DIRECTORY_VARIABLE] = os.path.abspath(value)
@@ -340,10 +339,10 @@ def _parse_properties(
 
 
 def parse_properties(values: Iterable[str], option: str) -> dict[str, str]:
-    """Keys and values of texts like `key=value`.
+    """Parse `key=value` strings into a dict.
 
     Raises:
-        UsageError: one is no such text; names the option that it came with.
+        UsageError: If a string is malformed. The message names `option`.
     """
     properties = {}
     for text in values:

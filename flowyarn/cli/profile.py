@@ -1,4 +1,4 @@
-"""`flow profile`: where the time of a running job goes."""
+"""`flow profile`: sample where a running job spends its time."""
 
 from __future__ import annotations
 
@@ -64,16 +64,16 @@ def profile(
     body = {"seconds": seconds, "vertex": vertex and _vertex_id(client, job_id, vertex)}
     if not as_json:
         click.echo(f"Profiling job {job_id} for {seconds} s.\nWaiting for response...")
-    found = carry_out(client, f"/jobs/{job_id}/profiles", body)
+    result = carry_out(client, f"/jobs/{job_id}/profiles", body)
     if as_json:
-        click.echo(json.dumps(found, indent=2))
+        click.echo(json.dumps(result, indent=2))
     elif output is None:
-        click.echo(flame_graph.table(found["profile"]))
+        click.echo(flame_graph.table(result["profile"]))
     else:
         picture = output.endswith(_PICTURE)
-        text = flame_graph.folded(found["profile"])
+        text = flame_graph.folded(result["profile"])
         if picture:
-            text = flame_graph.svg(found["profile"], found["duration"])
+            text = flame_graph.svg(result["profile"], result["duration"])
         try:
             Path(output).write_text(text, encoding="utf-8")
         except OSError as error:
@@ -82,10 +82,11 @@ def profile(
 
 
 def _check(output: str, as_json: bool) -> None:
-    """See to it before the job is looked at that there will be a file.
+    """Validate the output path before profiling starts.
 
     Raises:
-        UsageError: there will not.
+        UsageError: If `--json` is also set, the extension is unsupported, or the directory does not
+            exist.
     """
     if as_json:
         raise UsageError("--json prints the profile, and -o writes it into a file: take one")
@@ -99,10 +100,10 @@ def _check(output: str, as_json: bool) -> None:
 
 
 def _vertex_id(client: RestClient, job_id: str, wanted: str) -> str:
-    """The id of the vertex that is meant.
+    """Return the ID of the vertex whose ID equals, or whose name contains, `wanted`.
 
     Raises:
-        UsageError: none is, or several are.
+        UsageError: If no vertex or several vertices match.
     """
     vertices = client.get(f"/jobs/{job_id}")["vertices"]
     matching = [vertex for vertex in vertices if vertex["id"] == wanted]
@@ -113,5 +114,5 @@ def _vertex_id(client: RestClient, job_id: str, wanted: str) -> str:
         return str(matching[0]["id"])
     raise UsageError(
         f"{len(matching) or 'no'} vertices of the job have {wanted!r} in their name",
-        detail="\n".join(one["name"] for one in matching or vertices),
+        detail="\n".join(vertex["name"] for vertex in matching or vertices),
     )

@@ -1,4 +1,4 @@
-"""`flow rehearse`: what would change in a job's results if a new version of its program ran."""
+"""The `flow rehearse` command, which compares the results of two versions of a job."""
 
 from __future__ import annotations
 
@@ -26,10 +26,10 @@ if TYPE_CHECKING:
 
 
 class _RehearseCommand(FlowCommand):
-    """Options stand before the program, or all behind it."""
+    """A command that accepts its options either before the program or all after it."""
 
     def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
-        """As other commands do; if `--against` is missing then, it is looked for further on."""
+        """Parse the arguments, retrying with interspersed options if `--against` is missing."""
         try:
             return super().parse_args(ctx, args)
         except click.MissingParameter:
@@ -144,17 +144,28 @@ def rehearse_program(
     agreed: bool = False,
     timeout_s: int = 300,
 ) -> int:
-    """Show how a program's results differ from those of its old version; 1 if they do, else 0.
-
-    With `promote` it then takes the old one's place, and the result is 0.
+    """Compare the results of a program with those of its old version.
 
     Args:
-        program, cluster, yarn: the new version, and where the old one runs.
-        against, since, span, by, allowed, keep, on_cluster, promote, agreed, timeout_s: see the
-            options of `flow rehearse`.
+        program: The new version.
+        cluster: Options that select the cluster of the old version.
+        yarn: YARN options for that cluster.
+        against: The old version, as the ID or name of a running job, or a program file.
+        since: The savepoint or checkpoint to start from (`--fromSavepoint`).
+        span: Time to wait for input after taking a savepoint (`--duration`).
+        by: Comma-separated fields that identify a row (`--key`).
+        allowed: The values of `--allow`.
+        keep: The directory in which to save the rows (`--output-dir`).
+        on_cluster: Whether to run both versions on the cluster.
+        promote: Whether to replace the old job with the new version afterward.
+        agreed: Whether to promote without asking for confirmation (`--yes`).
+        timeout_s: Seconds that the promoted job has to complete its first checkpoint.
+
+    Returns:
+        The exit code, which is 1 if rows differ and the program was not promoted, otherwise 0.
 
     Raises:
-        FlowyarnError: one of the versions cannot be tried out, or fails.
+        FlowyarnError: If either version cannot be rehearsed or fails.
     """
     from flowyarn.tools.rehearse import report
     from flowyarn.tools.rehearse.runner import RehearsalRunner
@@ -177,7 +188,7 @@ def rehearse_program(
             since = since or _savepoint(job_id, span or "1 min", cluster, yarn)
         copy = None if on_cluster else Path(temporary, "state")
         savepoint = steady(since, copy)[0] if since else ""
-        trials = RehearsalRunner(
+        runner = RehearsalRunner(
             cluster=cluster,
             yarn=yarn,
             savepoint=savepoint,
@@ -186,7 +197,7 @@ def rehearse_program(
         )
         outcomes = {}
         for name, version in zip(report.RUNS, (old, old, program), strict=True):
-            outcomes[name] = trials.run(version, directory / name)
+            outcomes[name] = runner.run(version, directory / name)
             if (failure := outcomes[name].failure) is not None:
                 which = "new" if name == "new" else "old"
                 raise ProgramError(f"the {which} version fails", detail=failure)
@@ -201,25 +212,25 @@ def rehearse_program(
 
 
 def _check_program(program: ProgramOptions) -> None:
-    """See that the new version is there, before a savepoint is taken and waited behind.
+    """Check that the new version exists before taking a savepoint and waiting for input.
 
     Raises:
-        FlowyarnError: it is not.
+        FlowyarnError: If the program is missing or is read from standard input.
     """
     from flowyarn.client.program import find_program
 
-    named = program.python or program.program
-    if named == "-":
+    program_path = program.python or program.program
+    if program_path == "-":
         raise UsageError("the program has to be a file", detail="it may be read more than once")
     if program.module is None:
-        find_program(named, entry=program.entry)
+        find_program(program_path, entry=program.entry)
 
 
 def _shared_directory(savepoint: str, cluster: ClusterOptions, yarn: YarnOptions) -> str:
-    """A directory that this machine and those of the cluster reach.
+    """Return a directory that both this machine and the cluster can access.
 
     Raises:
-        UsageError: none is known.
+        UsageError: If there is neither a savepoint nor a configured savepoint directory.
     """
     from flowyarn.config.options import SAVEPOINT_DIR
     from flowyarn.io.filesystems import absolute
@@ -228,8 +239,8 @@ def _shared_directory(savepoint: str, cluster: ClusterOptions, yarn: YarnOptions
 
     if savepoint:
         return job_directory(savepoint).rpartition("/")[0]
-    if named := find_target(cluster, yarn).configuration.get(SAVEPOINT_DIR.key):
-        return absolute(named)
+    if configured_directory := find_target(cluster, yarn).configuration.get(SAVEPOINT_DIR.key):
+        return absolute(configured_directory)
     raise UsageError(
         "--on-cluster needs a directory for the rows that the cluster and this machine reach",
         hint=f"name one with -D {SAVEPOINT_DIR.key}=DIR, or a savepoint in one with "
@@ -238,11 +249,13 @@ def _shared_directory(savepoint: str, cluster: ClusterOptions, yarn: YarnOptions
 
 
 def _empty(directory: Path) -> Path:
-    """A directory of this user's alone, with nothing in it: rows may be anybody's secrets.
+    """Ensure that an empty output directory exists, and return it.
+
+    A new directory is private to this user because rows may contain sensitive data.
 
     Raises:
-        UsageError: there is something in it.
-        OutputError: it cannot be made.
+        UsageError: If the directory is not empty.
+        OutputError: If the directory cannot be created.
     """
     from flowyarn.io.filesystems import writing
 
@@ -254,10 +267,10 @@ def _empty(directory: Path) -> Path:
 
 
 def _with_program(new: ProgramOptions, path: str) -> ProgramOptions:
-    """The old program, with all that stands behind the new one.
+    """Return the options of the new program with its path replaced by that of the old one.
 
     Raises:
-        UsageError: the new one is not named so that another can take its place.
+        UsageError: If the new program was not specified as a positional argument.
     """
     if new.program is None or new.python or new.module:
         raise UsageError(
@@ -269,10 +282,10 @@ def _with_program(new: ProgramOptions, path: str) -> ProgramOptions:
 def _deployed(
     job: str, cluster: ClusterOptions, yarn: YarnOptions, temporary: Path
 ) -> tuple[str, Path]:
-    """The id of a running job, and the directory of its program.
+    """Download the program of a running job and return the job ID and the directory.
 
     Raises:
-        FlowyarnError: there is no such job.
+        FlowyarnError: If the job does not exist.
     """
     from flowyarn.client.failed_calls import fetch_program, find_job
     from flowyarn.tools.targets import cluster_client
@@ -283,10 +296,10 @@ def _deployed(
 
 
 def _savepoint(job_id: str, span: str, cluster: ClusterOptions, yarn: YarnOptions) -> str:
-    """Take a savepoint of a job, and wait for input behind it; where it is.
+    """Take a savepoint, wait for new input to arrive, and return the savepoint path.
 
     Raises:
-        FlowyarnError: none can be taken.
+        FlowyarnError: If the savepoint cannot be taken.
     """
     from flowyarn.client.operations import carry_out
     from flowyarn.common.units import format_duration, parse_duration
@@ -307,10 +320,10 @@ def _savepoint(job_id: str, span: str, cluster: ClusterOptions, yarn: YarnOption
 
 
 def _check_promotes(against: str, cluster: ClusterOptions, yarn: YarnOptions) -> None:
-    """See that there is a job to take the place of, on a cluster that outlives it.
+    """Check that `against` is not a program file and that the cluster outlives its jobs.
 
     Raises:
-        UsageError: there is not.
+        UsageError: If either condition is not met.
     """
     if Path(against).is_file():
         raise UsageError("--promote needs a job that runs", detail=f"{against} is a program")
@@ -318,23 +331,23 @@ def _check_promotes(against: str, cluster: ClusterOptions, yarn: YarnOptions) ->
 
 
 def _refuse_applied(deployed: Path) -> None:
-    """Leave the jobs of `flow apply` to it: it would not know the new one.
+    """Reject a job managed by `flow apply`, which would not recognize the promoted job.
 
     Raises:
-        UsageError: the job is one.
+        UsageError: If `flow apply` manages the job.
     """
     from flowyarn.tools.deployed_program import DeployedProgram
     from flowyarn_engine.graph.job_file import APPLIED
 
-    if said := DeployedProgram(deployed).graph.configuration.get(APPLIED):
+    if applied_json := DeployedProgram(deployed).graph.configuration.get(APPLIED):
         raise UsageError(
-            f"--promote: the job belongs to the directory {json.loads(said)['directory']}",
+            f"--promote: the job belongs to the directory {json.loads(applied_json)['directory']}",
             hint="rehearse without --promote; then `flow apply` upgrades the job",
         )
 
 
 def _agrees() -> bool:
-    """Ask whether a version whose rows differ shall run."""
+    """Ask the user whether to promote a version whose rows differ."""
     if sys.stdin.isatty():
         click.echo()
         return click.confirm("Rows differ. Promote the new version?")
@@ -350,10 +363,10 @@ def _promote(
     timeout_s: int,
     path: Path,
 ) -> None:
-    """Put the new version in the job's place.
+    """Replace the running job with the new version.
 
     Raises:
-        FlowyarnError: it did not come up; the old one runs.
+        FlowyarnError: If the new version fails to start. The old version runs in that case.
     """
     from flowyarn.tools.apply.upgrades import Upgrades
     from flowyarn.tools.targets import cluster_client

@@ -1,4 +1,4 @@
-"""`flow run`: a program, to wherever it shall run."""
+"""The `flow run` command, which runs a program on the selected deployment target."""
 
 from __future__ import annotations
 

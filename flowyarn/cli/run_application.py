@@ -1,4 +1,4 @@
-"""`flow run-application`: a program whose main() runs on the cluster, too."""
+"""The `flow run-application` command, which runs a program's main() on the cluster."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""`flow savepoint inspect`: what a savepoint holds, and its state as a table."""
+"""The `flow savepoint inspect` command, which summarizes a savepoint or exports a state."""
 
 from __future__ import annotations
 
@@ -16,17 +16,20 @@ from flowyarn.system.text import printable
 def show(
     path: str | None, operator: str | None, state: str | None, output: str | None, as_json: bool
 ) -> None:
-    """Print what is in a savepoint or checkpoint, or one of its states.
+    """Print a summary of a savepoint or checkpoint, or export one of its states.
+
+    The summary is printed if `operator`, `state` and `output` are all None.
 
     Args:
-        path: the savepoint.
-        operator: whose state is wanted.
-        state: which state is wanted; with neither of both, what there is.
-        output: the file that it is written into; None: it is printed, a JSON object a row.
-        as_json: print what there is as JSON.
+        path: The path of the savepoint or checkpoint.
+        operator: The operator whose state to export.
+        state: The name of the state to export.
+        output: The file to write the state to. None prints one JSON object per row.
+        as_json: Whether to print the summary as JSON.
 
     Raises:
-        FlowyarnError: it is none, cannot be read, or has no such state.
+        FlowyarnError: If `path` is not a readable savepoint or checkpoint, or the state does not
+            exist.
     """
     if path is None:
         raise UsageError("which savepoint?", hint="flow savepoint inspect PATH")
@@ -34,15 +37,15 @@ def show(
 
     savepoint = SavepointReader.read(path)
     if operator is not None or state is not None or output is not None:
-        found = savepoint.state(operator, state)
+        selected_state = savepoint.state(operator, state)
         if output is None:
             from flowyarn.state.export import json_lines
 
-            for line in json_lines(found):
+            for line in json_lines(selected_state):
                 click.echo(printable(line))
         else:
-            found.write(output)
-            click.echo(f"{found}: {found.entries:,} entries written to {output}")
+            selected_state.write(output)
+            click.echo(f"{selected_state}: {selected_state.entries:,} entries written to {output}")
         return
     content = savepoint.describe()
     if as_json:
@@ -53,16 +56,16 @@ def show(
 
 
 def _lines(content: dict[str, Any]) -> Iterator[str]:
-    what = "savepoint" if content["savepoint"] else "checkpoint"
-    taken = datetime.fromtimestamp(content["timestamp"] / 1000).strftime("%d.%m.%Y %H:%M:%S")
+    snapshot_kind = "savepoint" if content["savepoint"] else "checkpoint"
+    created_at = datetime.fromtimestamp(content["timestamp"] / 1000).strftime("%d.%m.%Y %H:%M:%S")
     yield f"{content['path']}"
-    yield f"{what} {content['checkpoint-id']} of {content['job-name']} ({content['job-id']})"
-    yield f"taken {taken} by flowyarn {content['flowyarn']} and Python {content['python']}"
+    yield f"{snapshot_kind} {content['checkpoint-id']} of {content['job-name']} ({content['job-id']})"
+    yield f"taken {created_at} by flowyarn {content['flowyarn']} and Python {content['python']}"
     for operator in content["operators"]:
-        known_by = f"uid {operator['uid']}" if operator["uid"] else "no uid"
+        uid_label = f"uid {operator['uid']}" if operator["uid"] else "no uid"
         yield ""
         yield (
-            f"{operator['name']}: {known_by}, parallelism {operator['parallelism']} "
+            f"{operator['name']}: {uid_label}, parallelism {operator['parallelism']} "
             f"of {operator['max-parallelism']} at most"
         )
         if operator["coordinator-bytes"]:

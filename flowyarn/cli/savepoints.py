@@ -1,4 +1,4 @@
-"""`flow savepoint`, `stop`, `checkpoint` and `rescale`: what a job knows, kept or taken along."""
+"""The `flow savepoint`, `flow stop`, `flow checkpoint` and `flow rescale` commands."""
 
 from __future__ import annotations
 
@@ -149,8 +149,8 @@ def stop(
         click.echo(f"Successfully trigger stop-with-savepoint, triggerId: {trigger_id}")
         return
     click.echo(f"Triggering stop-with-savepoint for job {job_id}.\nWaiting for response...")
-    done = carry_out(client, path, body, f"/jobs/{job_id}/savepoints")
-    click.echo(f"Savepoint completed. Path: {done['location']}")
+    result = carry_out(client, path, body, f"/jobs/{job_id}/savepoints")
+    click.echo(f"Savepoint completed. Path: {result['location']}")
 
 
 @click.command("checkpoint", cls=FlowCommand)
@@ -167,8 +167,8 @@ def checkpoint(job_id: str | None, cluster: ClusterOptions, yarn: YarnOptions) -
     client = cluster_client(cluster, yarn)
     job_id = whole_id(client, job_id)
     click.echo(f"Triggering checkpoint for job {job_id}.\nWaiting for response...")
-    done = carry_out(client, f"/jobs/{job_id}/checkpoints", {})
-    click.echo(f"Checkpoint {done['checkpointId']} for job {job_id} completed.")
+    result = carry_out(client, f"/jobs/{job_id}/checkpoints", {})
+    click.echo(f"Checkpoint {result['checkpointId']} for job {job_id} completed.")
     click.echo(_RESUME.format("checkpoint"))
 
 
@@ -199,6 +199,6 @@ def rescale(
     job_id = whole_id(client, job_id)
     click.echo(f"Rescaling job {job_id} to parallelism {parallelism}.\nWaiting for response...")
     path = f"/jobs/{job_id}/rescaling"
-    begun = client.patch(f"{path}?parallelism={parallelism}")
-    wait_done(client, f"{path}/{begun['request-id']}")
+    trigger = client.patch(f"{path}?parallelism={parallelism}")
+    wait_done(client, f"{path}/{trigger['request-id']}")
     click.echo(f"Job {job_id} runs with parallelism {parallelism}.")

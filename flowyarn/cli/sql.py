@@ -1,4 +1,4 @@
-"""`flow sql`: statements of SQL, typed, from a file or from the command line."""
+"""The `flow sql` command, which runs SQL from a shell, files or the command line."""
 
 from __future__ import annotations
 
@@ -56,16 +56,16 @@ def sql(
     from flowyarn.tools.sql.shell import Shell
     from flowyarn.tools.targets import LOCAL, cluster_client, find_target
 
-    where = find_target(cluster)
+    target = find_target(cluster)
     context = ContextEnvironment(
-        target=where.name,
+        target=target.name,
         parallelism=parallelism,
-        configuration=where.configuration,
+        configuration=target.configuration,
         configuration_complete=True,
     )
     set_context(context)
     shell = Shell(
-        is_embedded=where.name == LOCAL,
+        is_embedded=target.name == LOCAL,
         as_json=as_json,
         verbose=cluster.verbose,
         cluster=partial(cluster_client, cluster),

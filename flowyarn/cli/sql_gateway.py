@@ -1,4 +1,4 @@
-"""`flow sql-gateway`: SQL for others' tools, by Flink's REST API."""
+"""The `flow sql-gateway` command, which serves Flink's SQL Gateway REST API."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ from flowyarn.cli.options import FlowCommand, where_options
 from flowyarn.errors import UsageError
 from flowyarn.tools.options import ClusterOptions
 
-#: Options by which the cluster of a gateway is found.
+#: Configuration keys that identify the gateway's cluster.
 _ADDRESS = ("execution.target", "rest.address", "rest.port", "yarn.application.id")
 
 
@@ -32,12 +32,14 @@ def sql_gateway(action: str, cluster: ClusterOptions) -> None:
     if action != "stop":
         from flowyarn.tools.targets import KUBERNETES_SESSION, REMOTE, YARN_SESSION, find_target
 
-        where = find_target(cluster)
-        if where.name not in (REMOTE, YARN_SESSION, KUBERNETES_SESSION):
+        target = find_target(cluster)
+        if target.name not in (REMOTE, YARN_SESSION, KUBERNETES_SESSION):
             raise UsageError(
                 "the SQL gateway needs a cluster that runs",
                 hint="start one (`flow cluster start`, `yarn-session -d`), or name one with -m",
             )
-        found = {**where.configuration, "execution.target": where.name}
-        properties |= {key: found[key] for key in _ADDRESS if key in found}
+        target_configuration = {**target.configuration, "execution.target": target.name}
+        properties |= {
+            key: target_configuration[key] for key in _ADDRESS if key in target_configuration
+        }
     act("sqlgateway", action, properties)

@@ -1,4 +1,4 @@
-"""The commands as they are installed: quiet when Ctrl-C comes before they have begun."""
+"""Console script entry points that exit without a traceback on Ctrl-C during startup."""
 
 from __future__ import annotations
 
@@ -7,27 +7,27 @@ import signal
 
 
 def flow() -> int:
-    """Run `flow`; the exit code."""
+    """Run `flow` and return its exit code."""
     return _run("flowyarn.cli.main", "flow")
 
 
 def yarn_session() -> int:
-    """Run `yarn-session`; the exit code."""
+    """Run `yarn-session` and return its exit code."""
     return _run("flowyarn.cli.yarn_session", "yarn_session")
 
 
 def kubernetes_session() -> int:
-    """Run `kubernetes-session`; the exit code."""
+    """Run `kubernetes-session` and return its exit code."""
     return _run("flowyarn.cli.kubernetes_session", "kubernetes_session")
 
 
 def _run(module: str, function: str) -> int:
-    before = signal.getsignal(signal.SIGINT)
-    if before is signal.default_int_handler:
-        # Ctrl-C ends the process without a traceback while modules are loaded, which takes a while
-        # the first time.
+    previous_handler = signal.getsignal(signal.SIGINT)
+    if previous_handler is signal.default_int_handler:
+        # Imports are slow on the first run. Let Ctrl-C end the process without a traceback in the
+        # meantime.
         signal.signal(signal.SIGINT, signal.SIG_DFL)
     run = getattr(importlib.import_module(module), function)
-    signal.signal(signal.SIGINT, before)
+    signal.signal(signal.SIGINT, previous_handler)
     code: int = run()
     return code

@@ -1,4 +1,4 @@
-"""What `flow apply` and `flow rehearse --promote` share: both put a job in another's place."""
+"""Job upgrade helpers shared by `flow apply` and `flow rehearse --promote`."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ F = TypeVar("F", bound=Callable[..., Any])
 
 
 def timeout_option(function: F) -> F:
-    """How long a job may take to come up: `timeout_s`."""
+    """Add the `--timeout` option for job startup, passed to the command as `timeout_s`."""
     return click.option(
         "--timeout",
         "timeout_s",
@@ -30,18 +30,17 @@ def timeout_option(function: F) -> F:
 
 
 def refuse_clusters_of_one_job(cluster: ClusterOptions, yarn: YarnOptions, command: str) -> None:
-    """Refuse what has no cluster that outlives its jobs, for a command that puts one in the place
-    of another.
+    """Check that the target is a session cluster, which outlives the job being replaced.
 
     Raises:
-        UsageError: the target is none.
+        UsageError: If the target is not a standalone, YARN or Kubernetes session cluster.
     """
     from flowyarn.tools.targets import KUBERNETES_SESSION, REMOTE, YARN_SESSION, find_target
 
-    found = find_target(cluster, yarn)
-    if found.name not in (REMOTE, YARN_SESSION, KUBERNETES_SESSION):
+    target = find_target(cluster, yarn)
+    if target.name not in (REMOTE, YARN_SESSION, KUBERNETES_SESSION):
         raise UsageError(
             f"{command} needs a cluster that runs",
-            detail=f"the target is {found.name}",
+            detail=f"the target is {target.name}",
             hint="start one (`flow cluster start`, `yarn-session -d`), or name it with -m or -t",
         )

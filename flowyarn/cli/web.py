@@ -1,4 +1,4 @@
-"""`flow web`: where a browser finds a cluster's web page, with what it proves there."""
+"""The `flow web` command, which prints the web UI address with an access token."""
 
 from __future__ import annotations
 

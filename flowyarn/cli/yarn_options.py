@@ -1,4 +1,4 @@
-"""Options about YARN: of `yarn-session`, and the same of `flow run` with a `y` before them."""
+"""YARN options of `yarn-session`, which `flow run` accepts with a `y` prefix."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ from flowyarn.tools.options import DETACHED, YarnOptions
 
 F = TypeVar("F", bound=Callable[..., Any])
 
-#: For each option: short name behind the prefix, long name, arguments for click, help text.
+#: For each option: short name without the prefix, long name, arguments for click, help text.
 _NEW_CLUSTER: tuple[tuple[str, str, dict[str, Any], str], ...] = (
     ("n", "container", {"metavar": "N"}, "TaskManagers that are there from the start, and stay."),
     ("s", "slots", {"metavar": "N"}, "Slots of a TaskManager; its memory grows with them."),
@@ -40,7 +40,7 @@ _OLD = (
     ("d", "detached", {"is_flag": True}, "The old name of -d."),
     ("D", "property", {"metavar": "KEY=VALUE", "multiple": True}, "The old name of -D."),
 )
-#: Options that set a configuration key -> that key.
+#: Maps an option's lowercase long name to the configuration key that it sets.
 _KEYS = {
     "name": "yarn.application.name",
     "queue": "yarn.application.queue",
@@ -50,29 +50,29 @@ _KEYS = {
 
 
 def session_options(function: F) -> F:
-    """All of yarn-session's; they arrive as the argument `yarn`."""
+    """Add the YARN options of `yarn-session`, passed to the command as `yarn`."""
     return _add(function, "", (*_NEW_CLUSTER, *_ANY))
 
 
 def run_options(function: F) -> F:
-    """All of `flow run`'s; they arrive as the argument `yarn`."""
+    """Add the YARN options of `flow run`, passed to the command as `yarn`."""
     return _add(function, "y", (*_NEW_CLUSTER, *_ANY, *_OLD))
 
 
 def application_options(function: F) -> F:
-    """-yid alone, and what commands to a running application may leave unheeded."""
+    """Add only the `-yid` option, for commands that address a running application."""
     return _add(function, "y", _ANY[:1])
 
 
 def _add(function: F, prefix: str, entries: tuple[tuple[str, str, dict[str, Any], str], ...]) -> F:
     @functools.wraps(function)
     def call(**options: Any) -> Any:
-        said = {
+        yarn_values = {
             name.removeprefix("yarn_"): options.pop(name)
             for name in list(options)
             if name.startswith("yarn_")
         }
-        return function(**options, yarn=_collected(said, prefix))
+        return function(**options, yarn=_collected(yarn_values, prefix))
 
     decorated: Any = call
     for short, long, settings, text in reversed(entries):
@@ -95,7 +95,7 @@ def _collected(said: dict[str, Any], prefix: str) -> YarnOptions:
     )
 
     shorts = {long.lower(): f"-{prefix}{short}" for short, long, _, _ in _NEW_CLUSTER}
-    given = tuple(short for name, short in shorts.items() if said.get(name))
+    new_cluster_flags = tuple(short for name, short in shorts.items() if said.get(name))
     _refuse(said, shorts)
     properties = parse_properties(said.get("property") or (), "-yD")
     properties |= {key: said[name] for name, key in _KEYS.items() if said.get(name)}
@@ -104,13 +104,13 @@ def _collected(said: dict[str, Any], prefix: str) -> YarnOptions:
     if said.get("slots"):
         count = _count(said["slots"], shorts["slots"], 1)
         properties["taskmanager.numberOfTaskSlots"] = str(count)
-    for process, least_mib in (
+    for process, min_mib in (
         ("jobmanager", JOB_MANAGER_MIB_MIN),
         ("taskmanager", TASK_MANAGER_MIB_MIN),
     ):
         name = f"{process}memory"
         if said.get(name):
-            size = memory_option(said[name], shorts[name], least_mib)
+            size = memory_option(said[name], shorts[name], min_mib)
             properties[f"{process}.memory.process.size"] = size
     if said.get("ship"):
         properties["yarn.ship-files"] = ";".join(said["ship"])
@@ -124,7 +124,7 @@ def _collected(said: dict[str, Any], prefix: str) -> YarnOptions:
         containers=_count(containers, shorts["container"], 0) if containers else None,
         application_id=said.get("applicationid"),
         query=bool(said.get("query")),
-        given=given,
+        given=new_cluster_flags,
     )
 
 

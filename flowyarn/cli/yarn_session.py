@@ -1,4 +1,4 @@
-"""The `yarn-session` command: a cluster on YARN that stays, for job after job."""
+"""The `yarn-session` command, which runs a session cluster on YARN."""
 
 from __future__ import annotations
 
@@ -102,8 +102,8 @@ def _attach(values: Mapping[str, str], application_id: str, detached: bool) -> i
     report = cluster.running()
     if report.user == cluster.hadoop.user:
         configuration, line = Configuration(values), StatusLine()
-        wanted = ClusterSpecification.from_configuration(configuration)
-        StartUp(cluster, configuration, wanted, line).wait_for_job_manager()
+        specification = ClusterSpecification.from_configuration(configuration)
+        StartUp(cluster, configuration, specification, line).wait_for_job_manager()
         line.clear()
     address = cluster.address()
     if detached:
@@ -123,17 +123,18 @@ def _show(cluster: YarnCluster, address: JobManagerAddress) -> None:
 
 
 def _how_to_stop(application_id: str, values: Mapping[str, str]) -> str:
-    # The session's address is in a directory below this one, so the command needs the option, too.
+    # The session's address is stored under the staging directory, so the stop command needs this
+    # option too.
     key = "yarn.staging-directory"
-    where = f" -D {key}={values[key]}" if key in values else ""
+    staging_option = f" -D {key}={values[key]}" if key in values else ""
     return (
         "The session runs on its own now. To stop it in good order:\n"
-        f'$ echo "stop" | yarn-session -id {application_id}{where}\n'
+        f'$ echo "stop" | yarn-session -id {application_id}{staging_option}\n'
         "If that should not be possible:\n"
         f"$ yarn application -kill {application_id}"
     )
 
 
 def yarn_session(arguments: Sequence[str] | None = None) -> int:
-    """Run the command line (None: the process's own); the exit code."""
+    """Run `yarn-session` with `arguments` (default: `sys.argv`) and return the exit code."""
     return run_command(cli, "yarn-session", arguments)

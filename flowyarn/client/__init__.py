@@ -1,1 +1,1 @@
-"""From a program to a job on a cluster, and the hands on a running job."""
+"""Client code that builds jobs, submits them to a cluster and controls running jobs."""

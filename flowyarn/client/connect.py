@@ -1,4 +1,4 @@
-"""From a configuration to the cluster that it names."""
+"""Creation of a REST client for the cluster that a configuration specifies."""
 
 from __future__ import annotations
 
@@ -21,17 +21,18 @@ from flowyarn_engine.rpc.zookeeper import find_leader, is_elected
 
 
 def connect(configuration: Mapping[str, str]) -> RestClient:
-    """The REST client of the cluster at `rest.address` and `rest.port`, or on Kubernetes.
+    """Return a REST client for the cluster at `rest.address` and `rest.port`, or on Kubernetes.
 
-    Without an address it is the JobManager that ZooKeeper has chosen, where it does so
-    (`high-availability.type`); else the standalone cluster that runs on this machine, else the one
-    at `jobmanager.rpc.address`, else at localhost. A cluster of this user's on this machine is
-    reached by its Unix sockets, whichever of its ports was named.
+    Without `rest.address`, the client connects to the leading JobManager if ZooKeeper leader
+    election is enabled (`high-availability.type`). Otherwise it uses the first available of the
+    standalone cluster on this machine, `jobmanager.rpc.address` and localhost. A local cluster
+    owned by this user is accessed through its Unix sockets, whether its REST port or its RPC port
+    was specified.
 
     Raises:
-        UsageError: the address cannot be understood.
-        AuthenticationError: the cluster's secret cannot be read.
-        ConfigurationError: a keystore is of no use.
+        UsageError: If the address is invalid.
+        AuthenticationError: If the cluster secret cannot be read.
+        ConfigurationError: If a keystore is unusable.
     """
     values = Configuration(configuration)
     if (values.get(options.TARGET) or "").startswith("kubernetes-"):
@@ -50,8 +51,8 @@ def connect(configuration: Mapping[str, str]) -> RestClient:
         address = address or values.get(options.JOBMANAGER_ADDRESS) or "localhost"
         port = configuration.get("rest.port")
         has_port = "://" in address or address.rpartition(":")[2].isdigit()
-        named = address if has_port or not port else f"{address}:{port}"
-        url = parse_address(named, tls=values.get(options.SSL_REST))
+        full_address = address if has_port or not port else f"{address}:{port}"
+        url = parse_address(full_address, tls=values.get(options.SSL_REST))
     timeout_s = values.get(options.CLIENT_TIMEOUT).to_seconds()
     if (path := _own_socket(url)) is not None:
         token, page = _told_beside(path)
@@ -75,7 +76,7 @@ def connect(configuration: Mapping[str, str]) -> RestClient:
 
 
 def _own_socket(url: str) -> Path | None:
-    """Where the REST server at a URL is reached, if it is of a cluster of this user's, here."""
+    """Return the REST socket for `url` if it points to this user's local cluster, else None."""
     parts = urlsplit(url)
     if parts.path or parts.port is None or not is_loopback(parts.hostname or ""):
         return None
@@ -91,23 +92,23 @@ def _own_socket(url: str) -> Path | None:
 
 
 def _told_beside(socket: Path) -> tuple[str | None, str | None]:
-    """Token and page, as the server behind a socket of this user's has left them."""
+    """Return the token and web UI address that the server stored next to its socket."""
     try:
-        said = json.loads(socket.with_suffix(".json").read_text())
-        return str(said["token"]), str(said["page"])
+        metadata = json.loads(socket.with_suffix(".json").read_text())
+        return str(metadata["token"]), str(metadata["page"])
     except (OSError, ValueError, KeyError, TypeError):
-        # The server has just ended, or is of an older version.
+        # The server has just exited or runs an older version.
         return None, None
 
 
 def _answers(path: Path) -> bool:
-    """Whether somebody listens there; a killed process leaves its socket behind."""
-    with socket.socket(socket.AF_UNIX) as one:
-        return one.connect_ex(str(path)) == 0
+    """Return whether a process listens on the socket, which a killed process does not remove."""
+    with socket.socket(socket.AF_UNIX) as probe:
+        return probe.connect_ex(str(path)) == 0
 
 
 class _Secret:
-    """The cluster's secret, where this user has it; read when it is first needed."""
+    """The cluster secret, read lazily if this user has it."""
 
     def __init__(self, values: Configuration) -> None:
         self._token = values.get(options.REST_TOKEN)
@@ -115,10 +116,10 @@ class _Secret:
 
     @cached_property
     def bytes(self) -> bytes | None:
-        """The secret of the configured file, or of the user's own.
+        """The secret from the configured file or the user's default file, or None if missing.
 
         Raises:
-            AuthenticationError: the file is not safe.
+            AuthenticationError: If the file is not secure.
         """
         from flowyarn_engine.rpc.auth import read_secret
 
@@ -126,24 +127,24 @@ class _Secret:
         return read_secret(path) if path.exists() else None
 
     def token(self) -> str | None:
-        """What REST wants to see: as configured, or made of the secret."""
+        """Return the configured REST token, or derive one from the secret."""
         from flowyarn_engine.rpc.auth import rest_token
 
         return self._token or (rest_token(self.bytes) if self.bytes else None)
 
 
 def _proofs(values: Configuration, secret: _Secret) -> list[ServerVerification]:
-    """By the cluster's own secret, or by an authority that is believed.
+    """Return the ways to verify the server: by the cluster secret, then by a trusted CA.
 
-    The system's authorities only say that the host has its name: it is not told what is made of the
-    secret.
+    The system CAs prove only the host name, so a server verified by them does not receive the token
+    derived from the secret.
     """
-    proofs = []
+    verifications = []
     if secret.bytes is not None:
-        proofs.append(ServerVerification(partial(_pinned, secret.bytes), secret.token()))
-    meant = values.contains(options.SSL_REST_TRUSTSTORE)
-    token = secret.token() if meant else values.get(options.REST_TOKEN)
-    return [*proofs, ServerVerification(partial(_believed, values), token)]
+        verifications.append(ServerVerification(partial(_pinned, secret.bytes), secret.token()))
+    has_truststore = values.contains(options.SSL_REST_TRUSTSTORE)
+    token = secret.token() if has_truststore else values.get(options.REST_TOKEN)
+    return [*verifications, ServerVerification(partial(_believed, values), token)]
 
 
 def _pinned(secret: bytes) -> ssl.SSLContext:
@@ -176,12 +177,14 @@ def _believed(values: Configuration) -> ssl.SSLContext:
 
 
 def _behind_rpc_port(secret: _Secret, url: str) -> int | None:
-    """The REST port of the JobManager whose rpc port was named; None: it is none."""
+    """Return the REST port of the JobManager whose RPC port is in `url`, or None."""
     from flowyarn_engine.rpc.certificates import certificates_of
     from flowyarn_engine.rpc.grpc_link import rest_address
 
-    parts, known = urlsplit(url), secret.bytes
-    certificates = certificates_of(known) if known and parts.scheme == "https" else None
+    parts, secret_bytes = urlsplit(url), secret.bytes
+    certificates = (
+        certificates_of(secret_bytes) if secret_bytes and parts.scheme == "https" else None
+    )
     try:
         return urlsplit(rest_address(f"{parts.hostname}:{parts.port}", certificates).url).port
     except (FlowyarnError, ValueError):

@@ -1,4 +1,4 @@
-"""A job gets the records that an earlier one has put aside: its functions are called with them."""
+"""Reprocessing of an earlier job's dead letters in a new job."""
 
 from __future__ import annotations
 
@@ -19,18 +19,18 @@ if TYPE_CHECKING:
 
 
 def add_calls(built: BuiltJob, directory: Path) -> None:
-    """Add the records to a job that begins with a savepoint of the earlier one.
+    """Add an earlier job's dead letters to a job that starts from that job's savepoint.
 
-    Those that came behind the savepoint come again by themselves, and are left out.
+    Dead letters from after the savepoint are skipped because the job reads those records again.
 
     Args:
-        built: the job; it is changed.
-        directory: that of the earlier job, see
+        built: The new job, which is modified in place.
+        directory: The earlier job's failed-call directory. See
             `flowyarn_engine/jobmanager/storage/failed_call_store.py`.
 
     Raises:
-        ConfigurationError: it begins with none.
-        ProgramError: it has not the step that a record is for.
+        ConfigurationError: If the job does not start from a savepoint.
+        ProgramError: If the job lacks the operator that a dead letter belongs to.
     """
     from flowyarn_engine.entrypoint.savepoint_content import checkpoint_id_of
 
@@ -42,7 +42,7 @@ def add_calls(built: BuiltJob, directory: Path) -> None:
             hint="flow run -s SAVEPOINT --reprocess-dead-letters JOB",
         )
     checkpoint_id = checkpoint_id_of(graph.savepoint_path)
-    operators = {one.id: one for vertex in graph.vertices for one in vertex.operators}
+    operators = {chained.id: chained for vertex in graph.vertices for chained in vertex.operators}
     for operator_id, calls in _by_operator(directory, checkpoint_id):
         operator = operators.get(operator_id)
         if operator is None:
@@ -52,18 +52,18 @@ def add_calls(built: BuiltJob, directory: Path) -> None:
                 hint="a uid(...) keeps an operator the same whatever else changes",
             )
         blob: OperatorBlob = loads(built.blobs[operator.blob])
-        again = replace(blob, again=CallsAgain(checkpoint_id, calls))
-        data = dumps(again, f'operator "{operator.name}"')
+        replay_blob = replace(blob, again=CallsAgain(checkpoint_id, calls))
+        data = dumps(replay_blob, f'operator "{operator.name}"')
         operator.blob = hashlib.sha256(data).hexdigest()
         built.blobs[operator.blob] = data
     graph.blobs[:] = sorted(built.blobs)
 
 
 def _by_operator(directory: Path, checkpoint_id: int) -> Iterator[tuple[str, tuple[str, ...]]]:
-    """The calls that came before a checkpoint, by the operator that has made them."""
-    found: dict[str, list[str]] = {}
+    """Return the dead-lettered calls that precede a checkpoint, grouped by operator ID."""
+    calls_by_operator: dict[str, list[str]] = {}
     for path in sorted((directory / "put-aside").glob("[!.]*")):
         operator_id, _, after, _ = path.name.split("-")
         if int(after) < checkpoint_id:
-            found.setdefault(operator_id, []).append(path.read_text())
-    return ((operator_id, tuple(calls)) for operator_id, calls in found.items())
+            calls_by_operator.setdefault(operator_id, []).append(path.read_text())
+    return ((operator_id, tuple(calls)) for operator_id, calls in calls_by_operator.items())

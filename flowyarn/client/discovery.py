@@ -1,7 +1,7 @@
-"""Finds the standalone cluster that this user runs on this machine.
+"""Discovery of the standalone cluster that this user runs on this machine.
 
-Each JobManager that `flow cluster` starts leaves a file `flowyarn-<pid>-standalone.json`
-in the installation's run directory (`system/run_directory.py`) while it runs.
+Each JobManager started by `flow cluster` keeps a file `flowyarn-<pid>-standalone.json` in the
+installation's run directory (`system/run_directory.py`) while it runs.
 """
 
 from __future__ import annotations
@@ -18,12 +18,12 @@ _JOB_MANAGER = b"flowyarn_engine.entrypoint.job_manager"
 
 @dataclass(frozen=True, kw_only=True)
 class StandaloneCluster:
-    """A cluster that was started here.
+    """A standalone cluster that was started on this machine.
 
     Attributes:
-        rest: the URL of its REST server.
-        rpc: "host:port" of its JobManager.
-        pid: the JobManager's process.
+        rest: The URL of the REST server.
+        rpc: The JobManager's RPC address as "host:port".
+        pid: The JobManager's process ID.
     """
 
     rest: str
@@ -33,16 +33,21 @@ class StandaloneCluster:
 
 @dataclass(frozen=True)
 class Stale:
-    """A file that names a cluster which is gone; `reason` says how that was seen."""
+    """An address file that is outdated, unreadable or untrusted, with the reason."""
 
     path: Path
     reason: str
 
 
 def find_standalone() -> StandaloneCluster | Stale | None:
-    """The running cluster that was started last, None if there is none, or `Stale` for a dead one.
+    """Return the most recently started cluster that is still running.
 
-    A file of another user's is not believed: it could send programs to a stranger's cluster.
+    Files owned by another user (except root) are not trusted because they could redirect programs
+    to that user's cluster.
+
+    Returns:
+        The cluster. If none is running, `Stale` for the newest unusable address file, or None if
+        there is no such file.
     """
     last: Stale | None = None
     for path in _newest_first(installation_directory(make=False)):
@@ -59,7 +64,7 @@ def _newest_first(directory: Path) -> list[Path]:
         try:
             files.append((path.lstat().st_mtime_ns, path))
         except FileNotFoundError:
-            pass  # the JobManager has just ended
+            pass  # the JobManager has just exited
     return [path for _, path in sorted(files, reverse=True)]
 
 
@@ -67,8 +72,8 @@ def _read(path: Path) -> StandaloneCluster | Stale | None:
     try:
         if (owner := path.lstat().st_uid) not in (os.getuid(), 0):
             return Stale(path, f"it belongs to user {owner}")
-        said = json.loads(path.read_text())
-        cluster = StandaloneCluster(rest=said["rest"], rpc=said["rpc"], pid=int(said["pid"]))
+        fields = json.loads(path.read_text())
+        cluster = StandaloneCluster(rest=fields["rest"], rpc=fields["rpc"], pid=int(fields["pid"]))
     except FileNotFoundError:
         return None
     except (OSError, ValueError, KeyError, TypeError) as error:
@@ -79,7 +84,7 @@ def _read(path: Path) -> StandaloneCluster | Stale | None:
 
 
 def _runs(pid: int) -> bool:
-    """Whether that process lives and is a JobManager: its number may have been given to another."""
+    """Return whether the process is alive and is a JobManager, since PIDs can be reused."""
     try:
         return _JOB_MANAGER in Path(f"/proc/{pid}/cmdline").read_bytes()
     except OSError:

@@ -1,4 +1,4 @@
-"""The failed calls of a job, with its program: from this machine, or from its cluster."""
+"""Retrieval of a job's failed calls and program from this machine or from a cluster."""
 
 from __future__ import annotations
 
@@ -14,10 +14,10 @@ from flowyarn_engine.graph.job_graph_pb2 import JobGraph
 
 
 def find_local(job: str | None) -> Path | None:
-    """The directory of a job that has run on this machine, or None.
+    """Return the failed-call directory of a job that ran on this machine, or None.
 
     Args:
-        job: its id or the beginning of one, or its name; None: whichever failed last.
+        job: A job ID, ID prefix or name. None selects the job that failed most recently.
     """
     try:
         directories = [
@@ -37,47 +37,51 @@ def _name_of(directory: Path) -> str:
 
 
 def fetch(client: RestClient, job: str, directory: Path) -> Path:
-    """Fetch those of a cluster's job into a directory, which is given back.
+    """Download a job's failed calls into `directory` and return that directory.
 
     Args:
-        client: the cluster's.
-        job: the job's id, the beginning of one, or its name.
-        directory: it is empty, and this user's alone.
+        client: The cluster's REST client.
+        job: A job ID, ID prefix or name.
+        directory: An empty directory that is private to this user.
 
     Raises:
-        UsageError: the cluster has no such job.
-        ClusterError: no function of it has failed.
+        UsageError: If the cluster has no such job.
+        ClusterError: If the job has no failed calls.
     """
     return unpack(client.post(f"/jobs/{find_job(client, job)}/failed-calls").body, directory)
 
 
 def fetch_program(client: RestClient, job_id: str, directory: Path) -> Path:
-    """Fetch the program of a job that runs into such a directory, which is given back.
+    """Download a running job's program into `directory` and return that directory.
 
     Raises:
-        ClusterError: the job is over.
+        ClusterError: If the job has terminated.
     """
     return unpack(client.post(f"/jobs/{job_id}/job-file").body, directory)
 
 
 def find_job(client: RestClient, job: str) -> str:
-    """The id of the cluster's last job of an id, the beginning of one, or a name.
+    """Return the ID of the most recent job that matches an ID, ID prefix or name.
 
     Raises:
-        UsageError: the cluster has no such job.
+        UsageError: If the cluster has no such job.
     """
     jobs = client.get("/jobs/overview")["jobs"]
-    same = [one for one in jobs if one["jid"].startswith(job.lower()) or one["name"] == job]
-    if not same:
+    matches = [
+        overview
+        for overview in jobs
+        if overview["jid"].startswith(job.lower()) or overview["name"] == job
+    ]
+    if not matches:
         raise UsageError(f"the cluster has no job {job}", hint="`flow list -a` shows the jobs")
-    return str(max(same, key=lambda one: one["start-time"])["jid"])
+    return str(max(matches, key=lambda overview: overview["start-time"])["jid"])
 
 
 def unpack(archive: bytes, directory: Path) -> Path:
-    """Unpack what a cluster has kept of a job into a directory, which is given back.
+    """Extract a job archive from the cluster into `directory` and return that directory.
 
     Raises:
-        ClusterError: it is something else.
+        ClusterError: If `archive` is not a valid zip file.
     """
     try:
         with zipfile.ZipFile(io.BytesIO(archive)) as files:
@@ -88,14 +92,14 @@ def unpack(archive: bytes, directory: Path) -> Path:
 
 
 def calls_of(directory: Path) -> list[Path]:
-    """The files of a job's calls, the last one first: those that it failed by, and put aside."""
+    """Return the files of a job's failed calls and dead letters, newest first."""
     files = [path for name in ("calls", "put-aside") for path in directory.glob(f"{name}/*")]
     calls = [path for path in files if not path.name.startswith(".")]
     return sorted(calls, key=_time_of, reverse=True)
 
 
 def _time_of(call: Path) -> int:
-    """When the function was called (ms): the first thing that is said."""
+    """Return the time of the call in milliseconds, which is the first field in the file."""
     with open(call, "rb") as file:
-        said = re.match(rb"{'at_ms': (\d+)", file.read(64))
-    return int(said[1]) if said else 0
+        match = re.match(rb"{'at_ms': (\d+)", file.read(64))
+    return int(match[1]) if match else 0

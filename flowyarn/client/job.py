@@ -1,4 +1,4 @@
-"""From a pipeline to a job ready to be submitted."""
+"""Translation of a pipeline into a job that is ready for submission."""
 
 from __future__ import annotations
 
@@ -33,9 +33,9 @@ _next_id: Callable[[], str] = random_id
 
 
 def number_jobs(application_id: str) -> None:
-    """Let the ids of this process's jobs follow from their order.
+    """Derive this process's job IDs from the application ID and the submission order.
 
-    A program that runs again, in the next attempt of its application, then finds its jobs.
+    This lets the program find its jobs when it runs again in the next application attempt.
     """
     global _next_id
     numbers = itertools.count()
@@ -57,23 +57,24 @@ def ends_with_client(graph: JobGraph, *, attached: bool) -> bool:
 
 
 def heartbeat_interval_s(pipeline: Pipeline) -> float:
-    """How often such a client tells that it lives (client.heartbeat.interval)."""
+    """Return the client's heartbeat interval in seconds (`client.heartbeat.interval`)."""
     configuration = Configuration(pipeline.configuration)
     return configuration.get(options.CLIENT_HEARTBEAT_INTERVAL).to_seconds()
 
 
 def build_job(pipeline: Pipeline, *, embedded: bool, store: FileStore | None = None) -> BuiltJob:
-    """Make the JobGraph of a pipeline, with all that travels beside it.
+    """Build the JobGraph of a pipeline and the blobs that are shipped with it.
 
     Args:
-        pipeline: what the program said.
-        embedded: it will run in this process and its children, with this process's `sys.path`.
-        store: keeps its large files where the cluster's nodes can read them; None: all travel with
-            the job.
+        pipeline: The pipeline that the program defined.
+        embedded: Whether the job will run in this process and its children, with this process's
+            `sys.path`.
+        store: Storage for large files that the cluster's nodes can read. If None, all files are
+            shipped with the job.
 
     Raises:
-        ProgramError: the program cannot become a job.
-        ConfigurationError: an option that shapes the job has a wrong value.
+        ProgramError: If the program cannot be translated into a job.
+        ConfigurationError: If an option that affects the job has an invalid value.
     """
     stream_graph = build_stream_graph(pipeline)
     package = package_pipeline(pipeline, embedded=embedded, store=store)
@@ -100,10 +101,10 @@ def build_job(pipeline: Pipeline, *, embedded: bool, store: FileStore | None = N
 
 
 def _check_dead_letters(graph: JobGraph) -> None:
-    """Refuse to put records aside where none are kept.
+    """Check that failed calls are retained if dead-lettering is enabled.
 
     Raises:
-        ConfigurationError: that is asked for.
+        ConfigurationError: If dead letters would be lost.
     """
     configuration = Configuration(dict(graph.configuration))
     keeps = configuration.get(options.KEEP_FAILED_CALLS)
@@ -116,51 +117,53 @@ def _check_dead_letters(graph: JobGraph) -> None:
 
 
 def _check_time_order(graph: JobGraph) -> None:
-    """Refuse records in the order of time where keys' records come as they do.
+    """Check that a batch job that interleaves timers also groups its records by key.
 
     Raises:
-        ConfigurationError: that is asked for.
+        ConfigurationError: If sorted inputs or the batch state backend are disabled in such a job.
     """
     configuration = Configuration(dict(graph.configuration))
     by_key = (options.SORTED_INPUTS, options.BATCH_STATE_BACKEND)
-    off = [option.key for option in by_key if not configuration.get(option)]
-    if graph.batch and off and configuration.get(options.INTERLEAVE_TIMERS):
+    disabled_keys = [option.key for option in by_key if not configuration.get(option)]
+    if graph.batch and disabled_keys and configuration.get(options.INTERLEAVE_TIMERS):
         raise ConfigurationError(
             f"{options.INTERLEAVE_TIMERS.key} needs the records of a key together",
-            detail=f"{' and '.join(off)} is false",
+            detail=f"{' and '.join(disabled_keys)} is false",
             hint="leave that out",
         )
 
 
 def _name_checkpoints(graph: JobGraph) -> None:
-    """Say where checkpoints and savepoints are kept, and which one the job starts from.
+    """Resolve the checkpoint and savepoint directories and the path to restore from.
 
-    Paths are made absolute: the JobManager runs in another directory.
+    Paths are made absolute because the JobManager has a different working directory.
 
     Raises:
-        ConfigurationError: the job cannot start so.
-        StateError: the program lacks classes of its state.
+        ConfigurationError: If the restore path is empty, or is set for a batch job.
+        StateError: If the program lacks classes that the restored state needs.
     """
     configuration = Configuration(dict(graph.configuration))
     for option in (options.CHECKPOINT_DIR, options.SAVEPOINT_DIR, options.FAILED_RECORDS_DIR):
         directory = configuration.get(option)
         if directory:
             graph.configuration[option.key] = absolute(directory)
-    begin = configuration.get(options.RECOVERY_PATH)
+    restore_path = configuration.get(options.RECOVERY_PATH)
     # An empty path comes from an unset shell variable; without this error the job would start
     # without its state.
-    if begin == "":
+    if restore_path == "":
         raise ConfigurationError(
             f"{options.RECOVERY_PATH.key} (`-s`) names no checkpoint",
             hint="it takes the directory of one: .../chk-17, say",
         )
-    if begin and graph.batch:  # in BATCH mode the state of a key is deleted after its last record
+    if (
+        restore_path and graph.batch
+    ):  # in BATCH mode the state of a key is deleted after its last record
         raise ConfigurationError(
             "a job in BATCH mode cannot start from a checkpoint (`-s`)",
             hint="run it in STREAMING mode, or from the beginning",
         )
-    if begin:
-        graph.savepoint_path = absolute(begin)
+    if restore_path:
+        graph.savepoint_path = absolute(restore_path)
         graph.allow_non_restored_state = configuration.get(options.IGNORE_UNCLAIMED_STATE)
         from flowyarn_engine.entrypoint.savepoint_content import check_classes
 

@@ -1,4 +1,4 @@
-"""A job on a cluster, through its REST server."""
+"""A JobClient that controls a job through the cluster's REST API."""
 
 from __future__ import annotations
 
@@ -27,22 +27,22 @@ from flowyarn.io.filesystems import absolute
 
 T = TypeVar("T")
 
-#: If the JobManager does not answer, it may be restarting: the client gives up after this long (s).
+#: Seconds to keep retrying an unreachable JobManager, which may be restarting.
 UNREACHABLE_LIMIT_S = 5.0
-#: The same limit for jobs that outlive their JobManager, where somebody has to start the next one
-#: (s).
+#: The retry limit in seconds for jobs that outlive their JobManager. It is longer because a
+#: replacement JobManager has to be started.
 TAKEOVER_LIMIT_S = 300.0
 
 _LENGTH = struct.Struct(">I")
 
 
 class RestJobClient(JobClient):
-    """See JobClient. Answers come on threads of its own, so that no method blocks.
+    """A JobClient for a job on a cluster. Futures complete on background threads.
 
     Args:
-        rest: the cluster.
-        job_id: 32 hex digits.
-        sleep: how to wait between two questions; for tests.
+        rest: The cluster's REST client.
+        job_id: The job ID as 32 hex digits.
+        sleep: The function that waits between polls. Tests replace it.
     """
 
     def __init__(
@@ -53,21 +53,21 @@ class RestJobClient(JobClient):
         self._path = f"/jobs/{self._job_id}"
         self._sleep = sleep
         self._limit_s = UNREACHABLE_LIMIT_S
-        #: The number of restarts, and the last of them.
+        #: The total number of restarts, and the most recent restarts.
         self._restarts: tuple[int, tuple[Restart, ...]] = (0, ())
 
     @property
     def options(self) -> str:
-        """How a command line names the cluster."""
+        """The command-line options that select the cluster."""
         return self._rest.options
 
     @property
     def output(self) -> str:
-        """The line that says how to see what the job prints."""
+        """A line with the command that shows the job's printed output."""
         return f"Output: flow logs {self.options} {self._job_id}"
 
     def stay_in_touch(self, interval_s: float) -> None:
-        """Tell the cluster until the job's end that this client lives; see `client.heartbeat.*`."""
+        """Send client heartbeats in the background until the job ends (`client.heartbeat.*`)."""
 
         def tell() -> None:
             while True:
@@ -76,7 +76,7 @@ class RestJobClient(JobClient):
                     if self._status().is_globally_terminal_state():
                         return
                 except ClusterUnreachableError:
-                    pass  # the JobManager may be back before the job is cancelled
+                    pass  # the JobManager may recover before the job is canceled
                 except FlowyarnError:
                     return  # the cluster no longer knows the job
                 self._sleep(interval_s)
@@ -113,8 +113,11 @@ class RestJobClient(JobClient):
 
     def get_accumulators(self) -> CompletableFuture[dict[str, Any]]:
         def ask() -> dict[str, Any]:
-            answer = self._rest.get(f"{self._path}/accumulators")
-            return {one["name"]: one["value"] for one in answer["user-task-accumulators"]}
+            response = self._rest.get(f"{self._path}/accumulators")
+            return {
+                accumulator["name"]: accumulator["value"]
+                for accumulator in response["user-task-accumulators"]
+            }
 
         return later(ask)
 
@@ -144,17 +147,17 @@ class RestJobClient(JobClient):
         return self._rest.post(path, {"position": position})
 
     def progress(self) -> JobProgress:
-        answer = self._rest.get(self._path)
+        response = self._rest.get(self._path)
         count, last = self._restarts
-        if answer.get("restarts", 0) > count or (last and last[-1].checkpoint_id is None):
-            # Only a request with the owner's token gets the reasons.
+        if response.get("restarts", 0) > count or (last and last[-1].checkpoint_id is None):
+            # The restart causes are returned only to requests with the owner's token.
             restarts = self._rest.get(f"{self._path}/exceptions")["restarts"]
             self._restarts = restarts["count"], tuple(map(_restart, restarts["last"]))
         return JobProgress(
-            status=JobStatus(answer["state"]),
-            duration_ms=int(answer["duration"]),
-            vertices=tuple(_vertex(one) for one in answer["vertices"]),
-            waiting=answer.get("waiting") or "",
+            status=JobStatus(response["state"]),
+            duration_ms=int(response["duration"]),
+            vertices=tuple(_vertex(vertex) for vertex in response["vertices"]),
+            waiting=response.get("waiting") or "",
             restarts=self._restarts[0],
             last_restarts=self._restarts[1],
         )
@@ -175,7 +178,7 @@ class RestJobClient(JobClient):
         raise AssertionError("waits never end")
 
     def _with_retry(self, ask: Callable[[], T]) -> T:
-        """Ask again while the JobManager cannot be reached, for as long as it may come back."""
+        """Retry a request while the JobManager is unreachable, up to the time limit."""
         waited = 0.0
         for wait in _waits():
             try:
@@ -189,7 +192,7 @@ class RestJobClient(JobClient):
         raise AssertionError("waits never end")
 
     def _follow_leader(self) -> None:
-        """Go where the JobManager is now, if it may be another one."""
+        """Reconnect to the current leader if leader election is enabled."""
         if self._rest.successor is not None:
             try:
                 self._rest = self._rest.successor()
@@ -221,12 +224,13 @@ class RestJobClient(JobClient):
 
 
 def failed_job(job_id: str, cause: Mapping[str, Any]) -> JobFailedError:
-    """The error of a failed job.
+    """Build the exception for a failed job.
 
     Args:
-        job_id: which one.
-        cause: REST's "failure-cause": Flink's `class` and `stack-trace`, and what our server adds:
-            `message`, `traceback` (the user's own), `task`, `detail`, `hint`.
+        job_id: The ID of the job.
+        cause: The "failure-cause" object of the REST response. It has Flink's `class` and
+            `stack-trace` fields. flowyarn adds `message`, `traceback` (user code only), `task`,
+            `detail` and `hint`.
     """
     error_class, message = cause.get("class") or "", cause.get("message")
     if message is None or not (error_class or message):
@@ -260,7 +264,7 @@ def _vertex(one: Mapping[str, Any]) -> VertexProgress:
 
 
 def _chunks(body: bytes) -> Iterator[bytes]:
-    """The chunks of a collecting sink: each behind its length (4 bytes, big-endian)."""
+    """Yield the chunks from a collect sink, each prefixed with a 4-byte big-endian length."""
     start = 0
     while start < len(body):
         (length,) = _LENGTH.unpack_from(body, start)

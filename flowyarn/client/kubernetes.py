@@ -1,8 +1,8 @@
-"""The REST API of a JobManager on Kubernetes, by way of Kubernetes' own API server.
+"""REST client that reaches a JobManager on Kubernetes through the API server.
 
-Nothing has to be exposed for that: a port of the JobManager's pod is forwarded, as `kubectl
-port-forward` does. Who may read the cluster's Secret is its owner. The pod may be another one at
-any time.
+The client forwards a port of the JobManager pod, like `kubectl port-forward`, so no service has to
+be exposed. Any user who can read the cluster's Secret counts as the cluster's owner. The pod can be
+replaced at any time.
 """
 
 from __future__ import annotations
@@ -25,13 +25,13 @@ from flowyarn_engine.rpc.auth import rest_token
 
 
 class KubernetesRestClient(RestClient):
-    """See RestClient.
+    """A RestClient that connects through a forwarded port of the JobManager pod.
 
     Args:
-        values: the configuration, which names the cluster.
+        values: The configuration, which contains the cluster ID.
 
     Raises:
-        ConfigurationError: it names none, or no Kubernetes.
+        ConfigurationError: If no cluster ID or no Kubernetes API server is configured.
     """
 
     is_direct = False
@@ -52,7 +52,7 @@ class KubernetesRestClient(RestClient):
         self._api = KubernetesApi.of(values)
         self._configured_token = configuration.get(options.REST_TOKEN)
         self._pod = ""
-        # An answer that is cut off means that the server has died, not that the address is wrong.
+        # A truncated response means that the server has died, not that the address is wrong.
         self._resolved = True
 
     @property
@@ -61,7 +61,6 @@ class KubernetesRestClient(RestClient):
         return options_of(self._cluster_id, self._api.namespace)
 
     def _connected(self) -> tuple[http.client.HTTPConnection, str | None, bool]:
-        """See RestClient."""
         return _ForwardedConnection(self), self._owners_token, True
 
     @cached_property
@@ -85,21 +84,20 @@ class KubernetesRestClient(RestClient):
             raise self._unreachable(error.detail or error.message) from error
 
     def _find_pod(self) -> str:
-        """The name of the pod that runs the JobManager.
+        """Return the name of the JobManager pod.
 
         Raises:
-            ClusterUnreachableError: none does.
+            ClusterUnreachableError: If no JobManager pod is ready.
         """
         assert self._cluster_id
-        why = f"there is no such cluster in namespace {self._api.namespace}"
+        reason = f"there is no such cluster in namespace {self._api.namespace}"
         for pod in self._api.list("pod", selector_of(self._cluster_id, "jobmanager")):
             if is_ready(pod):
                 return str(pod["metadata"]["name"])
-            why = end_reason(pod) or waiting_reason(pod) or "its pod is about to end"
-        raise self._unreachable(why)
+            reason = end_reason(pod) or waiting_reason(pod) or "its pod is about to end"
+        raise self._unreachable(reason)
 
     def _unreachable(self, why: str) -> ClusterUnreachableError:
-        """See RestClient."""
         self._pod = ""
         return ClusterUnreachableError(
             f"the JobManager of {self._cluster_id} on Kubernetes cannot be reached",
@@ -110,12 +108,12 @@ class KubernetesRestClient(RestClient):
 
 
 def forwarded_page() -> str:
-    """The web page behind `kubectl port-forward`, by a name that no other page has ever had."""
+    """Return a web UI URL for `kubectl port-forward`, with a unique random host name."""
     return f"http://{secrets.token_hex(8)}.localhost:{REST_PORT}"
 
 
 def token_of(api: KubernetesApi, cluster_id: str) -> str | None:
-    """The REST token of a cluster, made of its Secret; None where one may not read that."""
+    """Derive a cluster's REST token from its Secret, or return None if that is unreadable."""
     try:
         secret = api.get("secret", cluster_id)
         if not secret:
@@ -126,12 +124,11 @@ def token_of(api: KubernetesApi, cluster_id: str) -> str | None:
 
 
 class _ForwardedConnection(http.client.HTTPConnection):
-    """HTTP through Kubernetes' API server."""
+    """An HTTP connection tunneled through the Kubernetes API server."""
 
     def __init__(self, client: KubernetesRestClient) -> None:
         super().__init__("localhost", OWNER_PORT)
         self._client = client
 
     def connect(self) -> None:
-        """Make the connection."""
         self._client.forward(self)

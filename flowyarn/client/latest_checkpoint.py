@@ -1,4 +1,4 @@
-"""Where the state of a job is: its newest savepoint or checkpoint."""
+"""Lookup of a job's latest savepoint or checkpoint."""
 
 from __future__ import annotations
 
@@ -6,25 +6,28 @@ from typing import Any, Final
 
 from flowyarn.common.job_status import JobStatus
 
-#: The interval that REST reports for a job without checkpoints.
+#: The checkpoint interval that the REST API reports when checkpointing is disabled.
 NO_INTERVAL_MS: Final = 2**63 - 1
 
 
 def kept_state(status: JobStatus, latest: dict[str, Any]) -> str | None:
-    """The newest savepoint or checkpoint of a job that is not deleted; None: nothing is left.
+    """Return the path of a job's latest retained savepoint or checkpoint, or None.
 
-    A job that has come to its own end has none to go on from, whatever savepoints it took.
+    For a finished job, only a stop-with-savepoint counts. A job that ran to completion has nothing
+    to resume from, even if it took savepoints.
 
     Args:
-        status: the job's.
-        latest: what REST says of its last checkpoints.
+        status: The job's status.
+        latest: The job's latest checkpoints, as reported by the REST API.
     """
-    there = [
-        one
-        for one in (latest["savepoint"], latest["completed"])
-        if one and not one["discarded"] and one["external_path"]
+    retained = [
+        snapshot
+        for snapshot in (latest["savepoint"], latest["completed"])
+        if snapshot and not snapshot["discarded"] and snapshot["external_path"]
     ]
     if status is JobStatus.FINISHED:
-        there = [one for one in there if one["checkpoint_type"] == "SYNC_SAVEPOINT"]
-    newest = max(there, key=lambda one: int(one["trigger_timestamp"]), default=None)
+        retained = [
+            snapshot for snapshot in retained if snapshot["checkpoint_type"] == "SYNC_SAVEPOINT"
+        ]
+    newest = max(retained, key=lambda snapshot: int(snapshot["trigger_timestamp"]), default=None)
     return newest and str(newest["external_path"])

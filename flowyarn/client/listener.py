@@ -1,7 +1,8 @@
-"""Who hears of the jobs that this process submits: what `flow run` put here, or hardly anybody.
+"""The process-wide listener for job submissions.
 
-Executors ask for the listener, so that it hears of every job of a program, however the program
-made its environment.
+`flow run` installs a listener. The default listener only reports suspended jobs. Executors look up
+the listener here, so it is notified of every job regardless of how the program created its
+environment.
 """
 
 from __future__ import annotations
@@ -21,46 +22,50 @@ if TYPE_CHECKING:
 
 
 class JobListener(Protocol):
-    """Hears of a job three times, `before` first, on the thread that submits it."""
+    """Callbacks for a job submission, called on the submitting thread with `before` first."""
 
     def before(self, pipeline: Pipeline) -> None:
-        """It is about to be built. May raise, which ends the submission."""
+        """Handle a pipeline that is about to be built. An exception aborts the submission."""
         ...
 
     def submitted(self, job_id: str, *cluster: str) -> None:
-        """It is accepted; none of it runs on this thread yet.
+        """Handle an accepted job, before any of it runs on this thread.
 
         Args:
-            cluster: lines that say where it runs, where that was brought up for it.
+            job_id: The ID of the job.
+            cluster: Lines that describe the cluster, if one was started for this job.
         """
         ...
 
     def follow(self, client: JobClient, *, attached: bool, embedded: bool) -> JobClient:
-        """The client that the program gets in place of `client`."""
+        """Return the client that the program receives instead of `client`."""
         ...
 
     def suspended(self, job_id: str, directory: str) -> None:
-        """An embedded job has ended with its program, and nobody wanted that.
+        """Handle an embedded job that was stopped unintentionally because its program ended.
 
         Args:
-            directory: of its checkpoints.
+            job_id: The ID of the job.
+            directory: The job's checkpoint directory.
         """
         ...
 
 
 class _NoListener:
     def before(self, pipeline: Pipeline) -> None:
-        """Nobody wants to know."""
+        """Do nothing."""
 
     def submitted(self, job_id: str, *cluster: str) -> None:
-        """Nobody wants to know."""
+        """Do nothing."""
 
     def follow(self, client: JobClient, *, attached: bool, embedded: bool) -> JobClient:
-        """The client itself."""
+        """Return `client` unchanged."""
         return client
 
     def suspended(self, job_id: str, directory: str) -> None:
-        """Say how the job can go on: `python job.py` has the arguments of `flow run job.py`."""
+        """Print the resume command. `python job.py` takes the same arguments as `flow run
+        job.py`.
+        """
         main_file = getattr(sys.modules["__main__"], "__file__", None)
         is_program = main_file is not None and os.path.abspath(sys.argv[0]) == main_file
         say_how_it_goes_on(
@@ -69,7 +74,7 @@ class _NoListener:
 
 
 def say_how_it_goes_on(job_id: str, directory: str, command: Sequence[str]) -> None:
-    """Tell who has run a job with `flow run` and `command`, or could have, what to run now."""
+    """Print the `flow run` command that resumes a suspended job, ending with `command`."""
     line = shlex.join(("flow", "run", "-s", directory, *command))
     say(f"job {job_id} is suspended, its last checkpoint stays; so it goes on:\n    {line}")
 
@@ -78,11 +83,11 @@ _listener: JobListener = _NoListener()
 
 
 def set_listener(listener: JobListener | None) -> None:
-    """Let `listener` hear of all jobs from now on; None: nobody."""
+    """Set the listener for all future jobs. None restores the default listener."""
     global _listener
     _listener = listener or _NoListener()
 
 
 def job_listener() -> JobListener:
-    """Who hears of jobs."""
+    """Return the current job listener."""
     return _listener

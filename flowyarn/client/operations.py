@@ -1,4 +1,4 @@
-"""What a JobManager does behind a request: it is begun, and asked for until it is done."""
+"""Asynchronous REST operations, which are triggered and then polled until they complete."""
 
 from __future__ import annotations
 
@@ -9,17 +9,17 @@ from typing import Any
 from flowyarn.client.rest_client import RestClient
 from flowyarn.errors import ClusterError
 
-#: The first and the longest time between two requests (s): short for small jobs, growing to what a
-#: cluster does not notice.
+#: The initial interval (seconds), growth factor and maximum interval (seconds) for polling. Polling
+#: starts fast for short jobs and backs off to limit the load on the cluster.
 POLL_FIRST_S = 0.01
 POLL_GROWTH = 1.3
 POLL_LAST_S = 0.5
 
 
 def begin(rest: RestClient, path: str, body: Mapping[str, Any]) -> str:
-    """Begin an operation; gives its trigger id."""
-    answer = rest.post(path, {name: value for name, value in body.items() if value is not None})
-    return str(answer.json()["request-id"])
+    """Trigger an operation and return its trigger ID."""
+    response = rest.post(path, {name: value for name, value in body.items() if value is not None})
+    return str(response.json()["request-id"])
 
 
 def carry_out(
@@ -29,20 +29,20 @@ def carry_out(
     status_path: str | None = None,
     sleep: Callable[[float], None] = time.sleep,
 ) -> dict[str, Any]:
-    """Begin an operation, and wait until it is done.
+    """Trigger an operation and wait for it to complete.
 
     Args:
-        rest: the cluster.
-        path: where it is begun.
-        body: what it is to do; values that are None are left out.
-        status_path: where its status is, if elsewhere.
-        sleep: how to wait between two questions.
+        rest: The cluster's REST client.
+        path: The REST path that triggers the operation.
+        body: The request body. None values are omitted.
+        status_path: The base path for status requests. Defaults to `path`.
+        sleep: The function that waits between polls.
 
     Returns:
-        What the JobManager says of the outcome.
+        The operation's result, as reported by the JobManager.
 
     Raises:
-        FlowyarnError: it cannot be begun, or has failed.
+        FlowyarnError: If the operation cannot be triggered or fails.
     """
     return wait_done(rest, f"{status_path or path}/{begin(rest, path, body)}", sleep)
 
@@ -50,12 +50,12 @@ def carry_out(
 def wait_done(
     rest: RestClient, status_path: str, sleep: Callable[[float], None] = time.sleep
 ) -> dict[str, Any]:
-    """Wait for the outcome of an operation whose status is at `status_path`; see `carry_out`."""
+    """Poll `status_path` until the operation completes and return its result. See `carry_out`."""
     wait_s = POLL_FIRST_S
     while True:
-        answer = rest.get(status_path)
-        if answer["status"]["id"] == "COMPLETED":
-            return _outcome(answer["operation"] or {})
+        response = rest.get(status_path)
+        if response["status"]["id"] == "COMPLETED":
+            return _outcome(response["operation"] or {})
         sleep(wait_s)
         wait_s = min(wait_s * POLL_GROWTH, POLL_LAST_S)
 

@@ -1,9 +1,9 @@
-"""The user's program: found, checked, and started in a child process.
+"""Locating, validating and launching the user's program in a child process.
 
-`flow run` never runs user code in its own interpreter: the child
-(`flowyarn.deployment.program.driver`) has the job's environment, and nothing that the program does
-can harm the command. The child is told what to run by FLOWYARN_PROGRAM, and how by
-FLOWYARN_CONTEXT.
+`flow run` never runs user code in its own interpreter. The child process
+(`flowyarn.deployment.program.driver`) runs in the job's environment, so the program cannot
+interfere with the command. FLOWYARN_PROGRAM specifies the program to run, and FLOWYARN_CONTEXT
+specifies how to run it.
 """
 
 from __future__ import annotations
@@ -23,9 +23,9 @@ from pathlib import Path, PurePosixPath
 
 from flowyarn.errors import ProgramError, UsageError
 
-#: The environment variable that tells the child process what to run.
+#: The environment variable that describes the program to the child process.
 PROGRAM_VARIABLE = "FLOWYARN_PROGRAM"
-#: The environment variable with the process id of the command that has started the child.
+#: The environment variable with the process ID of the command that started the child.
 PARENT_VARIABLE = "FLOWYARN_PARENT"
 DRIVER_MODULE = "flowyarn.deployment.program.driver"
 
@@ -39,16 +39,16 @@ _ARCHIVES = (".zip", ".whl", ".egg", ".pyz")
 
 @dataclass(frozen=True, kw_only=True)
 class Program:
-    """What to run, found and checked.
+    """A located and validated program.
 
     Attributes:
-        kind: "file" (a script), "sql" (a file of statements), "directory" (a directory or archive
-            with `__main__.py`), "module" (as `python -m`) or "entry" (`module:function`, or a class
-            with a `main`).
-        target: the path, or the module's or entry's name.
-        search_paths: go to the front of `sys.path`.
-        ship: what the tasks must be able to import, by path: the program's own directory or
-            archive.
+        kind: "file" (a script), "sql" (a file of SQL statements), "directory" (a directory or
+            archive with a `__main__.py`), "module" (run like `python -m`) or "entry"
+            (`module:function`, or a class with a `main`).
+        target: The path, or the name of the module or entry point.
+        search_paths: Paths to prepend to `sys.path`.
+        ship: Paths that the tasks must be able to import from, such as the program's own directory
+            or archive.
     """
 
     kind: str
@@ -64,7 +64,7 @@ class Program:
         plan_only: str | None = None,
         job_file: str | None = None,
     ) -> str:
-        """The text for FLOWYARN_PROGRAM; see `run_program` for the parameters."""
+        """Return the value of FLOWYARN_PROGRAM. See `run_program` for the parameters."""
         return json.dumps(
             {
                 "kind": self.kind,
@@ -81,17 +81,18 @@ class Program:
 def find_program(
     path: str | None, *, entry: str | None = None, module: str | None = None
 ) -> Program:
-    """The program that a command line names.
+    """Locate the program specified on the command line.
 
     Args:
-        path: a .py or .sql file, a directory or archive of a package, a wheel; "-" for the standard
-            input; or None with `module`.
-        entry: `-c`: a function, `module:function` or `module.Class` whose `main` is run.
-        module: `-pym`: a module to run as `python -m` does; it comes from the Python files.
+        path: A .py or .sql file, a package directory or archive, a wheel, or "-" for standard
+            input. May be None if `module` is set.
+        entry: The value of `-c`. Either a function, `module:function`, or a `module.Class` whose
+            `main` is run.
+        module: The value of `-pym`. A module from the Python files, run like `python -m`.
 
     Raises:
-        UsageError: nothing, or too much, was named.
-        ProgramError: there is no such file, or it is nothing that can be run.
+        UsageError: If no program or more than one program is specified.
+        ProgramError: If the file does not exist or cannot be run.
     """
     if module is not None:
         if path is not None and not entry:
@@ -131,7 +132,7 @@ def find_program(
 
 
 def _in_directory(directory: Path, entry: str | None) -> Program:
-    """A directory's program: the directory is a package itself, or holds modules and packages."""
+    """Return the program in a directory that is a package or contains modules and packages."""
     is_package = (directory / "__init__.py").exists()
     search = str(directory.parent if is_package else directory)
     ship = (str(directory),)
@@ -145,7 +146,7 @@ def _in_directory(directory: Path, entry: str | None) -> Program:
 
 
 def _in_archive(file: Path, entry: str | None) -> Program:
-    """The program of a zip or a wheel: as a directory of the same contents."""
+    """Return the program in a zip file or wheel, which is treated like a directory."""
     try:
         with zipfile.ZipFile(file) as archive:
             names = archive.namelist()
@@ -166,15 +167,15 @@ def _in_archive(file: Path, entry: str | None) -> Program:
 
 def _no_entry(where: Path, modules: Sequence[str]) -> ProgramError:
     kind = "directory" if where.is_dir() else "archive"
-    found = ", ".join(module for module in modules if module != "__init__") or "no Python files"
+    contents = ", ".join(module for module in modules if module != "__init__") or "no Python files"
     return ProgramError(
         f"the {kind} {where} does not say where it begins",
-        detail=f"it has no __main__.py, and no -c was given; it contains: {found}",
+        detail=f"it has no __main__.py, and no -c was given; it contains: {contents}",
         hint="name the entry with -c module:function, or add a __main__.py",
     )
 
 
-# ----------------------------------------------------------------------------------- the child
+# ----------------------------------------------------------------------------------- child process
 
 
 def run_program(
@@ -189,20 +190,21 @@ def run_program(
     plan_only: str | None = None,
     job_file: str | None = None,
 ) -> int:
-    """Run a program in a child process, to its end; its exit code.
+    """Run a program in a child process, wait for it to exit, and return its exit code.
 
-    Signals are the child's to handle.
+    Signal handling is left to the child.
 
     Args:
-        program: what to run.
-        arguments: the program's own.
-        context_json: the child's FLOWYARN_CONTEXT.
-        interpreter: of the child; None for this one.
-        python_files: of `-pyfs`: what `main()` itself must be able to import.
-        environment: further environment variables of the child.
-        verbose: tracebacks of ours are shown too.
-        plan_only: the plan is shown, as "text" or "json", and no job is run.
-        job_file: the job is not submitted but written there (`deployment.job_file`).
+        program: The program to run.
+        arguments: The program's command-line arguments.
+        context_json: The value of FLOWYARN_CONTEXT for the child.
+        interpreter: The child's Python interpreter, or None for the current interpreter.
+        python_files: The files from `-pyfs`, which `main()` itself must be able to import.
+        environment: Additional environment variables for the child.
+        verbose: Whether to also show flowyarn's own tracebacks.
+        plan_only: If "text" or "json", print the plan in that format instead of running the job.
+        job_file: If set, write the job to this file instead of submitting it (see
+            `deployment.job_file`).
     """
     python = interpreter or sys.executable
     with _importable(python_files) as extra:
@@ -216,11 +218,12 @@ def run_program(
             "FLOWYARN_CONTEXT": context_json,
             PARENT_VARIABLE: str(os.getpid()),
         }
-        # With -P the working directory is not on the program's path, as with `python FILE`. The
-        # arguments stand in the command, since a long list would not fit into one variable.
+        # -P keeps the working directory off `sys.path`, as with `python FILE`. The arguments are
+        # passed on the command line because a long list would not fit into one environment
+        # variable.
         command = [python, "-P", "-m", DRIVER_MODULE, *arguments]
         # The child starts with Ctrl-C blocked, and unblocks it when it can handle it.
-        before = signal.pthread_sigmask(signal.SIG_BLOCK, {signal.SIGINT})
+        previous_mask = signal.pthread_sigmask(signal.SIG_BLOCK, {signal.SIGINT})
         try:
             # The child inherits all open files, as for `flow run <(make_program)`.
             child = subprocess.Popen(command, env=variables, close_fds=False)
@@ -230,18 +233,18 @@ def run_program(
                 f"the interpreter {python} cannot be started", detail=error.strerror
             ) from error
         finally:
-            signal.pthread_sigmask(signal.SIG_SETMASK, before)
+            signal.pthread_sigmask(signal.SIG_SETMASK, previous_mask)
     return code if code >= 0 else 128 - code
 
 
 def check_interpreter(python: str) -> None:
-    """Refuse an interpreter that cannot run a program of ours.
+    """Check that an interpreter can run flowyarn programs.
 
     Raises:
-        ProgramError: it cannot be started, or has no flowyarn.
+        ProgramError: If the interpreter cannot be started or cannot import flowyarn.
     """
-    # The working directory is removed from the path, since anybody may have put files there.
-    # (Interpreters before 3.11 have no -P.)
+    # Remove the working directory from `sys.path` because it may contain untrusted files.
+    # (Interpreters before 3.11 do not support -P.)
     test = "import sys; sys.path[:] = filter(None, sys.path); import flowyarn"
     try:
         done = subprocess.run([python, "-c", test], capture_output=True, text=True, check=False)
@@ -258,10 +261,12 @@ def check_interpreter(python: str) -> None:
 
 
 def end_with_parent() -> tuple[str, ...]:
-    """What the child does first: it is told to end when its command is gone, however that came.
+    """Arrange for this process to receive SIGTERM when its parent exits for any reason.
+
+    The child process calls this function first.
 
     Returns:
-        what stood behind `flow run`; () if that is not known.
+        The command-line arguments after `flow run`, or () if they are unknown.
     """
     parent = os.environ.pop(PARENT_VARIABLE, None)
     if parent is None:
@@ -270,70 +275,71 @@ def end_with_parent() -> tuple[str, ...]:
     try:
         os.kill(int(parent), 0)
         command = Path("/proc", parent, "cmdline").read_text().split("\0")[:-1]
-    except (ProcessLookupError, FileNotFoundError):  # the process or the file was gone already
+    except (ProcessLookupError, FileNotFoundError):  # the parent has already exited
         signal.raise_signal(signal.SIGTERM)
         return ()
     return tuple(command[command.index("run") + 1 :]) if "run" in command else ()
 
 
 def without_savepoint(command: Sequence[str], arguments: Sequence[str]) -> list[str]:
-    """A command line of `flow run` without the checkpoint that it names, to name another one.
+    """Remove the savepoint option from a `flow run` command line so that it can be replaced.
 
     Args:
-        command: what stands behind `flow run`.
-        arguments: the program's own, at its end: they may look the same.
+        command: The command-line arguments after `flow run`.
+        arguments: The program's own arguments at the end of `command`. They are preserved even if
+            they look like the savepoint option.
     """
     options_end = max(0, len(command) - len(arguments))
     rest = iter(command[:options_end])
-    kept = []
+    options = []
     for option in rest:
         if option in ("-s", "--fromSavepoint"):
             next(rest, None)
         elif not option.startswith("--fromSavepoint="):
-            kept.append(option)
-    return [*kept, *command[options_end:]]
+            options.append(option)
+    return [*options, *command[options_end:]]
 
 
 def _wait(child: subprocess.Popen[bytes]) -> int:
-    """Wait for the child, and see that it hears of signals: once each where that can be known.
+    """Wait for the child to exit and forward signals to it, avoiding duplicates where possible.
 
-    Ctrl-C on a terminal reaches the child by itself (both are in its foreground process group); a
-    SIGINT that somebody sent to this process, and any SIGTERM, are passed on.
+    Ctrl-C in a terminal reaches the child directly because both processes are in the foreground
+    process group. SIGINT from another process and every SIGTERM are forwarded.
     """
     watched = {signal.SIGINT, signal.SIGTERM, signal.SIGCHLD}
-    before = signal.pthread_sigmask(signal.SIG_BLOCK, watched)
+    previous_mask = signal.pthread_sigmask(signal.SIG_BLOCK, watched)
     try:
         while (code := child.poll()) is None:
-            told = signal.sigtimedwait(watched, CHILD_POLL_S)
+            signal_info = signal.sigtimedwait(watched, CHILD_POLL_S)
             # After this process was stopped (Ctrl-Z) and continued, Python may return an empty
             # result.
-            if told is None or told.si_signo not in (signal.SIGINT, signal.SIGTERM):
+            if signal_info is None or signal_info.si_signo not in (signal.SIGINT, signal.SIGTERM):
                 continue
-            # The signal was sent by a process; Ctrl-C in the terminal reaches the child by itself.
-            if told.si_signo == signal.SIGTERM or told.si_code <= 0:
-                child.send_signal(told.si_signo)
+            # Forward signals sent by a process. Ctrl-C in the terminal reaches the child directly.
+            if signal_info.si_signo == signal.SIGTERM or signal_info.si_code <= 0:
+                child.send_signal(signal_info.si_signo)
         return code
     finally:
-        signal.pthread_sigmask(signal.SIG_SETMASK, before)
+        signal.pthread_sigmask(signal.SIG_SETMASK, previous_mask)
 
 
 @contextlib.contextmanager
 def _importable(python_files: Sequence[str]) -> Iterator[tuple[str, ...]]:
-    """Entries of `sys.path` by which exactly the named files can be imported.
+    """Yield `sys.path` entries that make exactly the listed files importable.
 
-    A module or package gets a directory of its own, so that its neighbours, which do not travel to
-    the tasks, are not found here either.
+    Each module or package is linked into its own temporary directory. Sibling files are not shipped
+    to the tasks, so they must not be importable here either.
     """
     with contextlib.ExitStack() as directories:
         paths = []
         for name in python_files:
             file = Path(name.removeprefix("file://")).expanduser().absolute()
             if file.suffix == ".py" or (file / "__init__.py").exists():
-                own = directories.enter_context(
+                link_directory = directories.enter_context(
                     tempfile.TemporaryDirectory(prefix="flowyarn-pyfs-")
                 )
-                Path(own, file.name).symlink_to(file)
-                paths.append(own)
+                Path(link_directory, file.name).symlink_to(file)
+                paths.append(link_directory)
             else:
                 paths.append(str(file))
         yield tuple(paths)

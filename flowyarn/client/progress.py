@@ -1,11 +1,10 @@
-"""One line on the terminal that says how far an attached job is; redrawn, then wiped.
+"""The terminal progress line of an attached job, redrawn periodically and erased at the end.
 
     RUNNING  2/3 tasks  1,204,551 in  88,120 out  00:12
 
-It is drawn on standard error, if that is a terminal. What a job waits for, and each restart, stays
-there as a line of its own, also where there is no terminal. Where standard output
-is the same terminal, what the job prints wipes the line first, so that neither mixes with the
-other.
+The line is drawn on standard error if that is a terminal. Wait reasons and restarts are printed as
+permanent lines, even without a terminal. If standard output is a terminal too, the progress line is
+erased before each write so that it does not mix with the job's output.
 """
 
 from __future__ import annotations
@@ -23,22 +22,23 @@ from flowyarn.system.text import printable
 #: Progress is drawn only for jobs that take longer than this (s).
 FIRST_DRAWN_S = 0.7
 INTERVAL_S = 0.5
-#: After this many failed requests (3 s) the line says that there is no answer. It waits that long,
-#: since a cluster of one job ends with it, and its silence is no problem then.
+#: The number of failed requests (3 s) after which the JobManager is reported as unresponsive. The
+#: delay avoids a false alarm when a single-job cluster shuts down with its job.
 _LOOKS_IN_VAIN = 6
-#: The longest wait for the last answer of a cluster (s).
+#: The timeout for the last progress request when closing (s).
 _LAST_LOOK_S = 1.0
 
 _WIPE = "\r\033[K"
 
 
 class ProgressLine:
-    """Tells the progress of one job, from a thread of its own that ends with it or when closed.
+    """Reports a job's progress from a background thread until the job ends or `close` is called.
 
     Args:
-        client: the job.
-        stream: standard error.
-        width: of the terminal, in columns; longer lines are cut. 0: only lines that stay are told.
+        client: The job's client.
+        stream: The standard error stream.
+        width: The terminal width in columns. Longer lines are truncated. If 0, only the permanent
+            lines are printed.
     """
 
     def __init__(self, client: JobClient, stream: TextIO, width: int = 80) -> None:
@@ -48,7 +48,7 @@ class ProgressLine:
         self._terminal = width > 0 and stream.isatty()
         self._told = ""
         self._told_restarts = 0
-        #: The number of the last restart whose cause was reported while it was still going on.
+        #: The number of the last restart whose cause was reported while it was in progress.
         self._told_failures = 0
         self._restarting = False
         self._in_vain = 0
@@ -62,23 +62,23 @@ class ProgressLine:
         self._thread.start()
 
     def last_look(self, *, always: bool = False) -> None:
-        """Tell of a restart that is not told yet: the job is over so soon after it.
+        """Poll once more to report a restart that happened shortly before the job ended.
 
         Args:
-            always: ask the job also where no restart was under way when it was last seen.
+            always: Whether to poll even if no restart was in progress at the previous poll.
         """
         if self._restarting or always:
             self._look()
 
     def close(self) -> None:
-        """Stop, and leave no trace. May be called twice."""
+        """Stop reporting and erase the progress line. This method is idempotent."""
         self._closed.set()
         self._thread.join(_LAST_LOOK_S)
         self.wipe()
         sys.stdout = self._stdout
 
     def wipe(self) -> None:
-        """Take the line away until it is drawn again."""
+        """Erase the progress line until the next redraw."""
         with self._lock:
             if self._drawn:
                 self._drawn = False
@@ -139,42 +139,43 @@ class ProgressLine:
 
 
 def failure_line(progress: JobProgress, told: int) -> str:
-    """Why a job restarts that has to wait for slots: perhaps there will never be any.
+    """Format the cause of a restart that is waiting for slots, which may never become available.
 
     Args:
-        progress: the job's.
-        told: the number of the last restart of which this was said.
+        progress: The job's progress.
+        told: The number of the last restart whose cause was already reported.
 
     Returns:
-        The line; "" if there is nothing to say.
+        The line, or "" if there is nothing to report.
     """
-    under_way = max(told, _restarts_over(progress)) < progress.restarts
-    if not (progress.waiting and under_way):
+    in_progress = max(told, _restarts_over(progress)) < progress.restarts
+    if not (progress.waiting and in_progress):
         return ""
     return f"restarts when there are enough slots: {progress.last_restarts[-1].cause}"
 
 
 def restart_lines(progress: JobProgress, told: int) -> list[str]:
-    """What to say of each restart of a job after the first `told`, as far as causes are known.
+    """Return the lines that report the restarts after the first `told`, if their causes are known.
 
-    That is a line; and the traceback, unless the restart before had the same cause.
+    Each restart produces one line, followed by the traceback unless the previous restart had the
+    same cause.
     """
     first = progress.restarts - len(progress.last_restarts) + 1
-    lines, cause_before = [], ""
+    lines, previous_cause = [], ""
     for number, restart in enumerate(progress.last_restarts, first):
         if told < number <= _restarts_over(progress):
             lines.append(f"restarted{_origin(restart)} ({_ordinal(number)} time): {restart.cause}")
-            if restart.cause != cause_before:
+            if restart.cause != previous_cause:
                 lines += restart.traceback.splitlines()
-        cause_before = restart.cause
+        previous_cause = restart.cause
     return lines
 
 
 def _restarts_over(progress: JobProgress) -> int:
-    """How many restarts can be told: the last one once it is known what the job went on from."""
+    """Return the number of restarts, excluding an ongoing one whose restore point is unknown."""
     last = progress.last_restarts[-1:]
-    under_way = last and last[0].checkpoint_id is None
-    if under_way and not progress.status.is_globally_terminal_state():
+    in_progress = last and last[0].checkpoint_id is None
+    if in_progress and not progress.status.is_globally_terminal_state():
         return progress.restarts - 1
     return progress.restarts
 
@@ -192,7 +193,7 @@ def _ordinal(number: int) -> str:
 
 
 def progress_text(progress: JobProgress) -> str:
-    """The line for one moment of a job."""
+    """Format the progress line for the current state of a job."""
     if progress.waiting:
         return f"{progress.status.value}  {progress.waiting}  {_clock(progress.duration_ms)}"
     if progress.status is JobStatus.RESTARTING and progress.last_restarts:
@@ -210,26 +211,26 @@ def progress_text(progress: JobProgress) -> str:
 
 
 def _clock(duration_ms: int) -> str:
-    """`MM:SS`, with hours before it where there are any."""
+    """Format a duration as `MM:SS`, or as `H:MM:SS` if it is at least an hour."""
     seconds = duration_ms // 1000
     clock = f"{seconds // 60 % 60:02}:{seconds % 60:02}"
     return f"{seconds // 3600}:{clock}" if seconds >= 3600 else clock
 
 
 class _WipingStream:
-    """A text stream that has something wiped before anything is written to it."""
+    """A text stream wrapper that erases the progress line before each write."""
 
     def __init__(self, stream: TextIO, wipe: Any) -> None:
         self._stream = stream
         self._wipe = wipe
 
     def write(self, text: str) -> int:
-        """Wipe, then write."""
+        """Erase the progress line, then write the string."""
         self._wipe()
         return self._stream.write(text)
 
     def writelines(self, lines: Iterable[str]) -> None:
-        """Wipe, then write."""
+        """Erase the progress line, then write the lines."""
         self._wipe()
         self._stream.writelines(lines)
 

@@ -1,11 +1,11 @@
-"""One JobManager's REST API, over the standard library: light enough for `flow list`.
+"""A JobManager REST client, built on the standard library to keep `flow list` fast.
 
-Paths and JSON are Flink's; the submission of a job (POST /jobs, multipart) is our own. Every HTTP
-and connection error becomes one of ours in `_send`.
+Paths and JSON follow Flink's REST API, except for job submission (a multipart POST /jobs). `_send`
+converts every HTTP and connection error into a flowyarn error.
 
-Only a server that has proved to be the one that is meant is told a token or given a program, and
-only its results are unpickled: one behind a Unix socket of this user's, or with the right
-certificate. From any other one can read, and cancel where it allows that.
+Tokens and programs are sent only to an authenticated server, and only such a server's results are
+unpickled. A server is authenticated by a Unix socket that the user owns or by a valid certificate.
+With any other server, the client can only read, and cancel jobs if the server allows it.
 """
 
 from __future__ import annotations
@@ -33,23 +33,24 @@ from flowyarn.system.addresses import is_loopback
 
 #: The default of `rest.port`, as in Flink.
 DEFAULT_REST_PORT = 8081
-#: How long one answer may take (s). Waiting for a job is many short requests, not a long one.
+#: The timeout for one response (s). Waiting for a job uses many short requests.
 DEFAULT_TIMEOUT_S = 30.0
 
 
 @dataclass(frozen=True)
 class Response:
-    """What a server answered: a success, always (the rest is raised)."""
+    """A successful HTTP response. Error responses are raised as exceptions instead."""
 
     status: int
     headers: Mapping[str, str]
     body: bytes
 
     def json(self) -> Any:
-        """The body as JSON.
+        """Return the body parsed as JSON.
 
         Raises:
-            ClusterError: it is none; or later, when something is looked for that is not in it.
+            ClusterError: If the body is not JSON. Looking up a missing key in the result raises the
+                same error.
         """
         try:
             return json.loads(self.body, object_hook=_Answer) if self.body else None
@@ -58,7 +59,7 @@ class Response:
 
 
 class _Answer(dict[str, Any]):
-    """An object in an answer. One that lacks what all JobManagers say is somebody else's."""
+    """A JSON object in a response. A missing key means that the server is not a JobManager."""
 
     def __missing__(self, key: str) -> Any:
         raise _no_job_manager(f"its answer has no {key!r}")
@@ -74,11 +75,11 @@ def _no_job_manager(why: str) -> ClusterError:
 
 @dataclass(frozen=True)
 class ServerVerification:
-    """A way in which an HTTPS server can prove who it is.
+    """A method of authenticating an HTTPS server.
 
     Attributes:
-        context: makes what its certificate is checked with.
-        token: what the server is told when it has: `Authorization: Bearer`.
+        context: Creates the SSL context that verifies the server's certificate.
+        token: The token to send as `Authorization: Bearer` after successful verification.
     """
 
     context: Callable[[], ssl.SSLContext]
@@ -86,27 +87,31 @@ class ServerVerification:
 
 
 class RestClient:
-    """Speaks to the REST server of one JobManager; every call is a connection of its own.
+    """A client for the REST server of one JobManager. Each request opens a new connection.
 
     Args:
-        address: "host", "host:port" or a URL, with a path where the server is behind a proxy.
-        socket_path: where the server is reached in place of that address: it is this user's.
-        token: what that server wants to see.
-        page: the address by which this user's browser may do what he may; None: as `address`.
-        proofs: one of them an HTTPS server must give.
-        trusted_token: the token for a server that speaks plain HTTP in a network which the user
-            trusts; None: there is no such trust.
-        find: called with the URL where no HTTP server answers; gives the port of that host's REST
-            server, or None. (The port that was named may be the JobManager's rpc port.) Anybody may
-            have answered there: he cannot lead to another host, which would prove to be itself.
-        timeout_s: how long one answer may take.
-        successor: gives the client of the JobManager that leads now; None: there is always one.
+        address: "host", "host:port" or a URL, which includes a path if the server is behind a
+            proxy.
+        socket_path: A Unix socket owned by the user, to connect to instead of `address`.
+        token: The token for the server at `socket_path`.
+        page: The web UI address at which the user's browser has the user's permissions. Defaults to
+            `address`.
+        proofs: The verification methods for an HTTPS server. The server must pass one of them.
+        trusted_token: The token for a plain HTTP server in a trusted network, or None if the
+            network is not trusted.
+        find: Called with the URL if the server does not speak HTTP, for example because the port is
+            the JobManager's RPC port. Returns the REST port on the same host, or None. The reply is
+            unauthenticated, so it must not redirect the client to another host, which would pass
+            verification under its own name.
+        timeout_s: The timeout for one response, in seconds.
+        successor: Returns a client for the current leader JobManager. None if the leader never
+            changes.
 
     Raises:
-        UsageError: the address cannot be understood.
+        UsageError: If the address is invalid.
     """
 
-    #: Whether a browser can open the web page at `url`.
+    #: Whether a browser can open the web UI at `url`.
     is_direct = True
 
     def __init__(
@@ -135,22 +140,23 @@ class RestClient:
 
     @property
     def options(self) -> str:
-        """How a command line names the cluster."""
+        """The command-line options that select this cluster."""
         return f"-m {self.url}"
 
     @property
     def page(self) -> str:
-        """The address of the web page for this user's browser."""
+        """The address of the web UI for the user's browser."""
         return self._page or self.url
 
     def web_address(self, *, view: bool = False) -> str:
-        """Where a browser finds the web page, with a token.
+        """Return the URL of the web UI, including a token.
 
         Args:
-            view: for who may only look; else for this user.
+            view: Whether to grant read-only access instead of the user's permissions.
 
         Raises:
-            AuthenticationError: this user has no token of that cluster, or it is another one.
+            AuthenticationError: If the user has no token for the cluster, or the server belongs to
+                a different cluster.
         """
         from flowyarn_engine.rpc.auth import page_token, view_token
 
@@ -164,22 +170,22 @@ class RestClient:
             )
         if view:
             return f"{self.url}/#token={view_token(token)}"
-        made_up = urlsplit(self._page or "").hostname or ""
-        host = made_up if is_loopback(made_up) else ""
+        page_host = urlsplit(self._page or "").hostname or ""
+        host = page_host if is_loopback(page_host) else ""
         return f"{self.page}/#token={page_token(token, host)}"
 
     # ------------------------------------------------------------------------------- requests
 
     def get(self, path: str) -> Any:
-        """The JSON at `path` (it starts with a slash, without "/v1")."""
+        """GET `path` and return the JSON. The path starts with a slash and omits "/v1"."""
         return self._send("GET", path).json()
 
     def fetch(self, path: str) -> Response:
-        """What stands at `path`, as it was answered: logs are no JSON."""
+        """GET `path` and return the raw response, for content such as logs that is not JSON."""
         return self._send("GET", path)
 
     def patch(self, path: str, body: Any = None) -> Any:
-        """PATCH `path`, with a JSON body if one is given."""
+        """PATCH `path` with an optional JSON body and return the parsed response."""
         return self._send("PATCH", path, *_json_body(body)).json()
 
     def delete(self, path: str) -> Any:
@@ -191,13 +197,13 @@ class RestClient:
         return self._send("POST", path, *_json_body(body))
 
     def submit(self, job_graph: bytes, blobs: Mapping[str, bytes]) -> str:
-        """Submit a job: its serialised JobGraph and the blobs that it refers to.
+        """Submit a job as a serialized JobGraph and the blobs that it references.
 
         Returns:
             The job's path, "/jobs/<id>".
 
         Raises:
-            FlowyarnError: the JobManager cannot be reached, or refuses the job.
+            FlowyarnError: If the JobManager is unreachable or rejects the job.
         """
         parts = {"jobgraph": job_graph}
         parts.update((f"blob-{digest}", data) for digest, data in blobs.items())
@@ -207,12 +213,12 @@ class RestClient:
         answer = self._send("POST", "/jobs", body, headers).json()
         return str(answer["jobUrl"])
 
-    # ------------------------------------------------------------------------------ the one door
+    # ----------------------------------------------------------------------------------- transport
 
     def _send(
         self, method: str, path: str, body: bytes | None = None, headers: Mapping[str, str] = {}
     ) -> Response:
-        """One request; everything that can go wrong with it is translated here."""
+        """Send one request and convert any failure into a flowyarn error."""
         try:
             return self._exchange(method, path, body, headers)
         except ssl.SSLCertVerificationError as error:
@@ -223,16 +229,16 @@ class RestClient:
                 "security.ssl.rest.truststore where the cluster has a certificate of its own",
             ) from error
         except (http.client.BadStatusLine, ConnectionResetError, ssl.SSLError) as error:
-            # Whatever listens at this port does not speak HTTP: it may be the port for RPC, or
-            # another program.
+            # The server does not speak HTTP. The port may be the RPC port or belong to another
+            # program.
             if self._resolved:
                 raise self._unreachable("the answer was cut off") from error
             self._resolved = True
             port = self._find(self.url)
             if port is None:
-                what = "HTTPS" if self.url.startswith("https") else "HTTP"
-                why = f"what listens there speaks neither {what} nor the JobManager's rpc"
-                raise self._unreachable(why) from error
+                protocol = "HTTPS" if self.url.startswith("https") else "HTTP"
+                reason = f"what listens there speaks neither {protocol} nor the JobManager's rpc"
+                raise self._unreachable(reason) from error
             self.url = _with_port(self.url, port)
             return self._send(method, path, body, headers)
         except TimeoutError as error:
@@ -247,30 +253,30 @@ class RestClient:
     def _exchange(
         self, method: str, path: str, body: bytes | None, headers: Mapping[str, str]
     ) -> Response:
-        connection, token, proved = self._connected()
-        if not proved and method in ("POST", "DELETE"):
+        connection, token, authenticated = self._connected()
+        if not authenticated and method in ("POST", "DELETE"):
             # Connecting raises the more helpful error if there is no server at all.
             connection.connect()
             connection.close()
             raise self._unproved()
-        sent = dict(headers)
+        request_headers = dict(headers)
         if token:
-            sent["Authorization"] = f"Bearer {token}"
+            request_headers["Authorization"] = f"Bearer {token}"
         base = urlsplit(self.url).path
         try:
-            connection.request(method, f"{base}/v1{path}", body, sent)
+            connection.request(method, f"{base}/v1{path}", body, request_headers)
             answer = connection.getresponse()
             response = Response(answer.status, dict(answer.headers.items()), answer.read())
         finally:
             connection.close()
-        # The server has answered once, so an answer that is cut off later means that it has died.
+        # The server speaks HTTP, so a truncated response from now on means that it has died.
         self._resolved = True
         if response.status >= 400:
             raise _refusal(method, path, response, self.url)
         return response
 
     def _connected(self) -> tuple[http.client.HTTPConnection, str | None, bool]:
-        """A connection, the token for who is at its other end, and whether that is proved."""
+        """Return a connection, the token to send, and whether the server is authenticated."""
         parts = urlsplit(self.url)
         assert parts.hostname is not None
         if self._socket_path is not None:
@@ -278,7 +284,7 @@ class RestClient:
         if parts.scheme == "http":
             plain = http.client.HTTPConnection(parts.hostname, parts.port, timeout=self._timeout_s)
             return plain, self._trusted_token, self._trusted_token is not None
-        wrong: ssl.SSLCertVerificationError | None = None
+        verification_error: ssl.SSLCertVerificationError | None = None
         for proof in self._proofs or (ServerVerification(ssl.create_default_context, None),):
             secure = http.client.HTTPSConnection(
                 parts.hostname, parts.port, timeout=self._timeout_s, context=proof.context()
@@ -287,11 +293,11 @@ class RestClient:
                 secure.connect()
             except ssl.SSLCertVerificationError as error:
                 secure.close()
-                wrong = error
+                verification_error = error
             else:
                 return secure, proof.token, True
-        assert wrong is not None
-        raise wrong
+        assert verification_error is not None
+        raise verification_error
 
     def _unproved(self) -> AuthenticationError:
         return AuthenticationError(
@@ -324,34 +330,35 @@ class _UnixConnection(http.client.HTTPConnection):
         self.sock.settimeout(self.timeout)
         try:
             self.sock.connect(str(self._path))
-        except FileNotFoundError as error:  # the server has deleted the socket when it ended
+        except FileNotFoundError as error:  # the server deleted the socket on shutdown
             raise ConnectionRefusedError(str(error)) from error
 
 
 def parse_address(address: str, *, tls: bool | None = None) -> str:
-    """An address as a URL without a slash at its end.
+    """Convert an address to a URL without a trailing slash.
 
     Args:
-        address: host, host:port or an http(s) URL.
-        tls: whether an address without a scheme means https; None: beyond this machine it does.
+        address: A host, host:port or an HTTP(S) URL.
+        tls: Whether an address without a scheme uses HTTPS. If None, HTTPS is used for all hosts
+            except loopback.
 
     Raises:
-        UsageError: it is not host, host:port or an http(s) URL.
+        UsageError: If the address is not a host, host:port or an HTTP(S) URL.
     """
     text = address.strip().rstrip("/")
-    named = "://" in text
+    has_scheme = "://" in text
     try:
-        parts = urlsplit(text if named else f"http://{text}")
+        parts = urlsplit(text if has_scheme else f"http://{text}")
         port = parts.port
     except ValueError as error:
         raise _bad_address(address) from error
     if parts.scheme not in ("http", "https") or not parts.hostname or parts.query:
         raise _bad_address(address)
     scheme = parts.scheme
-    if not named and (not is_loopback(parts.hostname) if tls is None else tls):
+    if not has_scheme and (not is_loopback(parts.hostname) if tls is None else tls):
         scheme = "https"
     if port is None:
-        port = 443 if named and scheme == "https" else DEFAULT_REST_PORT
+        port = 443 if has_scheme and scheme == "https" else DEFAULT_REST_PORT
     host = f"[{parts.hostname}]" if ":" in parts.hostname else parts.hostname
     return f"{scheme}://{host}:{port}{parts.path}"
 
@@ -387,9 +394,9 @@ def _multipart(parts: Mapping[str, bytes], boundary: str) -> Iterator[bytes]:
 
 
 def _refusal(method: str, path: str, response: Response, url: str) -> FlowyarnError:
-    """A status of 400 and above, as the error that it means."""
+    """Convert a response with status 400 or above into the corresponding error."""
     try:
-        errors = [str(one) for one in json.loads(response.body)["errors"]]
+        errors = [str(entry) for entry in json.loads(response.body)["errors"]]
     except (ValueError, KeyError, TypeError):
         errors = [response.body.decode(errors="replace").strip()]
     message, detail, hint = _split("\n".join(errors).strip())
@@ -406,12 +413,14 @@ def _refusal(method: str, path: str, response: Response, url: str) -> FlowyarnEr
             detail=f"asked: {url}",
             hint="`flow list -a` shows the jobs that it knows",
         )
-    where = f"{method} {path} was answered with HTTP status {response.status}"
-    return ClusterError(message or where, detail=detail or (where if message else None), hint=hint)
+    summary = f"{method} {path} was answered with HTTP status {response.status}"
+    return ClusterError(
+        message or summary, detail=detail or (summary if message else None), hint=hint
+    )
 
 
 def _split(text: str) -> tuple[str, str | None, str | None]:
-    """An error's text as its primary line, detail and hint."""
+    """Split a formatted error into its message, detail and hint."""
     lines = text.splitlines()
     hints = [line[len("Hint: ") :] for line in lines[1:] if line.startswith("Hint: ")]
     details = [line for line in lines[1:] if not line.startswith("Hint: ")]

@@ -1,7 +1,7 @@
-"""The modules of `pyflink.common`: types, configuration, time, job handles.
+"""Types, configuration, time classes and job handles, as in `pyflink.common`.
 
-The names of `pyflink.common` are here too, each loaded when it is first asked for: a program pays
-only for what it uses.
+The names that `pyflink.common` exports are loaded on first access, so a program imports only the
+modules that it uses.
 """
 
 from __future__ import annotations

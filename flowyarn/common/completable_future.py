@@ -1,4 +1,4 @@
-"""A result that comes later: what job clients answer with."""
+"""The future returned by the asynchronous methods of a job client."""
 
 from __future__ import annotations
 
@@ -12,13 +12,14 @@ T = TypeVar("T")
 
 
 class CancelledFutureError(Exception):
-    """The result of a future that was cancelled was asked for."""
+    """Raised when the result of a canceled future is requested."""
 
 
 class CompletableFuture(Generic[T]):
-    """A result that one thread sets and others wait for; whoever sets it first wins.
+    """The result of an asynchronous operation, which one thread sets and others wait for.
 
-    (concurrent.futures has one too; this one costs no import worth mentioning at start.)
+    Only the first completion or cancellation takes effect. This class is used instead of
+    `concurrent.futures.Future` to keep the import time at startup low.
     """
 
     def __init__(self) -> None:
@@ -31,40 +32,68 @@ class CompletableFuture(Generic[T]):
 
     @staticmethod
     def completed(value: T) -> CompletableFuture[T]:
-        """A future that has its result."""
+        """Return a future that is already completed.
+
+        Args:
+            value: The result of the future.
+        """
         future: CompletableFuture[T] = CompletableFuture()
         future.complete(value)
         return future
 
     def complete(self, value: T) -> bool:
-        """Set the result; False when the future is done already."""
+        """Complete the future with a result.
+
+        Args:
+            value: The result.
+
+        Returns:
+            True if this call completed the future, or False if it was already done.
+        """
         return self._finish(value, None, False)
 
     def complete_exceptionally(self, error: BaseException) -> bool:
-        """Set an error as outcome; False when the future is done already."""
+        """Complete the future with an exception.
+
+        Args:
+            error: The exception that `result` will raise.
+
+        Returns:
+            True if this call completed the future, or False if it was already done.
+        """
         return self._finish(None, error, False)
 
     def cancel(self) -> bool:
-        """Give up waiting: nobody gets a result. What was asked for may happen all the same."""
+        """Cancel the future, so that `result` raises `CancelledFutureError`.
+
+        The underlying operation is not stopped and may still take effect.
+
+        Returns:
+            True if this call canceled the future, or False if it was already done.
+        """
         return self._finish(None, CancelledFutureError("the future was cancelled"), True)
 
     def cancelled(self) -> bool:
-        """Whether it was cancelled."""
+        """Return whether the future was canceled."""
         return self._cancelled
 
     def done(self) -> bool:
-        """Whether there is a result, an error, or it was cancelled."""
+        """Return whether the future has completed, failed or been canceled."""
         return self._done
 
     def result(self, timeout: float | None = None) -> T:
-        """Wait for the result.
+        """Wait until the future is done and return its result.
 
         Args:
-            timeout: seconds to wait at most; None waits for ever.
+            timeout: The maximum time to wait in seconds, or None to wait indefinitely.
+
+        Returns:
+            The value that the future was completed with.
 
         Raises:
-            TimeoutError: it did not come in time.
-            Exception: whatever the outcome was.
+            TimeoutError: If the future is not done within `timeout`.
+            CancelledFutureError: If the future was canceled.
+            Exception: The exception that the future was completed with, if any.
         """
         self._wait(timeout)
         if self._exception is not None:
@@ -72,13 +101,30 @@ class CompletableFuture(Generic[T]):
         return cast(T, self._result)
 
     def exception(self, timeout: float | None = None) -> BaseException | None:
-        """Wait for the outcome: the error, or None where there is a result."""
+        """Wait until the future is done and return its exception.
+
+        Args:
+            timeout: The maximum time to wait in seconds, or None to wait indefinitely.
+
+        Returns:
+            The exception, or None if the future completed normally. A canceled future returns a
+            `CancelledFutureError`.
+
+        Raises:
+            TimeoutError: If the future is not done within `timeout`.
+        """
         self._wait(timeout)
         return self._exception
 
     def add_done_callback(self, callback: Callable[[CompletableFuture[T]], None]) -> None:
-        """Call `callback(self)` when it is done: at once where it is, else on the thread that
-        sets the result."""
+        """Register a function to call when the future is done.
+
+        If the future is already done, the callback runs immediately. Otherwise it runs on the
+        thread that completes or cancels the future.
+
+        Args:
+            callback: A callable that takes this future as its only argument.
+        """
         with self._condition:
             if not self._done:
                 self._callbacks.append(callback)
@@ -108,13 +154,13 @@ class CompletableFuture(Generic[T]):
 
 
 def later(work: Callable[[], T]) -> CompletableFuture[T]:
-    """What `work` gives, once a thread of its own has done it."""
+    """Run `work` on a new daemon thread and return a future for its result."""
     future: CompletableFuture[T] = CompletableFuture()
 
     def run() -> None:
         try:
             future.complete(work())
-        # Any exception is stored, and raised when somebody asks for the result.
+        # Store any exception, so that `result()` raises it in the caller.
         except Exception as error:
             future.complete_exceptionally(error)
 

@@ -1,6 +1,6 @@
-"""What a configuration option is: a key, a type, a default.
+"""Typed configuration options and the parsers for their values.
 
-flowyarn's own options are in `config/options.py`; programs make options of their own with
+flowyarn's built-in options are defined in `config/options.py`. Programs define custom options with
 `ConfigOptions.key("my.key").int_type().default_value(3)`.
 """
 
@@ -21,15 +21,15 @@ T = TypeVar("T")
 
 
 class OptionType(Enum):
-    """How an option's text is read; the value is how the type is called to people."""
+    """The type of an option, which selects its parser. The value is the display name."""
 
     STRING = "String"
     BOOLEAN = "Boolean"
     INTEGER = "Integer"
     FLOAT = "Double"
-    DURATION = "Duration"  # the value is read as a Duration
-    MEMORY = "MemorySize"  # the value is read as a number of bytes
-    ENUM = "Enum"  # the value is read as one of the option's choices
+    DURATION = "Duration"  # parsed as a Duration
+    MEMORY = "MemorySize"  # parsed as a number of bytes
+    ENUM = "Enum"  # parsed as one of the option's choices
     LIST = "List"  # values separated by semicolons, read as a list of str
     PORTS = "Ports"  # ports and ranges separated by commas, read as a list of int
     MAP = "Map"  # key:value pairs separated by commas, read as a dict of str
@@ -37,18 +37,20 @@ class OptionType(Enum):
 
 @dataclass(frozen=True)
 class ConfigOption(Generic[T]):
-    """One option.
+    """A configuration option with a key, a type and a default value.
 
     Attributes:
-        key: how it is spelled in files.
-        type: how its text is read.
-        default: the value where nothing is set; None for an option that may be absent.
-        description: what it does, in a sentence.
-        old_keys: spellings that are accepted with a warning.
-        choices: the values of an ENUM, or the only ones supported of another type.
-        minimum, maximum: the smallest and the largest value allowed.
-        section: under which heading the reference page has it.
-        no_effect: why setting it changes nothing here; accepted with a warning.
+        key: The name of the option in configuration files.
+        type: The type that determines how values are parsed.
+        default: The value to use if the option is not set, or None for no default.
+        description: A one-sentence description of the option.
+        old_keys: Deprecated keys that are accepted with a warning.
+        choices: The values of an ENUM option, or the only supported values of a STRING option.
+        minimum: The smallest allowed value, or None for no lower bound.
+        section: The heading under which the configuration reference lists the option.
+        no_effect: The reason why the option has no effect in flowyarn, or an empty string. Such an
+            option is accepted with a warning.
+        maximum: The largest allowed value, or None for no upper bound.
     """
 
     key: str
@@ -63,10 +65,16 @@ class ConfigOption(Generic[T]):
     maximum: float | None = None
 
     def parse(self, raw: Any) -> T:
-        """The value of what was written (text, or what YAML made of it).
+        """Convert a raw value to the option's type and validate it.
+
+        Args:
+            raw: A string, or a value loaded from YAML.
+
+        Returns:
+            The parsed value.
 
         Raises:
-            ConfigurationError: it is no value of this option; names key and value.
+            ConfigurationError: If the value is invalid. The message names the key and the value.
         """
         try:
             value = _READERS[self.type](raw, self.choices)
@@ -83,11 +91,15 @@ class ConfigOption(Generic[T]):
         return cast(T, value)
 
     def format(self, value: T | None) -> str:
-        """The text of a value: what `parse` reads."""
+        """Return a value as a string that `parse` accepts.
+
+        Args:
+            value: The value to format. None results in an empty string.
+        """
         return format_value(value)
 
     def default_text(self) -> str:
-        """The default as text, or `(none)`."""
+        """Return the default value as a string, or `(none)` if there is no default."""
         return "(none)" if self.default is None else self._text(self.default)
 
     def _text(self, value: Any) -> str:
@@ -97,7 +109,7 @@ class ConfigOption(Generic[T]):
 
 
 def format_value(value: Any) -> str:
-    """A configuration value as text."""
+    """Format a configuration value as a string."""
     if value is None:
         return ""
     if isinstance(value, bool):
@@ -107,49 +119,52 @@ def format_value(value: Any) -> str:
     if isinstance(value, Mapping):
         return ",".join(f"{_quote(str(k))}:{_quote(format_value(v))}" for k, v in value.items())
     if isinstance(value, list | tuple):
-        return ";".join(format_value(one) for one in value)
+        return ";".join(format_value(element) for element in value)
     if isinstance(value, Enum):
         return value.name
     return str(value)
 
 
 def _quote(text: str) -> str:
-    """Text in single quotes where it holds a separator, doubled inside, as Flink writes it."""
+    """Single-quote a string that contains a separator or a quote, as Flink does.
+
+    Single quotes inside the string are doubled.
+    """
     return "'" + text.replace("'", "''") + "'" if any(c in text for c in ":,;'\"") else text
 
 
 def split_quoted(text: str, separator: str) -> list[str]:
-    """The parts of a text between separators; a part may be in single (or double) quotes.
+    """Split a string at a separator, respecting parts in single or double quotes.
 
     Raises:
-        ValueError: a quote is not closed.
+        ValueError: If a quote is not closed.
     """
     parts: list[str] = []
     current = ""
     quote = ""
     index = 0
     while index < len(text):
-        sign = text[index]
-        if quote and sign == quote:
+        char = text[index]
+        if quote and char == quote:
             if text[index + 1 : index + 2] == quote:
-                current += sign
+                current += char
                 index += 1
             else:
                 quote = ""
-        elif not quote and sign in "'\"" and not current.strip():
-            quote, current = sign, ""
-        elif not quote and sign == separator:
+        elif not quote and char in "'\"" and not current.strip():
+            quote, current = char, ""
+        elif not quote and char == separator:
             parts.append(current.strip())
             current = ""
         else:
-            current += sign
+            current += char
         index += 1
     if quote:
         raise ValueError(f"{text!r}: a quote is not closed")
     return [*parts, current.strip()]
 
 
-# ------------------------------------------------------------------------------------- the readers
+# ----------------------------------------------------------------------------------- Value parsers
 
 
 def _read_string(raw: Any, choices: tuple[str, ...]) -> str:
@@ -194,7 +209,7 @@ def _read_enum(raw: Any, choices: tuple[str, ...]) -> str:
 
 def _read_list(raw: Any, choices: tuple[str, ...]) -> list[str]:
     if isinstance(raw, list | tuple):
-        return [format_value(one) for one in raw]
+        return [format_value(element) for element in raw]
     return [part for part in split_quoted(str(raw), ";") if part]
 
 
@@ -217,16 +232,16 @@ def _read_map(raw: Any, choices: tuple[str, ...]) -> dict[str, str]:
 
 
 def _split_raw(text: str, separator: str) -> list[str]:
-    """As `split_quoted`, but the parts keep their quotes."""
+    """Split a string like `split_quoted`, but keep the quotes in the parts."""
     parts = [""]
     quote = ""
-    for sign in text:
-        if sign in "'\"" and quote in ("", sign):
-            quote = "" if quote else sign
-        if sign == separator and not quote:
+    for char in text:
+        if char in "'\"" and quote in ("", char):
+            quote = "" if quote else char
+        if char == separator and not quote:
             parts.append("")
         else:
-            parts[-1] += sign
+            parts[-1] += char
     return parts
 
 
@@ -244,61 +259,80 @@ _READERS: dict[OptionType, Callable[[Any, tuple[str, ...]], Any]] = {
 }
 
 
-# --------------------------------------------------------------------------- options of programs
+# ---------------------------------------------------------------------------- User-defined options
 
 
 class ConfigOptions:
-    """Where programs make options of their own."""
+    """The entry point for building a custom `ConfigOption`.
+
+    Call the static method `key` instead of creating an instance.
+
+    Args:
+        key: The key of the option.
+
+    Example:
+        >>> from flowyarn.common import ConfigOptions, Configuration
+        >>> retries = ConfigOptions.key("my.retries").int_type().default_value(3)
+        >>> Configuration().get(retries)
+        3
+    """
 
     def __init__(self, key: str) -> None:
         self._key = key
 
     @staticmethod
     def key(key: str) -> ConfigOptions.OptionBuilder:
-        """Begin an option with its key."""
+        """Start building an option.
+
+        Args:
+            key: The key of the option.
+
+        Returns:
+            A builder on which to choose the option's type.
+        """
         return ConfigOptions.OptionBuilder(key)
 
     class OptionBuilder:
-        """An option whose type is to be said."""
+        """The builder stage that selects the option's type."""
 
         def __init__(self, key: str) -> None:
             self._key = key
 
         def boolean_type(self) -> ConfigOptions.TypedConfigOptionBuilder[bool]:
-            """It is true or false."""
+            """Declare the option as a boolean."""
             return ConfigOptions.TypedConfigOptionBuilder(self._key, OptionType.BOOLEAN)
 
         def int_type(self) -> ConfigOptions.TypedConfigOptionBuilder[int]:
-            """It is a whole number."""
+            """Declare the option as an integer."""
             return ConfigOptions.TypedConfigOptionBuilder(self._key, OptionType.INTEGER)
 
         def long_type(self) -> ConfigOptions.TypedConfigOptionBuilder[int]:
-            """It is a whole number."""
+            """Declare the option as an integer. Equivalent to `int_type`."""
             return ConfigOptions.TypedConfigOptionBuilder(self._key, OptionType.INTEGER)
 
         def float_type(self) -> ConfigOptions.TypedConfigOptionBuilder[float]:
-            """It is a number."""
+            """Declare the option as a floating-point number."""
             return ConfigOptions.TypedConfigOptionBuilder(self._key, OptionType.FLOAT)
 
         def double_type(self) -> ConfigOptions.TypedConfigOptionBuilder[float]:
-            """It is a number."""
+            """Declare the option as a floating-point number. Equivalent to `float_type`."""
             return ConfigOptions.TypedConfigOptionBuilder(self._key, OptionType.FLOAT)
 
         def string_type(self) -> ConfigOptions.TypedConfigOptionBuilder[str]:
-            """It is text."""
+            """Declare the option as a string."""
             return ConfigOptions.TypedConfigOptionBuilder(self._key, OptionType.STRING)
 
     class TypedConfigOptionBuilder(Generic[T]):
-        """An option whose default is to be said."""
+        """The builder stage that sets the option's default value."""
 
         def __init__(self, key: str, type: OptionType) -> None:
             self._key = key
             self._type = type
 
         def default_value(self, value: T) -> ConfigOption[T]:
-            """The option, with that default."""
+            """Create the option with `value` as its default."""
             return ConfigOption(self._key, self._type, value)
 
         def no_default_value(self) -> ConfigOption[T]:
-            """The option, which may be absent."""
+            """Create the option without a default value."""
             return ConfigOption(self._key, self._type)

@@ -1,4 +1,4 @@
-"""`ExecutionConfig` at PyFlink's import path."""
+"""Re-export of `ExecutionConfig` at the import path that PyFlink uses."""
 
 from flowyarn.config.execution_config import ExecutionConfig
 

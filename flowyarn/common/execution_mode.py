@@ -1,4 +1,4 @@
-"""How batch programs of the old DataSet API were told to exchange data."""
+"""Data exchange modes of Flink's legacy DataSet API."""
 
 from __future__ import annotations
 
@@ -8,7 +8,10 @@ __all__ = ["ExecutionMode"]
 
 
 class ExecutionMode(Enum):
-    """Kept for programs that set it: exchanges here are always pipelined."""
+    """The data exchange mode of a batch program, accepted only for compatibility.
+
+    The mode has no effect because data exchanges in flowyarn are always pipelined.
+    """
 
     PIPELINED = 0
     PIPELINED_FORCED = 1

@@ -1,8 +1,8 @@
-"""How fields of a record are reached, by position or by name.
+"""Access to the fields of a record by position or by name.
 
-A position indexes tuples, lists and Rows. A name finds a Row's field, a dict's key, a namedtuple's
-or object's attribute; `f0`, `f1`, ... are also the names of a tuple's fields, and `*` is the whole
-record, as in Flink.
+A position indexes a tuple, list or Row. A name selects a Row field, a dict key, or an attribute of
+a namedtuple or other object. As in Flink, `f0`, `f1`, ... also name the fields of a tuple, and `*`
+selects the whole record.
 """
 
 from __future__ import annotations
@@ -24,17 +24,18 @@ if TYPE_CHECKING:
 
 _POSITIONAL = re.compile(r"f(\d+)")
 
-#: The bytecode of functions that only take a field: of a record, and of a record and its time.
+#: Reference bytecode of functions that only return a field of the record, without and with a
+#: timestamp parameter.
 _TAKES_FIELD = (lambda record: record[0]).__code__
 _TAKES_TIME = (lambda record, time: record[0]).__code__
 _METHOD_TAKES_TIME = (lambda self, record, time: record[0]).__code__
 
-#: The position of the field among the constants of such a function's bytecode.
+#: The index of the field in the `co_consts` of such a function.
 _FIELD_AT = _TAKES_FIELD.co_consts.index(0) if 0 in _TAKES_FIELD.co_consts else None
 
 
 def taken_field(function: Any) -> int | str | None:
-    """The field that a function takes and does nothing else, as `lambda r: r[1]`; else None."""
+    """Return the field that a plain accessor such as `lambda r: r[1]` selects, or None."""
     if type(function) is operator.itemgetter:
         fields: Any = function.__reduce__()[1]
         return fields[0] if len(fields) == 1 and type(fields[0]) in (int, str) else None
@@ -42,7 +43,10 @@ def taken_field(function: Any) -> int | str | None:
 
 
 def taken_time(extract: Any) -> int | str | None:
-    """The same of a function, or method, that is given a record and the time it has already."""
+    """Return the field that a timestamp extractor selects, or None if it does anything else.
+
+    `extract` is a function or method that takes a record and its current timestamp.
+    """
     if type(extract) is MethodType:
         return _field_in(extract.__func__, _METHOD_TAKES_TIME)
     return _field_in(extract, _TAKES_TIME)
@@ -63,7 +67,10 @@ def _field_in(function: Any, like: CodeType) -> int | str | None:
 
 
 def has_field(records: TypeInformation | None, field: int | str) -> bool:
-    """Whether records of a type have what `record[field]` takes: a text's letters are no fields."""
+    """Return whether `record[field]` selects a field of the given Row or tuple type.
+
+    Other types have no fields. For example, indexing a string is not a field access.
+    """
     from flowyarn.common.typeinfo import RowTypeInfo, TupleTypeInfo
 
     if isinstance(field, str):
@@ -74,11 +81,11 @@ def has_field(records: TypeInformation | None, field: int | str) -> bool:
 
 
 def getter(fields: tuple[int | str, ...]) -> Callable[[Any], Any]:
-    """A function of a record: one field gives its value, several a tuple of them.
+    """Return a function that extracts one field, or a tuple of several, from a record.
 
-    Positions alone give an `operator.itemgetter`: no Python call of ours a record. The function
-    raises what the record raises (IndexError, KeyError, AttributeError) or a ProgramError naming
-    field and record.
+    If all fields are positions, the function is an `operator.itemgetter`, which avoids a Python
+    call per record. For a missing field, the function raises either the record's exception
+    (IndexError, KeyError, AttributeError) or a ProgramError that names the field and the record.
     """
     assert fields, "no field was named"
     if all(isinstance(field, int) for field in fields):
@@ -90,7 +97,7 @@ def getter(fields: tuple[int | str, ...]) -> Callable[[Any], Any]:
 
 
 def _telling_getter(name: int | str) -> Callable[[Any], Any]:
-    """A getter of one field, whose error says which field of which record there is not."""
+    """Return a single-field getter whose error names the missing field and the record."""
     if name == "*":
         return lambda record: record
     positional = _POSITIONAL.fullmatch(str(name))
@@ -119,10 +126,10 @@ def _telling_getter(name: int | str) -> Callable[[Any], Any]:
 
 
 def reader(fields: tuple[int | str, ...]) -> Callable[[Sequence[Any]], list[Any]]:
-    """As `getter`, for many records at once: no Python call of ours a record.
+    """Return a batch version of `getter` that avoids a Python call per record.
 
-    What is true of all records (their class, a Row's names) is looked at once. Records that differ
-    in it, or have no such field, are read one by one.
+    The record class and the field names of Rows are checked once per batch. If they differ between
+    records, or a field is missing, the records are read one at a time.
     """
     columns = [_column_reader(field) for field in fields]
     if len(columns) == 1:
@@ -145,17 +152,17 @@ def _column_reader(field: int | str) -> Callable[[Sequence[Any]], list[Any]]:
 
 
 def _read_alike(records: Sequence[Any], field: int | str, kind: type) -> list[Any] | None:
-    """The field of records of one class, by C functions; None where that is not possible."""
+    """Read a field from records of one class using only C functions, or return None."""
     if field == "*":
         return list(records)
-    what: str | int | None = field
+    index: str | int | None = field
     try:
         if kind is Row:
             if isinstance(field, str):
-                what = _position_in_rows(records, field)
-                if what is None:
+                index = _position_in_rows(records, field)
+                if index is None:
                     return None
-            return list(map(operator.itemgetter(what), map(_values_of_row, records)))
+            return list(map(operator.itemgetter(index), map(_values_of_row, records)))
         if isinstance(field, int) or kind is dict:
             return list(map(operator.itemgetter(field), records))
         if kind in (tuple, list) or issubclass(kind, Mapping | Row):
@@ -168,7 +175,7 @@ def _read_alike(records: Sequence[Any], field: int | str, kind: type) -> list[An
             return list(map(operator.itemgetter(names.index(field)), records))
         return list(map(operator.attrgetter(field), records)) if "." not in field else None
     except (LookupError, AttributeError, TypeError):
-        return None  # some record lacks the field; the slower way finds and names it
+        return None  # a record lacks the field, which the per-record fallback reports
 
 
 _values_of_row = operator.attrgetter("_values")
@@ -176,10 +183,10 @@ _names_of_row = operator.attrgetter("_fields")
 
 
 def _position_in_rows(rows: Sequence[Row], name: str) -> int | None:
-    """Where Rows have a field; None if not all of them have the same names, or not this one."""
-    every = list(map(_names_of_row, rows))
-    names = every[0]
-    if every.count(names) != len(every):
+    """Return the position of a field, or None if the Rows lack it or differ in names."""
+    names_per_row = list(map(_names_of_row, rows))
+    names = names_per_row[0]
+    if names_per_row.count(names) != len(names_per_row):
         return None
     if names is not None and name in names:
         return int(names.index(name))
@@ -188,10 +195,10 @@ def _position_in_rows(rows: Sequence[Row], name: str) -> int | None:
 
 
 def column_indices(schema: pa.Schema, fields: tuple[int | str, ...]) -> list[int]:
-    """The positions of fields among the columns of a schema.
+    """Return the column indices of fields in an Arrow schema.
 
     Raises:
-        ProgramError: there is no such column.
+        ProgramError: If a field does not match a column.
     """
     indices: list[int] = []
     for field in fields:

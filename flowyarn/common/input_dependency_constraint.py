@@ -1,4 +1,4 @@
-"""When a task with several inputs was scheduled, in the old batch scheduler."""
+"""Input constraints of Flink's legacy batch scheduler."""
 
 from __future__ import annotations
 
@@ -8,7 +8,10 @@ __all__ = ["InputDependencyConstraint"]
 
 
 class InputDependencyConstraint(Enum):
-    """Kept for programs that set it: all tasks of a job are scheduled together here."""
+    """The scheduling condition for a task with several inputs, accepted for compatibility.
+
+    The constraint has no effect because flowyarn schedules all tasks of a job together.
+    """
 
     ANY = 0
     ALL = 1

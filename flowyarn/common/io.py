@@ -1,4 +1,4 @@
-"""Input formats, of which file sources are made."""
+"""The base class of the input formats that file sources use."""
 
 from __future__ import annotations
 
@@ -8,4 +8,4 @@ __all__ = ["InputFormat"]
 
 
 class InputFormat(JavaObjectWrapper):
-    """A description of how a file's records are read; the base of those in `formats`."""
+    """Base class of the input formats in `formats`, which define how to read a file."""

@@ -1,7 +1,8 @@
-"""Values as text, the way Java's `toString` prints them in Flink.
+"""String formatting that matches Java's `toString` output in Flink.
 
-Sinks that print or collect typed records use this, so that a program's output is what Flink's
-would be: a Row is `+I[a, 1]`, a tuple `(a,1)`, None `null`, a list `[1, 2]`, a map `{k=v}`.
+Sinks that print or collect typed records use this module, so that a program's output matches
+Flink's. A Row is formatted as `+I[a, 1]`, a tuple as `(a,1)`, None as `null`, a list as `[1, 2]`
+and a map as `{k=v}`.
 """
 
 from __future__ import annotations
@@ -29,7 +30,7 @@ from flowyarn.common.types import Row, RowKind
 
 
 def to_java_string(value: Any, type_info: TypeInformation | None = None) -> str:
-    """The value's text. What the type does not say is taken from the value itself."""
+    """Format a value as Java would, using its Python type where `type_info` is missing."""
     if value is None:
         return "null"
     while isinstance(type_info, ExternalTypeInfo):
@@ -44,21 +45,24 @@ def to_java_string(value: Any, type_info: TypeInformation | None = None) -> str:
         return f"({','.join(_fields(value, types))})"
     if isinstance(value, list):
         element = _element_type(type_info)
-        return f"[{', '.join(to_java_string(one, element) for one in value)}]"
+        return f"[{', '.join(to_java_string(item, element) for item in value)}]"
     if isinstance(value, dict):
         return _map_string(value, type_info)
     if isinstance(value, bytes | bytearray):
         # Java prints bytes as signed numbers.
-        return f"[{', '.join(str(one - 256 if one > 127 else one) for one in value)}]"
+        return f"[{', '.join(str(item - 256 if item > 127 else item) for item in value)}]"
     return _scalar_string(value, type_info)
 
 
-#: Turns many values into texts.
+#: Converts a batch of values to strings.
 Formatter = Callable[[Sequence[Any]], list[str]]
 
 
 def java_formatter(type_info: TypeInformation | None) -> Formatter:
-    """`to_java_string` for many values of one type: field by field, and fast where all is usual."""
+    """Return a batch version of `to_java_string` for values of one type.
+
+    The formatter works column by column and has fast paths for common types.
+    """
     while isinstance(type_info, ExternalTypeInfo):
         type_info = type_info._type_info
 
@@ -93,12 +97,15 @@ _INTEGERS = (BasicType.BYTE, BasicType.SHORT, BasicType.INT, BasicType.LONG, Bas
 def _usually(
     kind: type, fast: Callable[[Sequence[Any]], list[str] | None], otherwise: Formatter
 ) -> Formatter:
-    """The fast way where all values are of exactly that type and it can; else the other."""
+    """Return a formatter that tries `fast` if all values have exactly the type `kind`.
+
+    The formatter falls back to `otherwise` for other values, or if `fast` returns None.
+    """
 
     def strings(values: Sequence[Any]) -> list[str]:
         kinds = list(map(type, values))
-        texts = fast(values) if kinds.count(kind) == len(kinds) else None
-        return otherwise(values) if texts is None else texts
+        formatted = fast(values) if kinds.count(kind) == len(kinds) else None
+        return otherwise(values) if formatted is None else formatted
 
     return strings
 
@@ -124,7 +131,9 @@ def _rows_formatter(
 
 def _fields(values: Any, types: list[TypeInformation]) -> list[str]:
     padded: list[TypeInformation | None] = [*types, *[None] * (len(values) - len(types))]
-    return [to_java_string(value, one) for value, one in zip(values, padded, strict=False)]
+    return [
+        to_java_string(value, field_type) for value, field_type in zip(values, padded, strict=False)
+    ]
 
 
 def _element_type(type_info: TypeInformation | None) -> TypeInformation | None:
@@ -159,7 +168,10 @@ def _scalar_string(value: Any, type_info: TypeInformation | None) -> str:
 
 
 def java_float(value: float, single: bool = False) -> str:
-    """A double, or with `single` a float, as Java prints it: `1.0`, `1.0E10`, `0.001`, `NaN`."""
+    """Format a number as Java does, for example `1.0`, `1.0E10`, `0.001` or `NaN`.
+
+    The number is formatted as a 32-bit float if `single` is true, and otherwise as a double.
+    """
     if math.isnan(value):
         return "NaN"
     if math.isinf(value):
@@ -181,7 +193,7 @@ def java_float(value: float, single: bool = False) -> str:
 
 
 def _shortest_single(value: float) -> str:
-    """The shortest decimal that reads back as the same 32-bit float."""
+    """Return the shortest decimal string that parses to the same 32-bit float."""
     from array import array
 
     single = array("f", [value])[0]
@@ -193,7 +205,11 @@ def _shortest_single(value: float) -> str:
 
 
 def _fraction(micros: int, at_least_one: bool) -> str:
-    """`.5`, `.123456` or, where there is none, `.0` or nothing (java.sql or java.time)."""
+    """Format fractional seconds, such as `.5` or `.123456`.
+
+    With `at_least_one`, zero is formatted as `.0`, as in java.sql. Otherwise it is omitted, as in
+    java.time.
+    """
     if not micros:
         return ".0" if at_least_one else ""
     text = f"{micros:06d}"

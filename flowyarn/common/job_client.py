@@ -1,7 +1,7 @@
-"""The handle of a job that was submitted: what `execute_async` returns.
+"""The handle to a submitted job, as returned by `execute_async`.
 
-Implementations belong to the executors: one speaks REST to a cluster, one is the embedded cluster
-itself.
+The executors provide the implementations: a REST client for remote clusters, and a client that
+calls the embedded cluster directly.
 """
 
 from __future__ import annotations
@@ -21,12 +21,13 @@ __all__ = ["JobClient", "JobProgress", "Restart", "VertexProgress"]
 
 @dataclass(frozen=True)
 class VertexProgress:
-    """How far a vertex has come.
+    """The progress of a job vertex.
 
     Attributes:
-        status: the vertex's aggregated execution state ("RUNNING" ...).
-        records_in, records_out: counted since its subtasks were deployed; 0 until the first
-            statistics came.
+        status: The aggregated execution state of the vertex, such as "RUNNING".
+        records_in: The number of records received since the subtasks were deployed, or 0 until the
+            first statistics arrive.
+        records_out: The number of records emitted, counted like `records_in`.
     """
 
     vertex_id: str
@@ -39,14 +40,15 @@ class VertexProgress:
 
 @dataclass(frozen=True)
 class Restart:
-    """Why a job was restarted, and from where.
+    """The cause of a job restart and the checkpoint that was restored.
 
     Attributes:
-        cause: what failed, in one line.
-        at_ms: when, since the epoch.
-        checkpoint_id: the checkpoint that it went on from; 0: it began from the beginning; None:
-            that is not known yet, or the job failed again before.
-        traceback: that of the user's code, if it was that.
+        cause: A one-line description of the failure.
+        at_ms: The time of the restart, in milliseconds since the epoch.
+        checkpoint_id: The ID of the restored checkpoint, or 0 if the job started from the
+            beginning. None if the checkpoint is not known yet, or if the job failed again before it
+            was restored.
+        traceback: The traceback if user code caused the failure, otherwise an empty string.
     """
 
     cause: str
@@ -57,14 +59,15 @@ class Restart:
 
 @dataclass(frozen=True)
 class JobProgress:
-    """How far a job has come.
+    """The progress of a job.
 
     Attributes:
-        duration_ms: since it was submitted.
-        vertices: in the order of the graph, sources first.
-        waiting: what it waits for (slots), in one line, or empty.
-        restarts: how often it was restarted, or is about to be.
-        last_restarts: the last of them, the newest last.
+        duration_ms: The time since submission, in milliseconds.
+        vertices: The progress of each vertex in graph order, sources first.
+        waiting: A one-line description of the resources (slots) that the job is waiting for, or an
+            empty string.
+        restarts: The number of restarts, including a pending restart.
+        last_restarts: The most recent restarts, oldest first.
     """
 
     status: JobStatus
@@ -76,58 +79,81 @@ class JobProgress:
 
 
 class JobClient(ABC):
-    """A job on some cluster. No method blocks, except where it says so."""
+    """A client for monitoring and controlling a submitted job.
+
+    Methods do not block unless their documentation states otherwise.
+    """
 
     @abstractmethod
     def get_job_id(self) -> JobID:
-        """The job's id."""
+        """Return the ID of the job."""
 
     @abstractmethod
     def get_job_status(self) -> CompletableFuture[JobStatus]:
-        """Where it stands now."""
+        """Return a future for the current status of the job."""
 
     @abstractmethod
     def cancel(self) -> CompletableFuture[None]:
-        """End it now; done when the cluster has taken the order, not when the job is over."""
+        """Cancel the job.
+
+        Returns:
+            A future that completes when the cluster has accepted the request. The job may still be
+            running at that point.
+        """
 
     @abstractmethod
     def stop_with_savepoint(
         self, advance_to_end_of_event_time: bool, savepoint_directory: str | None = None
     ) -> CompletableFuture[str]:
-        """End it with a savepoint, whose path is the result.
+        """Take a savepoint and stop the job.
 
         Args:
-            advance_to_end_of_event_time: send the last watermark first, so that all windows and
-                timers fire (drain).
-            savepoint_directory: where, or None for the configured default.
+            advance_to_end_of_event_time: Whether to drain the job by emitting the maximum watermark
+                first, so that all event-time windows and timers fire.
+            savepoint_directory: The target directory, or None for the configured default.
+
+        Returns:
+            A future for the path of the savepoint.
         """
 
     @abstractmethod
     def trigger_savepoint(self, savepoint_directory: str | None = None) -> CompletableFuture[str]:
-        """Take a savepoint, whose path is the result, and go on."""
+        """Take a savepoint without stopping the job.
+
+        Args:
+            savepoint_directory: The target directory, or None for the configured default.
+
+        Returns:
+            A future for the path of the savepoint.
+        """
 
     @abstractmethod
     def get_accumulators(self) -> CompletableFuture[dict[str, Any]]:
-        """The present values of the job's accumulators."""
+        """Return a future for the current values of the job's accumulators, by name."""
 
     @abstractmethod
     def get_job_execution_result(self) -> CompletableFuture[JobExecutionResult]:
-        """The job's result, when it is over.
+        """Return a future for the result of the job, which completes when the job terminates.
 
-        The future raises JobFailedError or JobCancelledError where the job did not finish. On an
-        embedded cluster, waiting for it may run the job on the calling thread.
+        The future raises `JobFailedError` if the job fails and `JobCancelledError` if it is
+        canceled. On an embedded cluster, waiting for the future may run the job on the calling
+        thread.
         """
 
     @abstractmethod
     def collect(self, operator_id: str) -> Iterator[Any]:
-        """The records of a collecting sink (CollectSpec), as they come; ends with the job.
+        """Iterate over the records of a collect sink (`CollectSpec`) as they arrive.
 
-        Asking for the next record blocks until there is one.
+        Args:
+            operator_id: The operator ID of the sink.
+
+        Returns:
+            An iterator that blocks until the next record is available and ends when the job ends.
 
         Raises:
-            JobFailedError: the job failed before it could send all.
+            JobFailedError: If the job fails before it has sent all records.
         """
 
     @abstractmethod
     def progress(self) -> JobProgress:
-        """How far it has come. May ask the cluster, and wait for its answer."""
+        """Return the current progress of the job. May block while querying the cluster."""

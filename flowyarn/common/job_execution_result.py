@@ -1,4 +1,4 @@
-"""What `execute()` gives when a job has finished."""
+"""The result that `execute()` returns for a job."""
 
 from __future__ import annotations
 
@@ -12,13 +12,13 @@ __all__ = ["JobExecutionResult"]
 
 
 class JobExecutionResult:
-    """The outcome of a job that finished.
+    """The result of a job execution, with the job's runtime and accumulator values.
 
     Args:
-        job_id: which job.
-        net_runtime_ms: how long it ran, in ms, or None for a job that was only submitted
-            (`flow run -d`).
-        accumulators: name -> final value.
+        job_id: The ID of the job.
+        net_runtime_ms: The runtime in milliseconds, or None if the job was submitted in detached
+            mode (`flow run -d`).
+        accumulators: The final accumulator values by name.
     """
 
     def __init__(
@@ -32,18 +32,18 @@ class JobExecutionResult:
         self._accumulators = dict(accumulators or {})
 
     def get_job_id(self) -> JobID:
-        """The job's id."""
+        """Return the ID of the job."""
         return self._job_id
 
     def is_job_execution_result(self) -> bool:
-        """Whether the job has run to its end, so that there is more than an id."""
+        """Return whether the job ran to completion, so its runtime and accumulators are known."""
         return self._net_runtime_ms is not None
 
     def get_net_runtime(self) -> int:
-        """How long the job ran, in ms.
+        """Return the runtime of the job in milliseconds.
 
         Raises:
-            JobError: the job was submitted detached: nobody waited for its end.
+            JobError: If the job was submitted in detached mode.
         """
         if self._net_runtime_ms is None:
             raise JobError(
@@ -53,11 +53,22 @@ class JobExecutionResult:
         return self._net_runtime_ms
 
     def get_accumulator_result(self, accumulator_name: str) -> Any:
-        """The final value of an accumulator; None where there is none of that name."""
+        """Return the final value of an accumulator, or None if it does not exist.
+
+        Args:
+            accumulator_name: The name of the accumulator.
+
+        Raises:
+            JobError: If the job was submitted in detached mode.
+        """
         return self.get_all_accumulator_results().get(accumulator_name)
 
     def get_all_accumulator_results(self) -> dict[str, Any]:
-        """The final values of all accumulators."""
+        """Return the final values of all accumulators, by name.
+
+        Raises:
+            JobError: If the job was submitted in detached mode.
+        """
         self.get_net_runtime()
         return dict(self._accumulators)
 

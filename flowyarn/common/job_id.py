@@ -1,4 +1,4 @@
-"""The id of a job."""
+"""The unique identifier of a job."""
 
 from __future__ import annotations
 
@@ -11,10 +11,13 @@ __all__ = ["JobID"]
 
 
 class JobID:
-    """32 hex digits that name a job for as long as anything remembers it.
+    """The unique identifier of a job, written as 32 hexadecimal digits.
+
+    Args:
+        hex_digits: The ID as a string of 32 hexadecimal digits.
 
     Raises:
-        UsageError: the text is no id.
+        UsageError: If `hex_digits` is not a valid job ID.
     """
 
     __slots__ = ("_hex",)
@@ -29,7 +32,11 @@ class JobID:
 
     @staticmethod
     def generate(random_bytes: RandomBytes = os.urandom) -> JobID:
-        """A fresh id."""
+        """Return a new random job ID.
+
+        Args:
+            random_bytes: A function that returns the requested number of random bytes.
+        """
         return JobID(random_id(random_bytes))
 
     def __str__(self) -> str:

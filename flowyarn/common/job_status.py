@@ -1,4 +1,4 @@
-"""Where a job stands in its life."""
+"""The lifecycle states of a job."""
 
 from __future__ import annotations
 
@@ -8,7 +8,10 @@ __all__ = ["JobStatus"]
 
 
 class JobStatus(Enum):
-    """A job's state, spelled as Flink spells it (CANCELLING with two L, CANCELED with one)."""
+    """The lifecycle state of a job.
+
+    The names follow Flink's spelling, including `CANCELLING` and `CANCELED`.
+    """
 
     INITIALIZING = "INITIALIZING"  # the job was accepted, and its JobMaster is being created
     CREATED = "CREATED"  # no task is deployed yet
@@ -19,13 +22,13 @@ class JobStatus(Enum):
     CANCELED = "CANCELED"
     FINISHED = "FINISHED"
     RESTARTING = "RESTARTING"
-    SUSPENDED = "SUSPENDED"  # the job has stopped here, and another JobManager may continue it
+    SUSPENDED = "SUSPENDED"  # the job has stopped on this JobManager, and another may resume it
     RECONCILING = "RECONCILING"
 
     def is_globally_terminal_state(self) -> bool:
-        """Whether the job is over for good: nobody will run it again."""
+        """Return whether the job has ended permanently (FAILED, CANCELED or FINISHED)."""
         return self in (JobStatus.FAILED, JobStatus.CANCELED, JobStatus.FINISHED)
 
     def is_terminal_state(self) -> bool:
-        """Whether the job is over for this JobManager."""
+        """Return whether the job has ended on this JobManager, which includes SUSPENDED."""
         return self is JobStatus.SUSPENDED or self.is_globally_terminal_state()

@@ -1,4 +1,4 @@
-"""`ParameterTool`: the arguments of a program, by name."""
+"""Parsing of named program parameters with `ParameterTool`."""
 
 from __future__ import annotations
 
@@ -17,17 +17,22 @@ _NUMBER = re.compile(r"[+-]?(0[xX][0-9a-fA-F]+|(\d+\.?\d*|\.\d+)([eE][+-]?\d+)?)
 
 
 class ParameterTool:
-    """Names and values, from arguments, a file, or a dict. Immutable.
+    """An immutable set of parameters from command-line arguments, a file or a dict.
 
-    Arguments are `--name value` or `-name value`; a name without a value is a flag. A value may be
-    a negative number (`--offset -5`), but else it must not begin with a dash.
+    Arguments have the form `--name value` or `-name value`. A name without a value is a flag. A
+    value must not start with a dash unless it is a negative number (`--offset -5`).
 
-        >>> parameters = ParameterTool.from_args(["--input", "words.txt", "--verbose"])
-        >>> parameters.get("input"), parameters.has("verbose"), parameters.get_int("top", 10)
+    Args:
+        data: The parameter values by name.
+
+    Example:
+        >>> from flowyarn.common import ParameterTool
+        >>> params = ParameterTool.from_args(["--input", "words.txt", "--verbose"])
+        >>> params.get("input"), params.has("verbose"), params.get_int("top", 10)
         ('words.txt', True, 10)
     """
 
-    #: The value of a parameter without a value, as in Flink.
+    #: The placeholder value stored for a flag, as in Flink.
     NO_VALUE_KEY = "__NO_VALUE_KEY"
 
     def __init__(self, data: Mapping[str, str]) -> None:
@@ -36,10 +41,16 @@ class ParameterTool:
 
     @staticmethod
     def from_args(args: Sequence[str] | None = None) -> ParameterTool:
-        """From a program's arguments; without any given, from `sys.argv[1:]`.
+        """Parse command-line arguments.
+
+        Args:
+            args: The arguments to parse, or None to use `sys.argv[1:]`.
+
+        Returns:
+            The parsed parameters.
 
         Raises:
-            UsageError: a name does not begin with a dash, or is empty.
+            UsageError: If a parameter name is empty or does not start with a dash.
         """
         if args is None:
             args = sys.argv[1:]
@@ -57,15 +68,27 @@ class ParameterTool:
 
     @staticmethod
     def from_map(mapping: Mapping[str, str]) -> ParameterTool:
-        """From a dict; values become text."""
+        """Return a `ParameterTool` that contains the entries of a mapping.
+
+        Args:
+            mapping: The parameter values by name. Keys and values are converted to strings.
+        """
         return ParameterTool({str(key): str(value) for key, value in mapping.items()})
 
     @staticmethod
     def from_properties_file(path: str | os.PathLike[str]) -> ParameterTool:
-        """From a Java properties file: `name=value` lines, `#` and `!` begin comments.
+        """Read parameters from a Java properties file.
+
+        The file contains `name=value` lines. Lines that start with `#` or `!` are comments.
+
+        Args:
+            path: The path of the UTF-8 encoded file.
+
+        Returns:
+            The parameters defined in the file.
 
         Raises:
-            InputError: the file cannot be read.
+            InputError: If the file cannot be read.
         """
         try:
             text = Path(path).read_text(encoding="utf-8")
@@ -76,20 +99,32 @@ class ParameterTool:
         return ParameterTool(parse_properties(text))
 
     def has(self, key: str) -> bool:
-        """Whether there is such a name, with a value or as a flag."""
+        """Return whether a parameter is present, either with a value or as a flag.
+
+        Args:
+            key: The parameter name, without leading dashes.
+        """
         self._unrequested.discard(key)
         return key in self._data
 
     def get(self, key: str, default_value: str | None = None) -> str | None:
-        """The value, or the default."""
+        """Return the value of a parameter, which is `NO_VALUE_KEY` for a flag.
+
+        Args:
+            key: The parameter name, without leading dashes.
+            default_value: The value to return if the parameter is missing.
+        """
         self._unrequested.discard(key)
         return self._data.get(key, default_value)
 
     def get_required(self, key: str) -> str:
-        """The value.
+        """Return the value of a required parameter.
+
+        Args:
+            key: The parameter name, without leading dashes.
 
         Raises:
-            UsageError: there is none.
+            UsageError: If the parameter is missing.
         """
         value = self.get(key)
         if value is None:
@@ -97,10 +132,15 @@ class ParameterTool:
         return value
 
     def get_int(self, key: str, default_value: int | None = None) -> int:
-        """The value as a whole number; an error where there is neither value nor default.
+        """Return the value of a parameter as an integer.
+
+        Args:
+            key: The parameter name, without leading dashes.
+            default_value: The value to return if the parameter is missing. If None, the parameter
+                is required.
 
         Raises:
-            UsageError: there is none, or it is no whole number.
+            UsageError: If a required parameter is missing, or the value is not an integer.
         """
         if default_value is not None and key not in self._data:
             self._unrequested.discard(key)
@@ -114,10 +154,15 @@ class ParameterTool:
     get_long = get_short = get_byte = get_int
 
     def get_float(self, key: str, default_value: float | None = None) -> float:
-        """The value as a number; an error where there is neither value nor default.
+        """Return the value of a parameter as a float.
+
+        Args:
+            key: The parameter name, without leading dashes.
+            default_value: The value to return if the parameter is missing. If None, the parameter
+                is required.
 
         Raises:
-            UsageError: there is none, or it is no number.
+            UsageError: If a required parameter is missing, or the value is not a number.
         """
         if default_value is not None and key not in self._data:
             self._unrequested.discard(key)
@@ -131,10 +176,15 @@ class ParameterTool:
     get_double = get_float
 
     def get_boolean(self, key: str, default_value: bool | None = None) -> bool:
-        """Whether the value is `true`; of a flag, True.
+        """Return whether a parameter is a flag or has the value `true` (case-insensitive).
+
+        Args:
+            key: The parameter name, without leading dashes.
+            default_value: The value to return if the parameter is missing. If None, the parameter
+                is required.
 
         Raises:
-            UsageError: there is neither value nor default.
+            UsageError: If a required parameter is missing.
         """
         if default_value is not None and key not in self._data:
             self._unrequested.discard(key)
@@ -142,26 +192,30 @@ class ParameterTool:
         return self.get_required(key).lower() in ("true", ParameterTool.NO_VALUE_KEY.lower())
 
     def get_number_of_parameters(self) -> int:
-        """How many names there are."""
+        """Return the number of parameters, including flags."""
         return len(self._data)
 
     def get_unrequested_parameters(self) -> set[str]:
-        """The names that nobody has asked for yet: misspelt ones are among them."""
+        """Return the names of the parameters not read so far, which can reveal misspellings."""
         return set(self._unrequested)
 
     def to_map(self) -> dict[str, str]:
-        """Names and values."""
+        """Return a copy of the parameters as a dict."""
         return dict(self._data)
 
     def get_configuration(self) -> Configuration:
-        """Names and values as a Configuration."""
+        """Return a copy of the parameters as a `Configuration`."""
         return Configuration(self._data)
 
     def merge_with(self, other: ParameterTool) -> ParameterTool:
-        """Both together; the other's values win."""
+        """Return a new `ParameterTool` that combines these parameters with those of `other`.
+
+        Args:
+            other: The parameters to merge in. Its values take precedence.
+        """
         merged = ParameterTool({**self._data, **other._data})
-        asked = (set(self._data) - self._unrequested) | (set(other._data) - other._unrequested)
-        merged._unrequested -= asked
+        requested = (set(self._data) - self._unrequested) | (set(other._data) - other._unrequested)
+        merged._unrequested -= requested
         return merged
 
     def __eq__(self, other: object) -> bool:
@@ -199,7 +253,7 @@ _SEPARATOR = re.compile(r"(?<!\\)(?:\\\\)*[=:\s]")
 
 
 def parse_properties(text: str) -> dict[str, str]:
-    """The names and values of a Java properties file's text."""
+    """Parse the contents of a Java properties file into a dict."""
     properties: dict[str, str] = {}
     lines = iter(text.splitlines())
     for line in lines:

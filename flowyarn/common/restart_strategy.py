@@ -1,4 +1,4 @@
-"""What a program says about restarting its job after a failure."""
+"""Restart strategies, which control how a job is restarted after a failure."""
 
 from __future__ import annotations
 
@@ -12,15 +12,15 @@ __all__ = ["RestartStrategies", "RestartStrategyConfiguration"]
 
 
 class RestartStrategyConfiguration(ABC):
-    """One strategy with its settings; what it means is in `restart-strategy.*` options."""
+    """A restart strategy and its settings, equivalent to `restart-strategy.*` options."""
 
     @abstractmethod
     def get_description(self) -> str:
-        """What it does, in a few words."""
+        """Return a short, human-readable description of the strategy."""
 
     @abstractmethod
     def to_options(self) -> dict[str, str]:
-        """The options that say the same."""
+        """Return the `restart-strategy.*` configuration options that select this strategy."""
 
     def __eq__(self, other: object) -> bool:
         return type(self) is type(other) and self.__dict__ == other.__dict__
@@ -40,10 +40,9 @@ def _millis(interval: timedelta) -> int:
 
 
 class _NoRestart(RestartStrategyConfiguration):
-    """The job fails at the first failure."""
+    """A strategy that fails the job on the first failure."""
 
     def get_description(self) -> str:
-        """What it does, in a few words."""
         return "Restart deactivated."
 
     def to_options(self) -> dict[str, str]:
@@ -51,7 +50,7 @@ class _NoRestart(RestartStrategyConfiguration):
 
 
 class _FixedDelay(RestartStrategyConfiguration):
-    """A number of restarts, with the same pause before each."""
+    """A strategy that restarts the job a limited number of times with a fixed delay."""
 
     def __init__(
         self, restart_attempts: int, delay_between_attempts_interval: timedelta | int
@@ -60,15 +59,14 @@ class _FixedDelay(RestartStrategyConfiguration):
         self._delay = _interval(delay_between_attempts_interval, "the delay between attempts")
 
     def get_restart_attempts(self) -> int:
-        """How many restarts."""
+        """Return the maximum number of restart attempts."""
         return self._restart_attempts
 
     def get_delay_between_attempts_interval(self) -> timedelta:
-        """The pause before each."""
+        """Return the delay before each restart."""
         return self._delay
 
     def get_description(self) -> str:
-        """What it does, in a few words."""
         return (
             f"Restart with fixed delay ({_millis(self._delay)} ms). "
             f"#{self._restart_attempts} restart attempts."
@@ -83,7 +81,7 @@ class _FixedDelay(RestartStrategyConfiguration):
 
 
 class _FailureRate(RestartStrategyConfiguration):
-    """Restarts as long as there are not too many failures within an interval."""
+    """A strategy that restarts the job until the failure rate exceeds a limit."""
 
     def __init__(
         self,
@@ -96,19 +94,18 @@ class _FailureRate(RestartStrategyConfiguration):
         self._delay = _interval(delay_between_attempts_interval, "the delay between attempts")
 
     def get_max_failure_rate(self) -> int:
-        """How many failures an interval may have."""
+        """Return the maximum number of failures allowed per interval."""
         return self._max_failure_rate
 
     def get_failure_interval(self) -> timedelta:
-        """How long an interval is."""
+        """Return the interval over which failures are counted."""
         return self._failure_interval
 
     def get_delay_between_attempts_interval(self) -> timedelta:
-        """The pause before each restart."""
+        """Return the delay before each restart."""
         return self._delay
 
     def get_description(self) -> str:
-        """What it does, in a few words."""
         return (
             f"Failure rate restart with maximum of {self._max_failure_rate} failures within "
             f"interval {_millis(self._failure_interval)} ms and fixed delay "
@@ -126,19 +123,18 @@ class _FailureRate(RestartStrategyConfiguration):
 
 
 class _Fallback(RestartStrategyConfiguration):
-    """What the cluster is configured to do."""
+    """A strategy that defers to the cluster's configuration."""
 
     def get_description(self) -> str:
-        """What it does, in a few words."""
         return "Cluster level default restart strategy"
 
     def to_options(self) -> dict[str, str]:
-        """None: the cluster's hold."""
+        """Return no options, so that the cluster's options apply."""
         return {}
 
 
 class RestartStrategies:
-    """Where programs get their restart strategy from."""
+    """Factory methods for restart strategies."""
 
     NoRestartStrategyConfiguration = _NoRestart
     FixedDelayRestartStrategyConfiguration = _FixedDelay
@@ -147,31 +143,54 @@ class RestartStrategies:
 
     @staticmethod
     def no_restart() -> RestartStrategyConfiguration:
-        """The job fails at the first failure."""
+        """Return a strategy that fails the job on the first failure."""
         return _NoRestart()
 
     @staticmethod
     def fall_back_restart() -> RestartStrategyConfiguration:
-        """What the cluster is configured to do."""
+        """Return a strategy that defers to the restart strategy configured for the cluster."""
         return _Fallback()
 
     @staticmethod
     def fixed_delay_restart(
         restart_attempts: int, delay_between_attempts: timedelta | int
     ) -> RestartStrategyConfiguration:
-        """Some restarts, each after a delay (ms or timedelta)."""
+        """Return a strategy that restarts the job a limited number of times with a fixed delay.
+
+        Args:
+            restart_attempts: The maximum number of restart attempts.
+            delay_between_attempts: The delay before each restart, in milliseconds or as a
+                `timedelta`.
+
+        Raises:
+            TypeError: If the delay is neither an int nor a `timedelta`.
+        """
         return _FixedDelay(restart_attempts, delay_between_attempts)
 
     @staticmethod
     def failure_rate_restart(
         failure_rate: int, failure_interval: timedelta | int, delay_interval: timedelta | int
     ) -> RestartStrategyConfiguration:
-        """Restarts, unless more than `failure_rate` failures fall into one interval."""
+        """Return a strategy that restarts the job until the failure rate exceeds a limit.
+
+        Args:
+            failure_rate: The maximum number of failures allowed within `failure_interval`.
+            failure_interval: The interval over which failures are counted, in milliseconds or as a
+                `timedelta`.
+            delay_interval: The delay before each restart, in milliseconds or as a `timedelta`.
+
+        Raises:
+            TypeError: If an interval is neither an int nor a `timedelta`.
+        """
         return _FailureRate(failure_rate, failure_interval, delay_interval)
 
 
 def restart_strategy_of(configuration: Configuration) -> RestartStrategyConfiguration:
-    """The strategy that a configuration's options say; the fallback where they say none."""
+    """Return the restart strategy that a configuration specifies.
+
+    Return the fallback strategy if the type is unset or does not select the `none`, `fixed-delay`
+    or `failure-rate` strategy.
+    """
     strategy = configuration.get_string("restart-strategy.type", None)
 
     def millis(key: str, default: int) -> int:
@@ -198,10 +217,10 @@ def restart_strategy_of(configuration: Configuration) -> RestartStrategyConfigur
 def set_restart_strategy(
     configuration: Configuration, strategy: RestartStrategyConfiguration
 ) -> None:
-    """Write a strategy's options into a configuration, in place of those that were there.
+    """Replace the restart strategy options in `configuration` with those of `strategy`.
 
     Raises:
-        ArgumentTypeError: it is no strategy.
+        ArgumentTypeError: If `strategy` is not a `RestartStrategyConfiguration`.
     """
     hint = "for example RestartStrategies.fixed_delay_restart(3, 10_000)"
     check_argument(strategy, RestartStrategyConfiguration, hint=hint)

@@ -1,4 +1,4 @@
-"""Records as bytes and back, where they leave for other systems or come from them."""
+"""Schemas, encoders and bulk writers that convert records for external systems."""
 
 from __future__ import annotations
 
@@ -41,83 +41,155 @@ def __getattr__(name: str) -> Any:
 
 
 class SerializationSchema(ABC):
-    """Makes bytes of records. Shipped to the tasks; one copy a subtask."""
+    """Base class for schemas that serialize records to bytes.
+
+    The schema is shipped with the job, and each subtask uses its own copy.
+    """
 
     def open(self) -> None:  # noqa: B027
-        """Called once in the task, before the first record."""
+        """Initialize the schema. Called once per subtask, before the first record."""
 
     @abstractmethod
     def serialize(self, element: Any) -> bytes:
-        """The record's bytes."""
+        """Serialize a record.
+
+        Args:
+            element: The record to serialize.
+
+        Returns:
+            The serialized record.
+        """
 
     def serialize_all(self, elements: Sequence[Any]) -> list[bytes]:
-        """The bytes of many records; a schema may have a faster way for them."""
+        """Serialize a batch of records.
+
+        The default implementation calls `serialize` for each record. Subclasses can override it
+        with a faster implementation.
+
+        Args:
+            elements: The records to serialize.
+
+        Returns:
+            The serialized records, in input order.
+        """
         return list(map(self.serialize, elements))
 
 
 class DeserializationSchema(ABC):
-    """Makes records of bytes. Shipped to the tasks; one copy a subtask.
+    """Base class for schemas that deserialize bytes into records.
+
+    The schema is shipped with the job, and each subtask uses its own copy.
 
     Attributes:
-        prefers_columns: `deserialize_columns` is faster than `deserialize_all` even where rows are
-            made of the columns next.
-        gives_lists: bytes may have any number of records: `deserialize` gives a list of them.
+        prefers_columns: Whether `deserialize_columns` is faster than `deserialize_all` even if the
+            columns are then converted to rows.
+        gives_lists: Whether a message can contain any number of records. If true, `deserialize`
+            returns a list of records.
     """
 
     prefers_columns = True
     gives_lists = False
 
     def open(self) -> None:  # noqa: B027
-        """Called once in the task, before the first bytes."""
+        """Initialize the schema. Called once per subtask, before the first message."""
 
     @abstractmethod
     def deserialize(self, message: bytes) -> Any:
-        """The record; None for bytes that are to be skipped.
+        """Deserialize a message.
 
-        An error fails the job: a schema that shall survive bad input returns None for it.
+        An exception fails the job. To tolerate invalid input, return None instead of raising.
+
+        Args:
+            message: The bytes to deserialize.
+
+        Returns:
+            The record, or None to skip the message.
         """
 
     def deserialize_all(self, messages: list[bytes]) -> list[Any]:
-        """The records of many messages, one each; a schema may have a faster way for them."""
+        """Deserialize a batch of messages.
+
+        The default implementation calls `deserialize` for each message. Subclasses can override it
+        with a faster implementation.
+
+        Args:
+            messages: The messages to deserialize.
+
+        Returns:
+            One result of `deserialize` per message, in input order.
+        """
         return [self.deserialize(message) for message in messages]
 
     def deserialize_columns(self, messages: list[bytes]) -> pa.RecordBatch | None:
-        """The records of many messages as columns, one row each, where that is faster.
+        """Deserialize a batch of messages into Arrow columns.
 
-        None leaves them to `deserialize_all`: also where a message is corrupt, or left out.
+        This is an optional fast path. The default implementation returns None.
+
+        Args:
+            messages: The messages to deserialize.
+
+        Returns:
+            A record batch with one row per message, or None to fall back to `deserialize_all`. An
+            implementation must also return None if any message is corrupt or is to be skipped.
         """
         return None
 
     def is_end_of_stream(self, next_element: Any) -> bool:
-        """Whether this record says that nothing more will come; it is not emitted then."""
+        """Return whether a record marks the end of the stream.
+
+        A record that marks the end is not emitted. The default implementation returns False.
+
+        Args:
+            next_element: The deserialized record to check.
+        """
         return False
 
     def get_produced_type(self) -> TypeInformation:
-        """The type of the records."""
+        """Return the type of the deserialized records, `Types.PICKLED_BYTE_ARRAY()` by default."""
         return Types.PICKLED_BYTE_ARRAY()
 
 
 class SimpleStringSchema(SerializationSchema, DeserializationSchema):
-    """Text in some encoding."""
+    """A schema that serializes and deserializes strings.
+
+    Args:
+        charset: The name of the character encoding.
+
+    Raises:
+        LookupError: If `charset` is unknown.
+    """
 
     prefers_columns = False
 
     def __init__(self, charset: str = "UTF-8") -> None:
-        "".encode(charset)  # an unknown charset raises an error here, not only in the task
+        "".encode(charset)  # fail on an unknown charset before the job runs
         self._charset = charset
 
     def serialize(self, element: Any) -> bytes:
-        """The text's bytes.
+        """Encode a string in the schema's charset.
+
+        Args:
+            element: The string to encode.
+
+        Returns:
+            The encoded string.
 
         Raises:
-            TypeError: the record is no text.
+            TypeError: If `element` is not a string.
         """
         if not isinstance(element, str):
             raise TypeError(f"{element!r} is no str: map the records to text first")
         return element.encode(self._charset)
 
     def deserialize(self, message: bytes) -> str:
-        """The bytes' text; what is no text in the encoding is replaced by U+FFFD, as Java does."""
+        """Decode a message in the schema's charset.
+
+        Args:
+            message: The bytes to decode.
+
+        Returns:
+            The decoded string. As in Java, invalid byte sequences are replaced with U+FFFD.
+        """
         return message.decode(self._charset, "replace")
 
     def deserialize_all(self, messages: list[bytes]) -> list[Any]:
@@ -126,31 +198,39 @@ class SimpleStringSchema(SerializationSchema, DeserializationSchema):
         charset = self._charset
         if codecs.lookup(charset).name == "utf-8":
             try:
-                # UTF-8 without a handler of errors is a third faster.
+                # Decoding UTF-8 without an error handler is a third faster.
                 return [message.decode() for message in messages]
             except UnicodeDecodeError:
                 pass
         return [message.decode(charset, "replace") for message in messages]
 
     def deserialize_columns(self, messages: list[bytes]) -> pa.RecordBatch | None:
-        """The texts of many messages as a column; None where some are no UTF-8."""
+        """Decode a batch of UTF-8 messages into an Arrow string column.
+
+        Args:
+            messages: The messages to decode.
+
+        Returns:
+            A record batch with the single column `f0`. The result is None if the charset is not
+            UTF-8, a message is not valid UTF-8, or a subclass overrides `deserialize`.
+        """
         import pyarrow as pa
 
-        is_own = type(self).deserialize is SimpleStringSchema.deserialize
-        if not is_own or codecs.lookup(self._charset).name != "utf-8":
+        uses_default_deserialize = type(self).deserialize is SimpleStringSchema.deserialize
+        if not uses_default_deserialize or codecs.lookup(self._charset).name != "utf-8":
             return None
         try:
-            texts = pa.array(messages, pa.binary()).cast(pa.string())
+            strings = pa.array(messages, pa.binary()).cast(pa.string())
         except pa.ArrowInvalid:
             return None
-        return pa.RecordBatch.from_arrays([texts], names=["f0"])
+        return pa.RecordBatch.from_arrays([strings], names=["f0"])
 
     def get_produced_type(self) -> TypeInformation:
         return Types.STRING()
 
 
 class ByteArraySchema(SerializationSchema, DeserializationSchema):
-    """Bytes as they are."""
+    """A schema that passes bytes through unchanged."""
 
     def serialize(self, element: bytes) -> bytes:
         return bytes(element)
@@ -164,13 +244,13 @@ class ByteArraySchema(SerializationSchema, DeserializationSchema):
 
 @dataclass(frozen=True)
 class RowFieldExtractorSchema(SerializationSchema):
-    """One field of each record, which holds bytes: a message's key, for example.
+    """A schema that extracts one bytes field from each record, for example as a message key.
 
     Args:
-        field_index: its position, from 0.
+        field_index: The zero-based position of the field.
 
     Raises:
-        ValueError: the position is negative.
+        ValueError: If `field_index` is negative.
     """
 
     field_index: int
@@ -180,10 +260,10 @@ class RowFieldExtractorSchema(SerializationSchema):
             raise ValueError(f"Field index must be non-negative, got: {self.field_index}")
 
     def serialize(self, element: Any) -> bytes:
-        """The field's bytes; none where the field, or the record, is None.
+        """Return the field's value, or empty bytes if the field or the record is None.
 
         Raises:
-            TypeError: the field holds something else.
+            TypeError: If the field is not `bytes`, a `bytearray` or None.
         """
         value = None if element is None else element[self.field_index]
         if not isinstance(value, bytes | bytearray | None):
@@ -194,24 +274,45 @@ class RowFieldExtractorSchema(SerializationSchema):
 
 
 class Encoder(ABC):
-    """Writes records to a file one by one (FileSink in row format)."""
+    """Base class for encoders, which write one record at a time for a row-format `FileSink`."""
 
     @abstractmethod
     def encode(self, element: Any, stream: BinaryIO) -> None:
-        """Write one record."""
+        """Write a record to a stream.
+
+        Args:
+            element: The record to write.
+            stream: The binary output stream.
+        """
 
     def with_type(self, type_info: TypeInformation | None) -> Encoder:
-        """The encoder for records of a known type; by default the same."""
+        """Return an encoder for records of a specific type.
+
+        The default implementation returns this encoder.
+
+        Args:
+            type_info: The type of the records, or None if it is unknown.
+        """
         return self
 
     @staticmethod
     def simple_string_encoder(charset_name: str = "UTF-8") -> Encoder:
-        """One line a record: text as it is, typed records as Flink prints them, others by str()."""
+        """Return an encoder that writes each record as a line of text.
+
+        Strings are written unchanged. Records with a declared type are formatted as Flink prints
+        them. All other records are converted with `str()`.
+
+        Args:
+            charset_name: The name of the character encoding.
+
+        Raises:
+            LookupError: If `charset_name` is unknown.
+        """
         return SimpleStringEncoder(charset_name)
 
 
 class SimpleStringEncoder(Encoder):
-    """One line of text a record."""
+    """An encoder that writes each record as a line of text."""
 
     def __init__(
         self, charset_name: str = "UTF-8", type_info: TypeInformation | None = None
@@ -224,7 +325,7 @@ class SimpleStringEncoder(Encoder):
         stream.write((self.text(element) + "\n").encode(self._charset))
 
     def text(self, element: Any) -> str:
-        """The record's line."""
+        """Format a record as a string, without a line terminator."""
         if isinstance(element, str):
             return element
         typed = self._type_info is not None and self._type_info != Types.PICKLED_BYTE_ARRAY()
@@ -235,52 +336,71 @@ class SimpleStringEncoder(Encoder):
 
 
 class BulkWriter(ABC):
-    """Writes batches to one file (FileSink in bulk format)."""
+    """Base class for writers that write batches to one file of a bulk-format `FileSink`."""
 
     def write_batch(self, batch: pa.RecordBatch) -> None:
-        """Write records by their columns."""
+        """Write an Arrow record batch."""
         raise AssertionError(f"{type(self).__name__} does not write columns")
 
     def write_rows(self, rows: list[Any]) -> None:
-        """Write records as they are; asked for instead where the factory says `by_rows`."""
+        """Write a list of records. Replaces `write_batch` if the factory sets `by_rows`."""
         raise AssertionError(f"{type(self).__name__} does not write rows")
 
     @abstractmethod
     def finish(self) -> None:
-        """Write what belongs to the file's end. The stream stays open: its owner closes it."""
+        """Finish the file, for example by writing its footer, but leave the stream open.
+
+        The owner of the stream closes it.
+        """
 
 
 class BulkWriterFactory(ABC):
-    """Makes a BulkWriter for every new file.
+    """Base class for factories that create a `BulkWriter` for each new file.
 
     Attributes:
-        by_rows: its writers take records as they are, not as columns.
+        by_rows: Whether the writers accept lists of records instead of Arrow record batches.
     """
 
     by_rows: bool = False
 
     @abstractmethod
     def create(self, stream: BinaryIO, type_info: TypeInformation) -> BulkWriter:
-        """A writer of records of that type to that stream."""
-
-    def join(self, files: Iterable[BinaryIO], stream: BinaryIO) -> None:
-        """Write what is in several files of this format as one (`FileSink.enable_compact`).
-
-        A format that does not define it cannot be compacted by `ConcatFileCompactor`.
+        """Create a writer for a new file.
 
         Args:
-            files: open for reading, each until the next is asked for.
-            stream: the new file. It stays open: its owner closes it.
+            stream: The binary output stream of the file.
+            type_info: The type of the records.
+
+        Returns:
+            A writer that writes to `stream`.
+        """
+
+    def join(self, files: Iterable[BinaryIO], stream: BinaryIO) -> None:
+        """Merge several files of this format into one file, for `FileSink.enable_compact`.
+
+        `ConcatFileCompactor` can only compact formats that override this method.
+
+        Args:
+            files: The input files. Each file is open for reading until the next is requested.
+            stream: The output stream of the merged file. Leave it open, because its owner closes
+                it.
+
+        Raises:
+            AssertionError: If the format does not override this method.
         """
         raise AssertionError(f"files of {type(self).__name__} cannot be joined")
 
 
 class RowDataBulkWriterFactory(BulkWriterFactory):
-    """A factory of writers of rows whose type is known beforehand."""
+    """Base class for bulk writer factories whose row type is known in advance.
+
+    Args:
+        row_type: The type of the rows to write.
+    """
 
     def __init__(self, row_type: Any) -> None:
         self._row_type = row_type
 
     def get_row_type(self) -> Any:
-        """The rows' type."""
+        """Return the type of the rows to write."""
         return self._row_type

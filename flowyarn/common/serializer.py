@@ -1,4 +1,4 @@
-"""Serializers of single values, as state and windows use them."""
+"""Serializers for individual values, used by state and windows."""
 
 from __future__ import annotations
 
@@ -12,18 +12,31 @@ T = TypeVar("T")
 
 
 class TypeSerializer(ABC, Generic[T]):
-    """Writes values of one type to a stream and reads them back.
+    """Base class for serializers that write values of one type to a stream and read them back.
 
-    What is written must tell its own length: values follow each other in one stream.
+    The encoding must be self-delimiting, because several values are written consecutively to the
+    same stream.
     """
 
     @abstractmethod
     def serialize(self, element: T, stream: BytesIO) -> None:
-        """Write one value."""
+        """Write a value to a stream.
+
+        Args:
+            element: The value to write.
+            stream: The output stream.
+        """
 
     @abstractmethod
     def deserialize(self, stream: BytesIO) -> T:
-        """Read one value."""
+        """Read the next value from a stream.
+
+        Args:
+            stream: The input stream, positioned at the start of a value.
+
+        Returns:
+            The deserialized value.
+        """
 
     def __eq__(self, other: object) -> bool:
         return type(self) is type(other) and self.__dict__ == other.__dict__
@@ -36,7 +49,7 @@ class TypeSerializer(ABC, Generic[T]):
 
 
 class VoidNamespaceSerializer(TypeSerializer[bytes]):
-    """The namespace of state that has none: nothing is written, empty bytes are read."""
+    """Namespace serializer for state without a namespace. Writes nothing and reads `b""`."""
 
     def serialize(self, element: bytes, stream: BytesIO) -> None:
         """Write nothing."""

@@ -1,4 +1,4 @@
-"""Amounts and points of time as programs write them: `Duration`, `Time`, `Instant`."""
+"""The time types `Duration`, `Time` and `Instant`."""
 
 from __future__ import annotations
 
@@ -19,9 +19,13 @@ _NANOS_PER_SECOND = 1_000_000_000
 
 @total_ordering
 class Duration:
-    """An amount of time, to the nanosecond; made by `of_seconds` and its like.
+    """An amount of time with nanosecond precision.
 
-    Prints as ISO 8601, as Java does: `PT1M30S`.
+    Create a duration with a factory method such as `of_seconds`. As in Java, a duration is printed
+    in ISO 8601 format, for example `PT1M30S`.
+
+    Args:
+        nanos: The length in nanoseconds.
     """
 
     __slots__ = ("_nanos",)
@@ -31,48 +35,75 @@ class Duration:
 
     @staticmethod
     def of_days(days: int) -> Duration:
-        """A duration of 24-hour days."""
+        """Return a duration of the specified number of days.
+
+        Args:
+            days: The number of 24-hour days.
+        """
         return Duration(days * 86_400 * _NANOS_PER_SECOND)
 
     @staticmethod
     def of_hours(hours: int) -> Duration:
-        """A duration of hours."""
+        """Return a duration of the specified number of hours.
+
+        Args:
+            hours: The number of hours.
+        """
         return Duration(hours * 3_600 * _NANOS_PER_SECOND)
 
     @staticmethod
     def of_minutes(minutes: int) -> Duration:
-        """A duration of minutes."""
+        """Return a duration of the specified number of minutes.
+
+        Args:
+            minutes: The number of minutes.
+        """
         return Duration(minutes * 60 * _NANOS_PER_SECOND)
 
     @staticmethod
     def of_seconds(seconds: int) -> Duration:
-        """A duration of seconds."""
+        """Return a duration of the specified number of seconds.
+
+        Args:
+            seconds: The number of seconds.
+        """
         return Duration(seconds * _NANOS_PER_SECOND)
 
     @staticmethod
     def of_millis(millis: int) -> Duration:
-        """A duration of milliseconds."""
+        """Return a duration of the specified number of milliseconds.
+
+        Args:
+            millis: The number of milliseconds.
+        """
         return Duration(millis * _NANOS_PER_MILLI)
 
     @staticmethod
     def of_nanos(nanos: int) -> Duration:
-        """A duration of nanoseconds."""
+        """Return a duration of the specified number of nanoseconds.
+
+        Args:
+            nanos: The number of nanoseconds.
+        """
         return Duration(nanos)
 
     def to_millis(self) -> int:
-        """Whole milliseconds, rounded down."""
+        """Return the duration in milliseconds, rounded down."""
         return self._nanos // _NANOS_PER_MILLI
 
     def to_milliseconds(self) -> int:
-        """The same, as `Time` calls it: where one is taken, so is the other."""
+        """Return the duration in milliseconds, rounded down.
+
+        This alias of `to_millis` makes `Duration` interchangeable with `Time`.
+        """
         return self.to_millis()
 
     def to_seconds(self) -> float:
-        """Seconds, with a fraction."""
+        """Return the duration in seconds, including the fractional part."""
         return self._nanos / _NANOS_PER_SECOND
 
     def to_nanos(self) -> int:
-        """Nanoseconds."""
+        """Return the duration in nanoseconds."""
         return self._nanos
 
     def __eq__(self, other: object) -> bool:
@@ -104,7 +135,12 @@ class Duration:
 
 @total_ordering
 class Instant:
-    """A point on the time line: seconds since the epoch, and nanoseconds (0 to 999,999,999)."""
+    """A point in time with nanosecond precision.
+
+    Args:
+        seconds: The number of seconds since the Unix epoch.
+        nanos: The nanoseconds within the second, from 0 to 999,999,999.
+    """
 
     __slots__ = ("nanos", "seconds")
 
@@ -113,12 +149,16 @@ class Instant:
         self.nanos = nanos
 
     def to_epoch_milli(self) -> int:
-        """Milliseconds since the epoch, rounded down."""
+        """Return the number of milliseconds since the Unix epoch, rounded down."""
         return self.seconds * 1_000 + self.nanos // _NANOS_PER_MILLI
 
     @staticmethod
     def of_epoch_milli(epoch_milli: int) -> Instant:
-        """The instant that many milliseconds after the epoch."""
+        """Return the instant for a Unix timestamp in milliseconds.
+
+        Args:
+            epoch_milli: The number of milliseconds since the Unix epoch.
+        """
         seconds, millis = divmod(epoch_milli, 1_000)
         return Instant(seconds, millis * _NANOS_PER_MILLI)
 
@@ -141,7 +181,11 @@ class Instant:
 
 @total_ordering
 class Time:
-    """The length of an interval in milliseconds: windows and time-outs are said in it."""
+    """A time interval with millisecond precision, used for window sizes and timeouts.
+
+    Args:
+        milliseconds: The length in milliseconds. A fractional part is truncated.
+    """
 
     __slots__ = ("_milliseconds",)
 
@@ -150,36 +194,59 @@ class Time:
         self._milliseconds = int(milliseconds)
 
     def to_milliseconds(self) -> int:
-        """Milliseconds."""
+        """Return the length of the interval in milliseconds."""
         return self._milliseconds
 
     def to_millis(self) -> int:
-        """The same, as `Duration` calls it."""
+        """Return the length of the interval in milliseconds.
+
+        This alias of `to_milliseconds` makes `Time` interchangeable with `Duration`.
+        """
         return self._milliseconds
 
     @staticmethod
     def milliseconds(milliseconds: int) -> Time:
-        """An interval of milliseconds."""
+        """Return an interval of the specified number of milliseconds.
+
+        Args:
+            milliseconds: The number of milliseconds.
+        """
         return Time(milliseconds)
 
     @staticmethod
     def seconds(seconds: int) -> Time:
-        """An interval of seconds."""
+        """Return an interval of the specified number of seconds.
+
+        Args:
+            seconds: The number of seconds.
+        """
         return Time(seconds * 1_000)
 
     @staticmethod
     def minutes(minutes: int) -> Time:
-        """An interval of minutes."""
+        """Return an interval of the specified number of minutes.
+
+        Args:
+            minutes: The number of minutes.
+        """
         return Time(minutes * 60_000)
 
     @staticmethod
     def hours(hours: int) -> Time:
-        """An interval of hours."""
+        """Return an interval of the specified number of hours.
+
+        Args:
+            hours: The number of hours.
+        """
         return Time(hours * 3_600_000)
 
     @staticmethod
     def days(days: int) -> Time:
-        """An interval of 24-hour days."""
+        """Return an interval of the specified number of days.
+
+        Args:
+            days: The number of 24-hour days.
+        """
         return Time(days * 86_400_000)
 
     def __eq__(self, other: object) -> bool:

@@ -1,8 +1,8 @@
-"""The types that a program can declare for its records: `Types` and the classes behind it.
+"""Type information for records: the `Types` factory and the `TypeInformation` classes.
 
-A type information is a frozen description; what follows from it - checking and narrowing
-(`records/conversion.py`), Arrow columns (`records/arrow.py`), printing as Java does
-(`common/java_format.py`) - lives elsewhere and finds its way by these classes.
+A `TypeInformation` is only an immutable description. Other modules dispatch on these classes to
+validate and narrow values (`records/conversion.py`), build Arrow columns (`records/arrow.py`) and
+format values as Java does (`common/java_format.py`).
 """
 
 from __future__ import annotations
@@ -24,31 +24,49 @@ _MILLISECOND = datetime.timedelta(milliseconds=1)
 
 
 class TypeInformation:
-    """What is known about a stream's records: the base of all types.
+    """Base class for descriptions of the type of a stream's records.
 
-    The *internal* form of a value is the plain one that travels in a typed format (a date as days
-    since the epoch, say); `to_internal_type` and `from_internal_type` go between it and Python's.
+    Typed formats use a plain *internal* representation of each value. For example, a date is
+    represented as days since the epoch. `to_internal_type` and `from_internal_type` convert between
+    the Python and internal representations.
     """
 
     def get_java_type_info(self) -> TypeInformation:
-        """The type that stands for this one on the other side of a bridge: there is no JVM, so
-        itself. Kept for programs that pass it on."""
+        """Return this object.
+
+        PyFlink returns the corresponding Java type information. flowyarn has no JVM and provides
+        this method for programs that pass the result to other APIs.
+        """
         return self
 
     def need_conversion(self) -> bool:
-        """Whether Python's form of a value differs from its internal form."""
+        """Return whether the Python and internal representations of a value differ."""
         return False
 
     def to_internal_type(self, obj: Any) -> Any:
-        """The internal form of a Python value."""
+        """Convert a Python value to its internal representation.
+
+        Args:
+            obj: A Python value of this type.
+
+        Returns:
+            The internal representation. The default implementation returns `obj` unchanged.
+        """
         return obj
 
     def from_internal_type(self, obj: Any) -> Any:
-        """The Python form of an internal value."""
+        """Convert a value from its internal representation to a Python value.
+
+        Args:
+            obj: The internal representation of a value of this type.
+
+        Returns:
+            The Python value. The default implementation returns `obj` unchanged.
+        """
         return obj
 
     def _identity(self) -> tuple[Any, ...]:
-        """What makes two types of the same class equal."""
+        """Return the values that determine whether two types of the same class are equal."""
         return ()
 
     def __eq__(self, other: object) -> bool:
@@ -61,13 +79,12 @@ class TypeInformation:
         return type(self).__name__
 
     def __getstate__(self) -> dict[str, Any]:
-        # Attributes that begin with `_cached` are derived from the type by others, and are not
-        # pickled.
+        # Do not pickle the `_cached*` attributes, which other modules derive from the type.
         return {k: v for k, v in self.__dict__.items() if not k.startswith("_cached")}
 
 
 class BasicType(Enum):
-    """The basic types; the value is how Flink prints them."""
+    """The basic types. Each value is the name that Flink prints for the type."""
 
     STRING = "String"
     BYTE = "Byte"
@@ -84,7 +101,7 @@ class BasicType(Enum):
 
 
 class BasicTypeInfo(TypeInformation):
-    """A number, a string, a truth value."""
+    """Type information for a basic type, such as a number, a string or a boolean."""
 
     def __init__(self, basic_type: BasicType) -> None:
         self._basic_type = basic_type
@@ -97,67 +114,67 @@ class BasicTypeInfo(TypeInformation):
 
     @staticmethod
     def STRING_TYPE_INFO() -> BasicTypeInfo:
-        """A str."""
+        """Return the type information for strings."""
         return BasicTypeInfo(BasicType.STRING)
 
     @staticmethod
     def BOOLEAN_TYPE_INFO() -> BasicTypeInfo:
-        """A bool."""
+        """Return the type information for booleans."""
         return BasicTypeInfo(BasicType.BOOLEAN)
 
     @staticmethod
     def BYTE_TYPE_INFO() -> BasicTypeInfo:
-        """An int of 8 bits."""
+        """Return the type information for 8-bit signed integers."""
         return BasicTypeInfo(BasicType.BYTE)
 
     @staticmethod
     def SHORT_TYPE_INFO() -> BasicTypeInfo:
-        """An int of 16 bits."""
+        """Return the type information for 16-bit signed integers."""
         return BasicTypeInfo(BasicType.SHORT)
 
     @staticmethod
     def INT_TYPE_INFO() -> BasicTypeInfo:
-        """An int of 32 bits."""
+        """Return the type information for 32-bit signed integers."""
         return BasicTypeInfo(BasicType.INT)
 
     @staticmethod
     def LONG_TYPE_INFO() -> BasicTypeInfo:
-        """An int of 64 bits."""
+        """Return the type information for 64-bit signed integers."""
         return BasicTypeInfo(BasicType.LONG)
 
     @staticmethod
     def FLOAT_TYPE_INFO() -> BasicTypeInfo:
-        """A float of 32 bits."""
+        """Return the type information for 32-bit floating-point numbers."""
         return BasicTypeInfo(BasicType.FLOAT)
 
     @staticmethod
     def DOUBLE_TYPE_INFO() -> BasicTypeInfo:
-        """A float of 64 bits: Python's."""
+        """Return the type information for 64-bit floating-point numbers (Python's `float`)."""
         return BasicTypeInfo(BasicType.DOUBLE)
 
     @staticmethod
     def CHAR_TYPE_INFO() -> BasicTypeInfo:
-        """A str of one character."""
+        """Return the type information for single-character strings."""
         return BasicTypeInfo(BasicType.CHAR)
 
     @staticmethod
     def BIG_INT_TYPE_INFO() -> BasicTypeInfo:
-        """An int of any size."""
+        """Return the type information for arbitrary-precision integers."""
         return BasicTypeInfo(BasicType.BIG_INT)
 
     @staticmethod
     def BIG_DEC_TYPE_INFO() -> BasicTypeInfo:
-        """A decimal.Decimal."""
+        """Return the type information for `decimal.Decimal` values."""
         return BasicTypeInfo(BasicType.BIG_DEC)
 
     @staticmethod
     def INSTANT_TYPE_INFO() -> BasicTypeInfo:
-        """An Instant."""
+        """Return the type information for `Instant` values."""
         return InstantTypeInfo(BasicType.INSTANT)
 
 
 class InstantTypeInfo(BasicTypeInfo):
-    """A point on the time line; internally microseconds since the epoch."""
+    """Type information for `Instant`, represented internally as microseconds since the epoch."""
 
     def __init__(self, basic_type: BasicType = BasicType.INSTANT) -> None:
         super().__init__(basic_type)
@@ -166,7 +183,7 @@ class InstantTypeInfo(BasicTypeInfo):
         return True
 
     def to_internal_type(self, obj: Instant | None) -> int | None:
-        """Microseconds since the epoch, of millisecond resolution as in Flink."""
+        """Return microseconds since the epoch, rounded down to milliseconds as in Flink."""
         return None if obj is None else obj.to_epoch_milli() * 1_000
 
     def from_internal_type(self, obj: int | None) -> Instant | None:
@@ -174,26 +191,26 @@ class InstantTypeInfo(BasicTypeInfo):
 
 
 class SqlTimeTypeInfo(TypeInformation):
-    """Where the types of java.sql are made."""
+    """Factory methods for the types that correspond to the `java.sql` date and time types."""
 
     @staticmethod
     def DATE() -> DateTypeInfo:
-        """A datetime.date."""
+        """Return the type information for `datetime.date` values."""
         return DateTypeInfo()
 
     @staticmethod
     def TIME() -> TimeTypeInfo:
-        """A datetime.time."""
+        """Return the type information for `datetime.time` values."""
         return TimeTypeInfo()
 
     @staticmethod
     def TIMESTAMP() -> TimestampTypeInfo:
-        """A datetime.datetime without time zone."""
+        """Return the type information for `datetime.datetime` values without a time zone."""
         return TimestampTypeInfo()
 
 
 class _ArrayTypeInfo(TypeInformation):
-    """An array: a list in Python; PRIMITIVE_ARRAY(BYTE) is bytes."""
+    """Base class for array types. Values are lists, or bytes for `PRIMITIVE_ARRAY(BYTE)`."""
 
     def __init__(self, element_type: TypeInformation) -> None:
         self._element_type = element_type
@@ -206,7 +223,7 @@ class _ArrayTypeInfo(TypeInformation):
 
 
 class PrimitiveArrayTypeInfo(_ArrayTypeInfo):
-    """An array of a basic type that Java has unboxed: no element is None."""
+    """Type information for arrays of a Java primitive type. Elements cannot be None."""
 
     _ELEMENTS = frozenset({"BOOLEAN", "BYTE", "SHORT", "INT", "LONG", "FLOAT", "DOUBLE", "CHAR"})
 
@@ -216,7 +233,7 @@ class PrimitiveArrayTypeInfo(_ArrayTypeInfo):
 
 
 class BasicArrayTypeInfo(_ArrayTypeInfo):
-    """An array of a basic type; elements may be None."""
+    """Type information for arrays of a basic type. Elements can be None."""
 
     _ELEMENTS = PrimitiveArrayTypeInfo._ELEMENTS | {"STRING"}
 
@@ -226,7 +243,7 @@ class BasicArrayTypeInfo(_ArrayTypeInfo):
 
 
 class ObjectArrayTypeInfo(_ArrayTypeInfo):
-    """An array of any other type."""
+    """Type information for arrays of any element type."""
 
 
 def _check_element(element_type: TypeInformation, allowed: frozenset[str], kind: str) -> None:
@@ -236,11 +253,11 @@ def _check_element(element_type: TypeInformation, allowed: frozenset[str], kind:
 
 
 class PickledBytesTypeInfo(TypeInformation):
-    """Any Python object: nothing is known, nothing is checked."""
+    """Type information for arbitrary Python objects, which are not validated."""
 
     @staticmethod
     def PICKLED_BYTE_ARRAY_TYPE_INFO() -> PickledBytesTypeInfo:
-        """Any Python object."""
+        """Return the type information for arbitrary Python objects."""
         return PickledBytesTypeInfo()
 
     def __repr__(self) -> str:
@@ -248,9 +265,10 @@ class PickledBytesTypeInfo(TypeInformation):
 
 
 class RowTypeInfo(TypeInformation):
-    """A Row of typed fields. Without names they are called f0, f1, ...
+    """Type information for `Row` values. The field names default to `f0`, `f1` and so on.
 
-    Two row types are equal when their field types are, whatever the names, as in Flink.
+    As in Flink, two row types are equal if their field types are equal, regardless of the field
+    names.
     """
 
     def __init__(
@@ -266,27 +284,27 @@ class RowTypeInfo(TypeInformation):
 
     @property
     def named(self) -> bool:
-        """Whether the names were given, not made up."""
+        """Whether the field names were specified explicitly instead of generated."""
         return self._field_names is not None
 
     def get_field_names(self) -> list[str]:
-        """The names of the fields, in order."""
+        """Return the field names in order."""
         return self._field_names or [f"f{i}" for i in range(len(self._field_types))]
 
     def get_field_index(self, field_name: str) -> int:
-        """The position of a field; -1 where there is none of that name."""
+        """Return the position of a field, or -1 if no field has that name."""
         names = self.get_field_names()
         return names.index(field_name) if field_name in names else -1
 
     def get_field_types(self) -> list[TypeInformation]:
-        """The types of the fields, in order."""
+        """Return the field types in order."""
         return self._field_types
 
     def need_conversion(self) -> bool:
         return True
 
     def to_internal_type(self, obj: Any) -> tuple[Any, ...] | None:
-        """(row kind's number, field, ...), from a Row, dict, tuple, list or object."""
+        """Convert a `Row`, dict, tuple, list or object to `(row_kind.value, *field_values)`."""
         if obj is None:
             return None
         values = field_values(obj, self.get_field_names())
@@ -304,28 +322,28 @@ class RowTypeInfo(TypeInformation):
         if self._field_names is None:
             return f"RowTypeInfo({', '.join(map(str, self._field_types))})"
         pairs = zip(self._field_names, self._field_types, strict=True)
-        return f"RowTypeInfo({', '.join(f'{name}: {one}' for name, one in pairs)})"
+        return f"RowTypeInfo({', '.join(f'{name}: {field_type}' for name, field_type in pairs)})"
 
 
 class TupleTypeInfo(TypeInformation):
-    """A tuple of typed fields."""
+    """Type information for tuples with typed fields."""
 
     def __init__(self, field_types: Sequence[TypeInformation]) -> None:
         self._field_types = list(field_types)
 
     def get_field_names(self) -> list[str]:
-        """f0, f1, ...: the names by which Flink calls the fields of a tuple."""
+        """Return Flink's names for the tuple's fields: `f0`, `f1` and so on."""
         return [f"f{i}" for i in range(len(self._field_types))]
 
     def get_field_types(self) -> list[TypeInformation]:
-        """The types of the fields, in order."""
+        """Return the field types in order."""
         return self._field_types
 
     def need_conversion(self) -> bool:
         return True
 
     def to_internal_type(self, obj: Any) -> tuple[Any, ...] | None:
-        """The internal forms of a tuple's, list's or Row's fields."""
+        """Convert a tuple, list or `Row` to a tuple of internal field values."""
         if obj is None:
             return None
         if not isinstance(obj, tuple | list | Row):
@@ -344,10 +362,10 @@ class TupleTypeInfo(TypeInformation):
 
 
 def field_values(obj: Any, names: Sequence[str]) -> Sequence[Any]:
-    """The values of a record's fields: by name where it has names, else by position.
+    """Return a record's field values, by name if it has field names and otherwise by position.
 
     Raises:
-        ValueError: it is nothing that has fields, or lacks one.
+        ValueError: If `obj` has no fields, or is a `Row` that lacks a requested field.
     """
     if isinstance(obj, Row):
         return obj.get_fields_by_names(names)
@@ -367,7 +385,7 @@ def _fields_from_internal(types: Sequence[TypeInformation], obj: Any) -> Any:
 
 
 class DateTypeInfo(TypeInformation):
-    """A day; internally days since the epoch."""
+    """Type information for dates, represented internally as days since the epoch."""
 
     EPOCH_ORDINAL = _EPOCH_ORDINAL
 
@@ -385,7 +403,7 @@ class DateTypeInfo(TypeInformation):
 
 
 class TimeTypeInfo(TypeInformation):
-    """A time of day; internally microseconds since midnight."""
+    """Type information for times, represented internally as microseconds since midnight."""
 
     EPOCH_ORDINAL = 0
 
@@ -393,7 +411,7 @@ class TimeTypeInfo(TypeInformation):
         return True
 
     def to_internal_type(self, t: datetime.time | None) -> int | None:
-        """Microseconds since midnight; a time with zone is taken to UTC."""
+        """Return microseconds since midnight. A time with a time zone is converted to UTC."""
         if t is None:
             return None
         micros = ((t.hour * 60 + t.minute) * 60 + t.second) * 1_000_000 + t.microsecond
@@ -413,10 +431,11 @@ class TimeTypeInfo(TypeInformation):
 
 
 class TimestampTypeInfo(TypeInformation):
-    """Day and time without zone; internally microseconds since the epoch.
+    """Type information for timestamps without a time zone.
 
-    The machine's time zone plays no part: a datetime without zone is read as UTC, so that what one
-    worker writes another reads the same.
+    Values are represented internally as microseconds since the epoch. A naive datetime is
+    interpreted as UTC, regardless of the machine's time zone, so that all workers read the same
+    value.
     """
 
     def need_conversion(self) -> bool:
@@ -438,7 +457,10 @@ class TimestampTypeInfo(TypeInformation):
 
 
 class TimeIntervalTypeInfo(TypeInformation):
-    """A datetime.timedelta; internally milliseconds, the resolution that Flink's intervals have."""
+    """Type information for `datetime.timedelta` values.
+
+    Values are represented internally as milliseconds, the resolution of Flink's intervals.
+    """
 
     def need_conversion(self) -> bool:
         return True
@@ -454,7 +476,7 @@ class TimeIntervalTypeInfo(TypeInformation):
 
 
 class ListTypeInfo(TypeInformation):
-    """A list of one type of elements."""
+    """Type information for lists whose elements all have the same type."""
 
     def __init__(self, element_type: TypeInformation) -> None:
         self.elem_type = element_type
@@ -467,7 +489,7 @@ class ListTypeInfo(TypeInformation):
 
 
 class MapTypeInfo(TypeInformation):
-    """A dict of one type of keys and one of values."""
+    """Type information for dicts with one key type and one value type."""
 
     def __init__(self, key_type_info: TypeInformation, value_type_info: TypeInformation) -> None:
         self._key_type_info = key_type_info
@@ -481,10 +503,10 @@ class MapTypeInfo(TypeInformation):
 
 
 class LocalTimeTypeInfo(TypeInformation):
-    """The types of java.time without zone: date, time of day, both."""
+    """Type information for the `java.time` date and time types without a time zone."""
 
     class TimeType(Enum):
-        """Which of them."""
+        """The local time types: date, time of day, or date and time."""
 
         LOCAL_DATE = 0
         LOCAL_TIME = 1
@@ -501,7 +523,7 @@ class LocalTimeTypeInfo(TypeInformation):
 
 
 class ExternalTypeInfo(TypeInformation):
-    """A type as the Table API sees it from outside; here the same as the one it wraps."""
+    """Type information for an external Table API type, treated like the type that it wraps."""
 
     def __init__(self, type_info: TypeInformation) -> None:
         self._type_info = type_info
@@ -514,10 +536,12 @@ class ExternalTypeInfo(TypeInformation):
 
 
 class Types:
-    """Where programs get their types from.
+    """Factory methods for the type information of all supported types.
 
-    >>> Types.ROW_NAMED(["word", "count"], [Types.STRING(), Types.LONG()])
-    RowTypeInfo(word: String, count: Long)
+    Example:
+        >>> from flowyarn.common import Types
+        >>> Types.ROW_NAMED(["word", "count"], [Types.STRING(), Types.LONG()])
+        RowTypeInfo(word: String, count: Long)
     """
 
     STRING = BasicTypeInfo.STRING_TYPE_INFO
@@ -539,47 +563,96 @@ class Types:
 
     @staticmethod
     def ROW(field_types: Sequence[TypeInformation]) -> RowTypeInfo:
-        """A Row whose fields are called f0, f1, ..."""
+        """Return the type information for rows whose fields are named `f0`, `f1` and so on.
+
+        Args:
+            field_types: The field types, in order.
+        """
         return RowTypeInfo(field_types)
 
     @staticmethod
     def ROW_NAMED(
         field_names: Sequence[str], field_types: Sequence[TypeInformation]
     ) -> RowTypeInfo:
-        """A Row with named fields."""
+        """Return the type information for rows with named fields.
+
+        Args:
+            field_names: The field names, in order.
+            field_types: The field types, in the same order.
+
+        Raises:
+            ValueError: If the number of names differs from the number of types.
+        """
         return RowTypeInfo(field_types, field_names)
 
     @staticmethod
     def TUPLE(field_types: Sequence[TypeInformation]) -> TupleTypeInfo:
-        """A tuple."""
+        """Return the type information for tuples.
+
+        Args:
+            field_types: The field types, in order.
+        """
         return TupleTypeInfo(field_types)
 
     @staticmethod
     def PRIMITIVE_ARRAY(element_type: TypeInformation) -> PrimitiveArrayTypeInfo:
-        """A list of basic values without None; of BYTE: bytes."""
+        """Return the type information for arrays of a primitive type.
+
+        Values are lists that cannot contain None. An array of `BYTE` is represented as `bytes`.
+
+        Args:
+            element_type: The element type, which must be `BOOLEAN`, `BYTE`, `SHORT`, `INT`, `LONG`,
+                `FLOAT`, `DOUBLE` or `CHAR`.
+
+        Raises:
+            TypeError: If `element_type` is not a primitive type.
+        """
         return PrimitiveArrayTypeInfo(element_type)
 
     @staticmethod
     def BASIC_ARRAY(element_type: TypeInformation) -> BasicArrayTypeInfo:
-        """A list of basic values or strings."""
+        """Return the type information for arrays of a primitive type or of strings.
+
+        Values are lists that can contain None.
+
+        Args:
+            element_type: The element type, which must be `STRING` or a type that `PRIMITIVE_ARRAY`
+                accepts.
+
+        Raises:
+            TypeError: If `element_type` is not supported.
+        """
         return BasicArrayTypeInfo(element_type)
 
     @staticmethod
     def OBJECT_ARRAY(element_type: TypeInformation) -> ObjectArrayTypeInfo:
-        """A list of anything typed."""
+        """Return the type information for arrays of any element type. Values are lists.
+
+        Args:
+            element_type: The type of the elements.
+        """
         return ObjectArrayTypeInfo(element_type)
 
     @staticmethod
     def MAP(key_type_info: TypeInformation, value_type_info: TypeInformation) -> MapTypeInfo:
-        """A dict."""
+        """Return the type information for dicts.
+
+        Args:
+            key_type_info: The type of the keys.
+            value_type_info: The type of the values.
+        """
         return MapTypeInfo(key_type_info, value_type_info)
 
     @staticmethod
     def LIST(element_type_info: TypeInformation) -> ListTypeInfo:
-        """A list."""
+        """Return the type information for lists.
+
+        Args:
+            element_type_info: The type of the elements.
+        """
         return ListTypeInfo(element_type_info)
 
 
 def _from_java_type(j_type_info: TypeInformation) -> TypeInformation:
-    """The type behind `get_java_type_info`: itself. Programs written for PyFlink import this."""
+    """Return `j_type_info` unchanged. PyFlink programs use this to undo `get_java_type_info`."""
     return j_type_info

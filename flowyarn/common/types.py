@@ -1,4 +1,4 @@
-"""`Row`, the record with named fields, and the kind of change that a row stands for."""
+"""The `Row` record type and its `RowKind`."""
 
 from __future__ import annotations
 
@@ -12,7 +12,14 @@ __all__ = ["Row", "RowKind"]
 
 
 class RowKind(Enum):
-    """What a row does to the table that its stream describes."""
+    """The type of change that a row represents in a changelog.
+
+    Attributes:
+        INSERT: Inserts the row.
+        UPDATE_BEFORE: Retracts the previous content of an updated row.
+        UPDATE_AFTER: Adds the new content of an updated row.
+        DELETE: Deletes the row.
+    """
 
     INSERT = 0
     UPDATE_BEFORE = 1
@@ -21,7 +28,7 @@ class RowKind(Enum):
 
     @property
     def short_string(self) -> str:
-        """The two signs by which Flink prints the kind: `+I`, `-U`, `+U`, `-D`."""
+        """Flink's abbreviation for the row kind: `+I`, `-U`, `+U` or `-D`."""
         return _SHORT[self.value]
 
 
@@ -31,7 +38,7 @@ _INSERT = RowKind.INSERT
 if TYPE_CHECKING or kernel is None:
 
     class RowFields:
-        """What a `Row` is beneath its methods; `native/kernel.pyx` has the same, compiled."""
+        """Storage and field access for `Row`. `native/kernel.pyx` has a compiled equivalent."""
 
         __slots__ = ("_fields", "_row_kind", "_values")
 
@@ -51,7 +58,7 @@ if TYPE_CHECKING or kernel is None:
             self._row_kind = _INSERT
 
         def __getitem__(self, item: int | slice | str) -> Any:
-            try:  # most items are positions, and a check would slow each access down
+            try:  # most lookups are by position, and a type check would slow them down
                 return self._values[item]  # type: ignore[index]
             except TypeError:
                 if not isinstance(item, str):
@@ -79,45 +86,64 @@ if TYPE_CHECKING or kernel is None:
 else:
     RowFields = kernel.RowFields
 
-#: Makes a row without values: `BARE_ROW(Row)`.
+#: Creates an uninitialized row when called as `BARE_ROW(Row)`.
 BARE_ROW: Final[Callable[[type[Any]], Any]] = RowFields.__new__
 
 
 class Row(RowFields):
-    """A record whose fields are reached by position, by name or as attributes.
+    """A record whose fields can be accessed by position, by name or as attributes.
 
+    Assign to a field with `row[0] = ...` or `row["name"] = ...`. Fields cannot be assigned as
+    attributes.
+
+    Args:
+        *args: The field values of a row without field names.
+        **kwargs: The field names and values of a row with named fields.
+
+    Raises:
+        ValueError: If both positional and named values are passed.
+
+    Example:
+        >>> from flowyarn.common import Row
         >>> row = Row(name="Alice", age=11)
         >>> row["name"], row.age, row[0]
         ('Alice', 11, 'Alice')
         >>> Row("Alice", 11)
         <Row('Alice', 11)>
 
-    A row of names is called to make rows with those names:
+        Call a row of field names to create rows with those names:
 
         >>> Person = Row("name", "age")
         >>> Person("Alice", 11)
         Row(name='Alice', age=11)
-
-    Fields are assigned by `row[0] = ...` or `row["name"] = ...`, not as attributes.
-
-    Raises:
-        ValueError: both positional and named values were given.
     """
 
     __slots__ = ()
 
     @staticmethod
     def of_kind(row_kind: RowKind, *args: Any, **kwargs: Any) -> Row:
-        """A row of that kind; values as in the constructor."""
+        """Return a new row with the specified row kind.
+
+        Args:
+            row_kind: The row kind.
+            *args: The field values of a row without field names.
+            **kwargs: The field names and values of a row with named fields.
+
+        Raises:
+            ValueError: If both positional and named values are passed.
+        """
         row = Row(*args, **kwargs)
         row._row_kind = row_kind
         return row
 
     def as_dict(self, recursive: bool = False) -> dict[str, Any]:
-        """Names and values; with `recursive`, rows inside it (in lists and dicts too) likewise.
+        """Return a dict that maps the field names to their values.
+
+        Args:
+            recursive: Whether to also convert nested rows, including rows inside lists and dicts.
 
         Raises:
-            TypeError: the row has no names.
+            TypeError: If a row to be converted has no field names.
         """
         if self._fields is None:
             raise TypeError("a Row without field names cannot become a dict")
@@ -126,22 +152,33 @@ class Row(RowFields):
         return {n: _plain(v) for n, v in zip(self._fields, self._values, strict=False)}
 
     def get_row_kind(self) -> RowKind:
-        """The kind of change; INSERT unless said otherwise."""
+        """Return the row kind, which is `RowKind.INSERT` by default."""
         return self._row_kind
 
     def set_row_kind(self, row_kind: RowKind) -> None:
-        """Change the kind."""
+        """Set the row kind.
+
+        Args:
+            row_kind: The new row kind.
+        """
         self._row_kind = row_kind
 
     def set_field_names(self, field_names: Sequence[str]) -> None:
-        """Name the fields, in order."""
+        """Set the field names.
+
+        Args:
+            field_names: The names, in field order.
+        """
         self._fields = list(field_names)
 
     def get_fields_by_names(self, names: Sequence[str]) -> list[Any]:
-        """The values of those fields, in that order; all values where the row has no names.
+        """Return the values of the named fields, or all values if the row has no field names.
+
+        Args:
+            names: The field names, in the order in which to return the values.
 
         Raises:
-            ValueError: the row has no field of such a name.
+            ValueError: If the row has field names and a requested name is not among them.
         """
         fields = self._fields
         if fields is None or list(names) == fields:
@@ -152,7 +189,7 @@ class Row(RowFields):
         return [self._values[fields.index(name)] for name in names]
 
     def __call__(self, *args: Any) -> Row:
-        """A row of these values whose names are this row's values."""
+        """Create a row from `args`, using this row's values as the field names."""
         if len(args) > len(self._values):
             raise ValueError(f"{self!r} names {len(self)} fields, but {len(args)} values came")
         return _create_row(self._values, args, self._row_kind)
@@ -189,7 +226,10 @@ class Row(RowFields):
         return f"Row({', '.join(f'{name}={value!r}' for name, value in pairs)})"
 
     def __eq__(self, other: object) -> bool:
-        """Same kind, same names (in any order) with equal values; or no names and equal values."""
+        """Compare row kinds and values, matching named fields by name in any order.
+
+        A row with field names never equals a row without field names.
+        """
         if not isinstance(other, Row) or type(self) is not type(other):
             return False
         if self._row_kind is not other._row_kind:
@@ -215,9 +255,9 @@ def _plain(value: Any) -> Any:
     if isinstance(value, Row):
         return value.as_dict(True)
     if isinstance(value, list):
-        return [_plain(one) for one in value]
+        return [_plain(element) for element in value]
     if isinstance(value, dict):
-        return {key: _plain(one) for key, one in value.items()}
+        return {key: _plain(element) for key, element in value.items()}
     return value
 
 
@@ -227,7 +267,9 @@ def _create_row(
     row_kind: RowKind = _INSERT,
     kind: type[Row] = Row,
 ) -> Row:
-    """A row of those names and values. Unpickling comes here: the signature is part of our wire."""
+    """Create a row. Pickled rows call this function, so its signature is part of the wire
+    format.
+    """
     row: Row = BARE_ROW(kind)
     row._fields = None if fields is None else list(fields)
     row._values = list(values)
@@ -236,9 +278,10 @@ def _create_row(
 
 
 def row_maker(field_names: Sequence[str] | None) -> Callable[[Iterable[Sequence[Any]]], list[Row]]:
-    """A function that makes many rows with these names at once, from sequences of values.
+    """Return a function that creates a list of rows from sequences of field values.
 
-    The rows share one list of names, which `set_field_names` replaces and nothing changes.
+    The rows share one list of field names. This is safe because the list is never mutated;
+    `set_field_names` replaces it.
     """
     names = None if field_names is None else list(field_names)
 
@@ -246,9 +289,9 @@ def row_maker(field_names: Sequence[str] | None) -> Callable[[Iterable[Sequence[
 
 
 class RowBlock:
-    """Rows with the same names, for the wire: unpickled it *is* the list of rows.
+    """The wire format for rows with the same field names. Unpickles as a list of rows.
 
-    Pickling rows one by one costs a Python call each; a block is one object for all of them.
+    Pickling rows individually costs one Python call per row, whereas a block needs only one call.
     """
 
     __slots__ = ("_names", "_values")
@@ -262,10 +305,10 @@ class RowBlock:
 
 
 def _rows_of_block(names: list[str] | None, values: Iterable[list[Any]]) -> list[Row]:
-    """Rows that share a list of names. Unpickling comes here, too."""
+    """Create rows that share a list of field names. Also used to unpickle a `RowBlock`."""
     if kernel is not None:
-        made: list[Row] = kernel.rows_of(names, values)
-        return made
+        native_rows: list[Row] = kernel.rows_of(names, values)
+        return native_rows
     rows: list[Row] = []
     for value in values:
         row: Row = BARE_ROW(Row)
@@ -277,7 +320,11 @@ def _rows_of_block(names: list[str] | None, values: Iterable[list[Any]]) -> list
 
 
 def packed(records: list[Any]) -> list[Any] | RowBlock:
-    """Records as they are best pickled: a RowBlock where all are inserted Rows of one shape."""
+    """Pack records into a `RowBlock` for faster pickling, if possible.
+
+    Return `records` unchanged unless all are `Row` objects with row kind INSERT and the same field
+    names.
+    """
     if not records or type(records[0]) is not Row:
         return records
     names = records[0]._fields

@@ -1,4 +1,4 @@
-"""Durations and sizes of memory as configuration writes them: `10 s`, `1 min`, `1600m`, `64 mb`."""
+"""Parsing and formatting of configuration values: durations, memory sizes and ports."""
 
 from __future__ import annotations
 
@@ -31,10 +31,10 @@ _MEMORY_UNITS: Final = (
 
 
 def parse_duration(text: str) -> Duration:
-    """A duration from text such as `10 s`; a number alone means milliseconds.
+    """Parse a duration such as `10 s`. A number without a unit is in milliseconds.
 
     Raises:
-        ValueError: it is no such text.
+        ValueError: If `text` is not a valid duration.
     """
     number, unit = _split(text, "a duration", "10 s, 500 ms or 1 min")
     if not unit:
@@ -46,7 +46,7 @@ def parse_duration(text: str) -> Duration:
 
 
 def format_duration(duration: Duration) -> str:
-    """The duration in its largest whole unit: `90 s`, `1 h`, `0 ms`."""
+    """Format a duration in the largest unit that divides it evenly: `90 s`, `1 h`, `0 ms`."""
     total = duration.to_nanos()
     if total == 0:
         return "0 ms"
@@ -55,10 +55,12 @@ def format_duration(duration: Duration) -> str:
 
 
 def parse_memory_size(text: str) -> int:
-    """Bytes from text such as `1600m` or `64 mb`; a number alone means bytes.
+    """Parse a memory size such as `1600m` or `64 mb` and return the number of bytes.
+
+    A number without a unit is in bytes.
 
     Raises:
-        ValueError: it is no such text.
+        ValueError: If `text` is not a valid memory size.
     """
     number, unit = _split(text, "a size of memory", "1600m, 64 mb or 1 gb")
     if not unit:
@@ -70,7 +72,7 @@ def parse_memory_size(text: str) -> int:
 
 
 def format_memory_size(size: int) -> str:
-    """The size in its largest whole unit: `1536 mb`, `1 gb`, `20 bytes`."""
+    """Format a byte count in the largest unit that divides it evenly: `1536 mb`, `20 bytes`."""
     unit, spellings = next(
         pair for pair in _MEMORY_UNITS if size and size % pair[0] == 0 or pair[0] == 1
     )
@@ -85,10 +87,10 @@ def _split(text: str, what: str, examples: str) -> tuple[int, str]:
 
 
 def parse_ports(text: str) -> list[int]:
-    """Return the ports of a list such as `50100-50200,9000`.
+    """Parse a comma-separated list of ports and port ranges, such as `50100-50200,9000`.
 
     Raises:
-        ValueError: If it is not such a list.
+        ValueError: If `text` contains an invalid port or range.
     """
     ports: list[int] = []
     for part in text.split(","):

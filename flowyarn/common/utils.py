@@ -1,4 +1,4 @@
-"""What programs written for PyFlink import from here."""
+"""Compatibility utilities for programs written for PyFlink."""
 
 from __future__ import annotations
 
@@ -6,15 +6,15 @@ from typing import Any
 
 
 class JavaObjectWrapper:
-    """An object that stands for another. There is no JVM: what it wraps is Python's.
+    """A wrapper for compatibility with PyFlink. Without a JVM, it wraps a Python object.
 
     Args:
-        j_object: what is wrapped.
+        j_object: The object to wrap.
     """
 
     def __init__(self, j_object: Any) -> None:
         self._j_object = j_object
 
     def get_java_object(self) -> Any:
-        """What is wrapped."""
+        """Return the wrapped object."""
         return self._j_object

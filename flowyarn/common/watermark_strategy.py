@@ -1,7 +1,7 @@
-"""How a stream gets event time: where timestamps come from, and when watermarks are sent.
+"""Timestamp assignment and watermark generation for event time.
 
-A `WatermarkStrategy` is configuration: immutable, shipped to the tasks. There it builds what runs:
-one `WatermarkGenerator` a subtask (or a split), from `create_watermark_generator()`.
+A `WatermarkStrategy` is immutable configuration that is shipped to the tasks. Each task calls
+`create_watermark_generator()` to create one `WatermarkGenerator` per subtask or split.
 """
 
 from __future__ import annotations
@@ -30,50 +30,73 @@ __all__ = [
 
 
 class TimestampAssigner(ABC):
-    """Says when a record happened."""
+    """Assigns event-time timestamps to records."""
 
     @abstractmethod
     def extract_timestamp(self, value: Any, record_timestamp: int) -> int:
-        """The record's event time in ms since the epoch. Called once a record, in order.
+        """Return the event time of a record, in milliseconds since the epoch.
+
+        This method is called once per record, in order.
 
         Args:
-            value: the record.
-            record_timestamp: the timestamp it has already (from its source, say), or
-                -2**63 where it has none.
+            value: The record.
+            record_timestamp: The record's current timestamp in milliseconds, for example from its
+                source, or -2**63 if it has none.
         """
 
 
 class WatermarkOutput(Protocol):
-    """Where a generator sends what it has to say."""
+    """The output to which a `WatermarkGenerator` emits watermarks and reports idleness."""
 
     def emit_watermark(self, timestamp_ms: int) -> None:
-        """No record older than that (or as old) will come. One that goes back is ignored."""
+        """Emit a watermark, declaring that no record at or before this time will follow.
+
+        A watermark that is lower than the previous watermark is ignored.
+
+        Args:
+            timestamp_ms: The watermark, in milliseconds since the epoch.
+        """
         ...
 
     def mark_idle(self) -> None:
-        """Nothing will come for now: do not wait for this input. The next watermark ends it."""
+        """Mark this input as idle, so that downstream operators do not wait for it.
+
+        The next watermark makes the input active again.
+        """
         ...
 
     def mark_active(self) -> None:
-        """Wait for this input again."""
+        """Mark this input as active, so that downstream operators wait for it again."""
         ...
 
 
 class WatermarkGenerator(ABC):
-    """Decides when a watermark is sent. One instance sees one subtask's (or split's) records."""
+    """Generates watermarks for the records of a single subtask or split."""
 
     @abstractmethod
     def on_event(self, event: Any, event_timestamp: int, output: WatermarkOutput) -> None:
-        """A record passed. Called once a record, after its timestamp was assigned: remember what
-        is needed, or emit at once (a punctuated generator)."""
+        """Observe a record after its timestamp has been assigned.
+
+        This method is called once per record. It can track timestamps for `on_periodic_emit`, or
+        emit a watermark immediately (a punctuated generator).
+
+        Args:
+            event: The record.
+            event_timestamp: The record's timestamp, in milliseconds since the epoch.
+            output: The output to emit watermarks to.
+        """
 
     @abstractmethod
     def on_periodic_emit(self, output: WatermarkOutput) -> None:
-        """Called every `pipeline.auto-watermark-interval`: emit, or do nothing."""
+        """Emit a watermark if appropriate. Called every `pipeline.auto-watermark-interval`.
+
+        Args:
+            output: The output to emit watermarks to.
+        """
 
 
 class BoundedOutOfOrdernessGenerator(WatermarkGenerator):
-    """Watermarks that trail the greatest timestamp by a fixed time."""
+    """Generates watermarks that trail the highest timestamp by a fixed delay."""
 
     def __init__(self, max_out_of_orderness_ms: int) -> None:
         self.max_out_of_orderness_ms = max_out_of_orderness_ms
@@ -84,26 +107,27 @@ class BoundedOutOfOrdernessGenerator(WatermarkGenerator):
             self.max_timestamp_ms = event_timestamp
 
     def on_periodic_emit(self, output: WatermarkOutput) -> None:
-        """Say how far it has come. (Records with the greatest timestamp may still follow.)"""
+        """Emit the watermark, 1 ms lower because records with an equal timestamp may follow."""
         output.emit_watermark(self.max_timestamp_ms - self.max_out_of_orderness_ms - 1)
 
 
 class NoWatermarksGenerator(WatermarkGenerator):
-    """Never sends one."""
+    """A generator that never emits watermarks."""
 
     def on_event(self, event: Any, event_timestamp: int, output: WatermarkOutput) -> None:
-        """Nothing."""
+        """Do nothing."""
 
     def on_periodic_emit(self, output: WatermarkOutput) -> None:
-        """Nothing."""
+        """Do nothing."""
 
 
 class BatchTimestampExtractor(ABC):
-    """Says which times watermarks follow, for a whole batch at once: what queries have.
+    """Extracts the times that drive watermarks from a whole batch. Used by table queries.
 
     Attributes:
-        fields: the positions of the fields that it reads.
-        functions: functions of the user's that it calls; they are opened before the first batch.
+        fields: The positions of the fields that the extractor reads.
+        functions: The user-defined functions that the extractor calls. They are opened before the
+            first batch.
     """
 
     fields: frozenset[int]
@@ -111,17 +135,17 @@ class BatchTimestampExtractor(ABC):
 
     @abstractmethod
     def of(self, batch: RecordBatch) -> array[int]:
-        """A time for each record, in ms since the epoch; NO_TIMESTAMP where it has none."""
+        """Return each record's time in ms since the epoch, or `NO_TIMESTAMP` if it has none."""
 
 
 @dataclass(frozen=True)
 class WatermarkAlignment:
-    """Sources of a group that are ahead of the others wait for them.
+    """Watermark alignment settings: sources that are ahead wait for the rest of their group.
 
     Attributes:
-        group: the name that the sources share.
-        max_drift_ms: how far one may be ahead.
-        update_interval_ms: how often they compare.
+        group: The name of the group of sources.
+        max_drift_ms: The maximum time by which a source may be ahead, in milliseconds.
+        update_interval_ms: The interval between watermark comparisons, in milliseconds.
     """
 
     group: str
@@ -130,18 +154,28 @@ class WatermarkAlignment:
 
 
 class WatermarkStrategy:
-    """Where timestamps come from and when watermarks are sent. Immutable: `with_...` copies.
+    """Defines how timestamps are assigned and watermarks are generated.
+
+    Create a strategy with a static method such as `for_bounded_out_of_orderness`. Strategies are
+    immutable, so the `with_*` methods return copies.
+
+    Args:
+        generator_supplier: A callable that returns a new `WatermarkGenerator`.
+        max_out_of_orderness_ms: The bound of a built-in strategy in milliseconds, or None.
 
     Attributes:
-        timestamp_assigner: or None: records keep the timestamps they have.
-        taken_field: the field that the assigner takes, if it does nothing else: where records are
-            columns, it need not be called.
-        max_out_of_orderness_ms: of the built-in strategies (0 for ascending timestamps); None for
-            a generator of the user's, and for none. Lets an operator work on whole columns.
-        idle_timeout_ms: an input without records for so long counts as idle; None never.
-        alignment: or None.
-        batch_times: what watermarks follow, if not the records' timestamps.
-        each_record: a watermark stands behind each record that brings time forward; needs
+        timestamp_assigner: The assigner, or None if records keep their existing timestamps.
+        taken_field: The field that the assigner returns, if it only reads a field. The assigner
+            then does not have to be called for columnar records.
+        max_out_of_orderness_ms: The bound of a built-in strategy (0 for ascending timestamps),
+            which lets operators vectorize watermark generation. None for a custom generator and for
+            `no_watermarks()`.
+        idle_timeout_ms: The time without records after which an input is idle. None disables
+            idleness detection.
+        alignment: The watermark alignment settings, or None.
+        batch_times: The extractor of the times that drive watermarks, or None to use the records'
+            timestamps.
+        each_record: Whether a watermark follows every record that advances event time. Requires
             `max_out_of_orderness_ms`.
     """
 
@@ -161,15 +195,39 @@ class WatermarkStrategy:
 
     @staticmethod
     def for_monotonous_timestamps() -> WatermarkStrategy:
-        """Timestamps ascend: the watermark follows the last one closely."""
+        """Create a strategy for ascending timestamps.
+
+        Returns:
+            A strategy whose watermark trails the highest timestamp by 1 ms.
+
+        Example:
+            >>> from flowyarn.common import WatermarkStrategy
+            >>> strategy = WatermarkStrategy.for_monotonous_timestamps()
+            >>> strategy.max_out_of_orderness_ms
+            0
+        """
         return WatermarkStrategy.for_bounded_out_of_orderness(Duration.of_millis(0))
 
     @staticmethod
     def for_bounded_out_of_orderness(max_out_of_orderness: Duration) -> WatermarkStrategy:
-        """Records come at most so much later than a younger one.
+        """Create a strategy for records that are out of order by a bounded amount of time.
+
+        Args:
+            max_out_of_orderness: The maximum time by which a record's timestamp may lag behind the
+                highest timestamp seen so far.
+
+        Returns:
+            A strategy whose watermark trails the highest timestamp by the bound plus 1 ms.
 
         Raises:
-            ValueError: the bound is negative.
+            ValueError: If `max_out_of_orderness` is negative.
+
+        Example:
+            >>> from flowyarn.common import Duration, WatermarkStrategy
+            >>> bound = Duration.of_seconds(5)
+            >>> strategy = WatermarkStrategy.for_bounded_out_of_orderness(bound)
+            >>> strategy.max_out_of_orderness_ms
+            5000
         """
         bound_ms = max_out_of_orderness.to_millis()
         if bound_ms < 0:
@@ -178,35 +236,89 @@ class WatermarkStrategy:
 
     @staticmethod
     def no_watermarks() -> WatermarkStrategy:
-        """None are sent: for jobs that go by processing time."""
+        """Return a strategy that generates no watermarks, for jobs that use processing time.
+
+        Example:
+            >>> from flowyarn.common import WatermarkStrategy
+            >>> WatermarkStrategy.no_watermarks().makes_watermarks
+            False
+        """
         return WatermarkStrategy(NoWatermarksGenerator)
 
     @staticmethod
     def for_generator(
         generator_supplier: Callable[[], WatermarkGenerator],
     ) -> WatermarkStrategy:
-        """Watermarks of a generator of one's own; `generator_supplier()` makes one a subtask."""
+        """Return a strategy that uses a custom `WatermarkGenerator`.
+
+        Args:
+            generator_supplier: A callable that returns a new generator. Each subtask or split gets
+                its own generator.
+
+        Example:
+            >>> from flowyarn.common import WatermarkStrategy
+            >>> from flowyarn.common.watermark_strategy import WatermarkGenerator
+            >>> class Punctuated(WatermarkGenerator):
+            ...     def on_event(self, event, event_timestamp, output):
+            ...         output.emit_watermark(event_timestamp - 1)
+            ...
+            ...     def on_periodic_emit(self, output):
+            ...         pass
+            >>> strategy = WatermarkStrategy.for_generator(Punctuated)
+            >>> isinstance(strategy.create_watermark_generator(), Punctuated)
+            True
+        """
         return WatermarkStrategy(generator_supplier)
 
     @staticmethod
     def for_batch_times(
         times: BatchTimestampExtractor, delay_ms: int = 0, *, each_record: bool = False
     ) -> WatermarkStrategy:
-        """Watermarks that are `delay_ms` behind the greatest time; timestamps stay as they are.
+        """Return a strategy whose watermark trails the highest extracted time by `delay_ms`.
 
-        Not in PyFlink: tables have their watermarks by it.
+        The records' timestamps are not changed. Tables use this method to generate their
+        watermarks. It is not part of PyFlink.
 
         Args:
-            times: which times.
-            delay_ms: a record that is so much older than the greatest time is late.
-            each_record: see the class's attributes.
+            times: The extractor that computes a time for each record of a batch.
+            delay_ms: The watermark delay in milliseconds. A record that is at least this much older
+                than the highest time is late.
+            each_record: Whether to emit a watermark after every record that advances event time.
+
+        Example:
+            >>> from array import array
+            >>> from flowyarn.common import WatermarkStrategy
+            >>> from flowyarn.common.watermark_strategy import BatchTimestampExtractor
+            >>> class FirstField(BatchTimestampExtractor):
+            ...     fields = frozenset({0})
+            ...
+            ...     def of(self, batch):
+            ...         return array("q", [row[0] for row in batch.rows()])
+            >>> strategy = WatermarkStrategy.for_batch_times(FirstField(), delay_ms=1000)
+            >>> strategy.makes_watermarks
+            True
         """
         bound_ms = delay_ms - 1
         strategy = WatermarkStrategy(_Bounded(bound_ms), bound_ms)
         return strategy._with(batch_times=times, each_record=each_record)
 
     def with_timestamp_assigner(self, timestamp_assigner: TimestampAssigner) -> WatermarkStrategy:
-        """The same with timestamps from `timestamp_assigner` (or a function of the same form)."""
+        """Return a copy of this strategy that assigns timestamps with an assigner.
+
+        Args:
+            timestamp_assigner: A `TimestampAssigner`, or a callable that takes the record and its
+                current timestamp and returns milliseconds since the epoch.
+
+        Raises:
+            TypeError: If the argument is not callable and has no `extract_timestamp` method.
+
+        Example:
+            >>> from flowyarn.common import WatermarkStrategy
+            >>> strategy = WatermarkStrategy.for_monotonous_timestamps()
+            >>> strategy = strategy.with_timestamp_assigner(lambda event, _: event[1])
+            >>> strategy.timestamp_assigner.extract_timestamp(("click", 1000), 0)
+            1000
+        """
         if not hasattr(timestamp_assigner, "extract_timestamp"):
             if not callable(timestamp_assigner):
                 raise TypeError(f"{timestamp_assigner!r} is no TimestampAssigner")
@@ -217,17 +329,39 @@ class WatermarkStrategy:
         )
 
     def with_timestamp_field(self, field: int | str) -> WatermarkStrategy:
-        """The same with timestamps from a field of the records, in ms since the epoch.
+        """Return a copy of this strategy that reads timestamps from a field of each record.
 
-        Not in PyFlink: where records are columns, no function is called per record.
+        For columnar records, this avoids a function call per record. This method is not part of
+        PyFlink.
+
+        Args:
+            field: The position or name of a field that contains milliseconds since the epoch.
+
+        Example:
+            >>> from flowyarn.common import WatermarkStrategy
+            >>> strategy = WatermarkStrategy.for_monotonous_timestamps()
+            >>> strategy = strategy.with_timestamp_field(1)
+            >>> strategy.timestamp_assigner.extract_timestamp(("click", 1000), 0)
+            1000
         """
         return self._with(timestamp_assigner=FieldTimestampAssigner(field), taken_field=None)
 
     def with_idleness(self, idle_timeout: Duration) -> WatermarkStrategy:
-        """The same, counting an input as idle that had no record for so long.
+        """Return a copy of this strategy that marks inputs without records as idle.
+
+        An idle input does not hold back the watermark of downstream operators.
+
+        Args:
+            idle_timeout: The time without records after which an input is idle.
 
         Raises:
-            ValueError: the time is not positive.
+            ValueError: If `idle_timeout` is not positive.
+
+        Example:
+            >>> from flowyarn.common import Duration, WatermarkStrategy
+            >>> strategy = WatermarkStrategy.for_monotonous_timestamps()
+            >>> strategy.with_idleness(Duration.of_minutes(1)).idle_timeout_ms
+            60000
         """
         if idle_timeout.to_millis() <= 0:
             raise ValueError(f"an idle timeout must be positive, not {idle_timeout}")
@@ -239,7 +373,24 @@ class WatermarkStrategy:
         max_allowed_watermark_drift: Duration,
         update_interval: Duration | None = None,
     ) -> WatermarkStrategy:
-        """The same, keeping the sources of a group within `max_allowed_watermark_drift`."""
+        """Return a copy of this strategy that aligns the watermarks of a group of sources.
+
+        A source that is too far ahead waits for the other sources in its group. Pass the strategy
+        to `from_source`, because alignment is not supported downstream of a source.
+
+        Args:
+            watermark_group: The name of the group of sources to align.
+            max_allowed_watermark_drift: The maximum time by which a source's watermark may be ahead
+                of the rest of the group.
+            update_interval: The interval between watermark comparisons. Defaults to 1 second.
+
+        Example:
+            >>> from flowyarn.common import Duration, WatermarkStrategy
+            >>> strategy = WatermarkStrategy.for_monotonous_timestamps()
+            >>> drift = Duration.of_seconds(20)
+            >>> strategy.with_watermark_alignment("orders", drift).alignment.max_drift_ms
+            20000
+        """
         interval = update_interval or Duration.of_seconds(1)
         alignment = WatermarkAlignment(
             watermark_group, max_allowed_watermark_drift.to_millis(), interval.to_millis()
@@ -248,11 +399,19 @@ class WatermarkStrategy:
 
     @property
     def makes_watermarks(self) -> bool:
-        """Whether it is another one than `no_watermarks()`. Not in PyFlink."""
+        """Whether this strategy is not based on `no_watermarks()`. Not part of PyFlink."""
         return self._generator_supplier is not NoWatermarksGenerator
 
     def create_watermark_generator(self) -> WatermarkGenerator:
-        """A new generator."""
+        """Return a new watermark generator for a subtask or split.
+
+        Example:
+            >>> from flowyarn.common import WatermarkStrategy
+            >>> from flowyarn.common.watermark_strategy import WatermarkGenerator
+            >>> strategy = WatermarkStrategy.for_monotonous_timestamps()
+            >>> isinstance(strategy.create_watermark_generator(), WatermarkGenerator)
+            True
+        """
         return self._generator_supplier()
 
     def _with(self, **attributes: Any) -> WatermarkStrategy:
@@ -270,10 +429,10 @@ class _Bounded:
 
 
 class FieldTimestampAssigner(TimestampAssigner):
-    """Takes timestamps from a field of the records.
+    """Reads timestamps from a field of each record.
 
     Attributes:
-        field: its position or name.
+        field: The position or name of the field.
     """
 
     def __init__(self, field: int | str) -> None:
@@ -298,11 +457,12 @@ class _FunctionAssigner(TimestampAssigner):
 
 
 class AssignerWithPeriodicWatermarksWrapper(WatermarkStrategy):
-    """The strategy of an assigner of the old kind: one object that does both.
+    """A strategy that wraps a legacy assigner of both timestamps and watermarks.
 
     Args:
-        assigner: has `extract_timestamp(element, previous_timestamp)`, called for every record, and
-            `get_current_watermark()`, asked periodically; None means none yet.
+        assigner: An object with two methods. `extract_timestamp(element, previous_timestamp)` is
+            called for every record. `get_current_watermark()` is called periodically and returns
+            None if no watermark is available yet.
     """
 
     def __init__(self, assigner: Any) -> None:
@@ -316,7 +476,7 @@ class _AssignerGenerator(WatermarkGenerator):
         self._assigner = assigner
 
     def on_event(self, event: Any, event_timestamp: int, output: WatermarkOutput) -> None:
-        """Nothing: the assigner saw the record."""
+        """Do nothing, because the assigner has already seen the record."""
 
     def on_periodic_emit(self, output: WatermarkOutput) -> None:
         watermark = self._assigner.get_current_watermark()

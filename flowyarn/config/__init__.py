@@ -1,1 +1,1 @@
-"""The configuration: its options, the file, and what there is to say about wrong values."""
+"""Configuration options, configuration file loading and validation."""

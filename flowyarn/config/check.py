@@ -1,7 +1,7 @@
-"""What there is to say about configuration values: wrong, unknown, deprecated, secret.
+"""Validation of configuration keys and values, and masking of secrets.
 
-Unknown keys are warned of with the nearest known one; what Flink knows and flowyarn does not
-support is an error; deprecated spellings are accepted with a warning, and respelled.
+An unknown key causes a warning that suggests the closest known key. An unsupported Flink option is
+an error. A deprecated key causes a warning and is replaced by the current key.
 """
 
 from __future__ import annotations
@@ -17,22 +17,22 @@ from flowyarn.common.config_options import ConfigOption, OptionType, format_valu
 from flowyarn.config.options import all_options
 from flowyarn.errors import ConfigurationError
 
-#: Patterns of keys whose values are secrets: they contain such a word, or name a key that opens
-#: something.
+#: Patterns of keys with secret values. Such a key contains one of these words or names a
+#: cryptographic or access key.
 _SECRET_WORD = (
     r"(?:passw|passphrase|secret|token|credential|auth-params|basic-auth|authorization|jaas"
     r"|basic\.auth|key\.pem|\bpwd\b|\bsig\b"
     r"|(?:api|access|account|private|service|encryption)[._-]?key|[._-]key(?![\w.-]))"
 )
 _SECRET_KEY = re.compile(_SECRET_WORD, re.IGNORECASE)
-#: Patterns of secrets within a value: `user:password@` in a URL; `token=...` in its query,
+#: Patterns of secrets inside a value: `user:password@` in a URL, `token=...` in a query string, and
 #: `password="..."`.
 _URL_PASSWORD = re.compile(r"(://[^/\s:@]*:(?!\d+/)|:thin:\w+/)[^\s']*(?=@)")
 _ASSIGNED_SECRET = re.compile(
     rf"""({_SECRET_WORD}[\w.-]*["']?\s*[=:]\s*)("[^"]*"|'[^']*'|[^\s&;,"']+)""", re.IGNORECASE
 )
 
-#: The text that is shown in place of a secret.
+#: The placeholder that is displayed instead of a secret.
 HIDDEN = "******"
 
 
@@ -44,10 +44,10 @@ def _by_spelling() -> dict[str, ConfigOption[Any]]:
 
 @cache
 def flink_keys() -> dict[str, str]:
-    """Keys that Flink has and flowyarn does not support.
+    """Return the Flink keys that flowyarn does not support, each with its no-op value.
 
-    Each has the value that changes nothing here, as `false` for a feature that there is not; "" if
-    there is none.
+    The no-op value matches flowyarn's behavior, such as `false` for a missing feature. It is "" if
+    no such value exists.
     """
     text = Path(__file__).with_name("flink_keys.txt").read_text(encoding="utf-8")
     parts = [line.partition(" = ") for line in text.splitlines() if not line.startswith("#")]
@@ -55,12 +55,12 @@ def flink_keys() -> dict[str, str]:
 
 
 def find(key: str) -> ConfigOption[Any] | None:
-    """The supported option of a key or an older spelling of it; None where there is none."""
+    """Return the supported option for a current or deprecated key, or None."""
     return _by_spelling().get(key) or _find_by_pattern(key)
 
 
 def _find_by_pattern(key: str) -> ConfigOption[Any] | None:
-    """Return the option for a key that contains a name of the user's choice."""
+    """Return the option for a key that contains a user-defined name."""
     for option in all_options():
         prefix, placeholder, suffix = option.key.partition("<name>")
         name = "[^.]+" if suffix else ".+"
@@ -70,17 +70,17 @@ def _find_by_pattern(key: str) -> ConfigOption[Any] | None:
 
 
 def check(values: Mapping[str, Any], origin: str = "") -> tuple[dict[str, str], list[str]]:
-    """Look through a set of values.
+    """Validate and normalize configuration values.
 
     Args:
-        values: keys and values, flat, as a file or a command line gives them.
-        origin: where they come from, put before every message ("conf/flow-conf.yaml").
+        values: A flat mapping of keys to values, from a file or the command line.
+        origin: The source of the values, such as "conf/flow-conf.yaml". It prefixes every message.
 
     Returns:
-        The values as text, deprecated keys respelled, and what to warn of, a sentence each.
+        The values as strings with deprecated keys replaced, and a list of warnings.
 
     Raises:
-        ConfigurationError: a value is wrong, or a key is known and not supported.
+        ConfigurationError: If a value is invalid or a key is an unsupported Flink option.
     """
     prefix = f"{origin}: " if origin else ""
     checked: dict[str, str] = {}
@@ -105,11 +105,10 @@ def check(values: Mapping[str, Any], origin: str = "") -> tuple[dict[str, str], 
             warnings.append(f"{prefix}{key} is deprecated: write {option.key}")
             if option.key in values:
                 continue  # the value under the current name has precedence over a deprecated name
-        # These values are rewritten in their normal spelling, so that they can be compared as
-        # texts.
-        rewritten = (OptionType.LIST, OptionType.MAP, OptionType.ENUM)
-        text = isinstance(raw, str) and option.type not in rewritten
-        checked[option.key] = raw.strip() if text else format_value(value)
+        # Normalize values of these types so that they can be compared as strings.
+        normalized_types = (OptionType.LIST, OptionType.MAP, OptionType.ENUM)
+        keep_raw = isinstance(raw, str) and option.type not in normalized_types
+        checked[option.key] = raw.strip() if keep_raw else format_value(value)
     return checked, warnings
 
 
@@ -123,7 +122,7 @@ def _parsed(option: ConfigOption[Any], raw: Any, prefix: str) -> Any:
 
 
 def _changes_nothing(key: str, raw: Any) -> bool:
-    """Whether a key that is not supported has the value by which flowyarn works, or none."""
+    """Return whether an unsupported Flink key is unset or set to its no-op value."""
     value = flink_keys().get(key)
     if value is None:
         return False
@@ -131,7 +130,7 @@ def _changes_nothing(key: str, raw: Any) -> bool:
 
 
 def _refuse_unsupported(key: str, prefix: str) -> None:
-    if key in flink_keys() or any(key.startswith(one) for one in _prefixes()):
+    if key in flink_keys() or any(key.startswith(key_prefix) for key_prefix in _prefixes()):
         raise ConfigurationError(
             f"{prefix}{key} is an option of Flink that flowyarn does not support",
             detail="it would change nothing, and a job that counts on it would go wrong silently",
@@ -149,19 +148,19 @@ _INSTEAD_OF_REPORTERS = (
 
 @cache
 def _prefixes() -> tuple[str, ...]:
-    """The fixed beginnings of keys that end in a name of the user's."""
+    """Return the fixed prefixes of the Flink keys that contain a user-defined name."""
     return tuple(key.partition("<")[0] for key in flink_keys() if "<" in key)
 
 
 def _did_you_mean(key: str) -> str:
     from difflib import get_close_matches
 
-    near = get_close_matches(key, _by_spelling(), n=1, cutoff=0.75)
-    return f"; did you mean {near[0]}?" if near else ""
+    matches = get_close_matches(key, _by_spelling(), n=1, cutoff=0.75)
+    return f"; did you mean {matches[0]}?" if matches else ""
 
 
 def is_secret(key: str) -> bool:
-    """Whether a key's value must not be shown."""
+    """Return whether the value of a key is a secret that must not be displayed."""
     if key.startswith("kubernetes."):  # these options hold names of Secrets, not their content
         return False
     return _SECRET_KEY.search(key) is not None and not key.endswith(
@@ -170,13 +169,13 @@ def is_secret(key: str) -> bool:
 
 
 def hide_secrets(values: Mapping[str, str]) -> dict[str, str]:
-    """The values as they may be shown: without those of secret keys, and secrets within others."""
+    """Return a copy with the values of secret keys and secrets inside other values masked."""
     return {
         key: HIDDEN if is_secret(key) else without_secrets(value) for key, value in values.items()
     }
 
 
 def without_secrets(value: str) -> str:
-    """Return a string without the passwords in its URLs and in assignments such as `token=...`."""
+    """Mask the passwords in a string's URLs and in assignments such as `token=...`."""
     value = _URL_PASSWORD.sub(rf"\1{HIDDEN}", value)
     return _ASSIGNED_SECRET.sub(rf"\1{HIDDEN}", value)

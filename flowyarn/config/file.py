@@ -1,7 +1,7 @@
-"""The configuration file: where it is looked for, and how it is read.
+"""Lookup and parsing of the configuration file.
 
-`flow-conf.yaml` holds `key: value` lines, flat or nested. Values from the command line (`-D`) lie
-over it; the program's own lie over both.
+`flow-conf.yaml` contains flat or nested `key: value` entries. Command-line values (`-D`) override
+the file, and values set in the program override both.
 """
 
 from __future__ import annotations
@@ -20,7 +20,7 @@ from flowyarn.system.standard_streams import say
 
 #: The name of the configuration file, in every directory that is searched.
 FILE_NAME = "flow-conf.yaml"
-#: The file beside it that configures the logging of a cluster's processes.
+#: The logging configuration for cluster processes, in the same directory as `FILE_NAME`.
 LOGGING_FILE = "logging.yaml"
 
 _WORD = r"[\w/.+-]+(?::[\w/.+-]+)*"
@@ -40,31 +40,33 @@ def load_configuration(
     environ: Mapping[str, str] | None = None,
     warn: Callable[[str], None] = _warn_on_stderr,
 ) -> Configuration:
-    """The effective configuration of this process: the file, with `-D` values over it.
+    """Return the effective configuration of this process: the file, overridden by `-D` values.
 
-    Values are text, deprecated keys are respelled; defaults are not written out.
+    Values are strings, and deprecated keys are replaced. Defaults are not included.
 
     Args:
-        config_dir: what `--configDir` named, or None.
-        dynamic_properties: what `-D` said.
-        environ: in place of the process's environment variables.
-        warn: is told of unknown, deprecated and useless keys, a sentence each.
+        config_dir: The value of `--configDir`, or None.
+        dynamic_properties: The values passed with `-D`.
+        environ: The environment variables to use instead of `os.environ`.
+        warn: Called with each warning, for example about an unknown or deprecated key or a key that
+            has no effect.
 
     Raises:
-        ConfigurationError: the file cannot be read, or a value is wrong; names file and key.
+        ConfigurationError: If the file cannot be read or a value is invalid. The message names the
+            file and the key.
     """
     configuration = Configuration()
     directory = find_config_dir(config_dir, os.environ if environ is None else environ)
     if directory is not None and (path := directory / FILE_NAME).is_file():
         values, warnings = check(read_file(path), str(path))
         configuration.add_all(values)
-        for text in warnings:
-            warn(text)
-    elif directory is not None:  # the user has named the directory, so the missing file is reported
+        for warning in warnings:
+            warn(warning)
+    elif directory is not None:  # the user specified the directory, so report the missing file
         warn(f"there is no {FILE_NAME} in {directory}: options have their defaults")
     values, warnings = check(dynamic_properties or {}, "-D")
-    for text in warnings:
-        warn(text)
+    for warning in warnings:
+        warn(warning)
     for key in filter(is_secret, values):
         warn(
             f"-D {key}: other users of this machine can read its value in the list of processes; "
@@ -76,16 +78,18 @@ def load_configuration(
 def find_config_dir(
     config_dir: str | Path | None, environ: Mapping[str, str] = os.environ
 ) -> Path | None:
-    """The directory of the configuration: `--configDir`, $FLOW_CONF_DIR, $FLOW_HOME/conf, the
-    installation's share/flowyarn/conf, the checkout's conf/; None where there is none.
+    """Return the configuration directory, or None if none is found.
+
+    The search order is `--configDir`, $FLOW_CONF_DIR, $FLOW_HOME/conf, the installation's
+    share/flowyarn/conf, and the checkout's conf/.
 
     Raises:
-        ConfigurationError: a directory that was named does not exist.
+        ConfigurationError: If an explicitly specified directory does not exist.
     """
-    named = ((config_dir, "--configDir"), (environ.get("FLOW_CONF_DIR"), "FLOW_CONF_DIR"))
-    for text, origin in named:
-        if text:
-            directory = Path(text).expanduser()
+    explicit_dirs = ((config_dir, "--configDir"), (environ.get("FLOW_CONF_DIR"), "FLOW_CONF_DIR"))
+    for location, origin in explicit_dirs:
+        if location:
+            directory = Path(location).expanduser()
             if not directory.is_dir():
                 raise ConfigurationError(
                     f"the configuration directory {directory} does not exist",
@@ -102,10 +106,11 @@ def find_config_dir(
 
 
 def read_file(path: Path) -> dict[str, Any]:
-    """The values of a YAML file, nested keys joined by dots.
+    """Return the values of a YAML file, with nested keys joined by dots.
 
     Raises:
-        ConfigurationError: it cannot be read or is no such YAML; names file and line.
+        ConfigurationError: If the file cannot be read or is not a valid YAML mapping. The message
+            names the file and the line.
     """
     try:
         text = path.read_text(encoding="utf-8")
@@ -116,9 +121,9 @@ def read_file(path: Path) -> dict[str, Any]:
 
 
 def read_flat(text: str) -> dict[str, Any] | None:
-    """The values of a file of nothing but plain `key: value` lines; None for any other.
+    """Parse a file that has only plain `key: value` lines, or return None for other files.
 
-    Most files are of this kind, and a small local job ends before PyYAML is loaded.
+    Most files have this form. Importing PyYAML takes longer than running a small local job.
     """
     values: dict[str, Any] = {}
     for line in text.splitlines():
@@ -135,7 +140,7 @@ def _read_yaml(text: str, path: Path) -> dict[str, Any]:
     import yaml
 
     try:
-        # PyYAML's C parser is some ten times faster, but not every build has it.
+        # PyYAML's C parser is about ten times faster, but not every build includes it.
         loader = getattr(yaml, "CSafeLoader", yaml.SafeLoader)
         node = yaml.compose(text, Loader=loader)
     except yaml.MarkedYAMLError as error:
@@ -150,7 +155,7 @@ def _read_yaml(text: str, path: Path) -> dict[str, Any]:
 
 
 def _flatten(node: Any, prefix: str, path: Path, values: dict[str, Any]) -> None:
-    """Take a mapping's entries over, nested ones under dotted keys."""
+    """Add the entries of a YAML mapping to `values`, joining nested keys with dots."""
     import yaml
 
     if not isinstance(node, yaml.MappingNode):
@@ -169,7 +174,7 @@ def _flatten(node: Any, prefix: str, path: Path, values: dict[str, Any]) -> None
 
 
 def _plain(node: Any) -> Any:
-    """A value as text, a list of texts, or None where nothing is written."""
+    """Convert a YAML node to a string, a list, a dict, or None for an empty value."""
     import yaml
 
     if isinstance(node, yaml.SequenceNode):

@@ -1,10 +1,9 @@
-"""Every configuration key, once: type, default, and what it does.
+"""Definitions of all configuration options, with their types, defaults and descriptions.
 
-Keys and units are Flink's where Flink has the thing; the others are ours. What Flink knows and
-flowyarn does not support is known by name too (`flink_keys.txt`): setting it is an error, never
-silence (`config/check.py`).
+Options that also exist in Flink use Flink's keys and units. Unsupported Flink options are listed in
+`flink_keys.txt`, so that setting one is an error instead of being ignored (`config/check.py`).
 
-`python -m flowyarn.config.options` writes the reference page, docs/reference/configuration.md.
+`python -m flowyarn.config.options` generates docs/reference/configuration.md.
 """
 
 from __future__ import annotations
@@ -45,11 +44,10 @@ _PORTS = OptionType.PORTS
 _MB = 1 << 20
 PORT_MAX = 65535
 _ms, _s, _min = Duration.of_millis, Duration.of_seconds, Duration.of_minutes
-#: The shortest interval or timeout of checkpoints: shorter ones are taken for mistakes, as in
-#: Flink.
+#: The minimum checkpoint interval and timeout. As in Flink, shorter values are treated as mistakes.
 CHECKPOINT_TIME_MIN_MS = 10
 
-# A table, one key a paragraph:
+# The definitions are formatted by hand, with one block per option.
 # fmt: off
 # ------------------------------------------------------------------------------------------- jobs
 _section = "Jobs"
@@ -1351,7 +1349,7 @@ MINI_BATCH_SIZE: ConfigOption[int] = _option(
 
 
 def all_options() -> list[ConfigOption[Any]]:
-    """Every supported option, in the order of the reference page."""
+    """Return all supported options, in the order of the reference page."""
     return list(_all.values())
 
 

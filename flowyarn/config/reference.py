@@ -1,4 +1,7 @@
-"""Writes docs/reference/configuration.md from the options; a test checks that it is current."""
+"""Generation of docs/reference/configuration.md from the configuration options.
+
+A test checks that the generated file is up to date.
+"""
 
 from __future__ import annotations
 
@@ -36,7 +39,7 @@ this page is refused: it would change nothing. Old spellings are accepted with a
 
 
 def page() -> str:
-    """The page's text."""
+    """Return the configuration reference as Markdown."""
     parts = [_HEAD]
     for section, options in groupby(all_options(), key=lambda option: option.section):
         parts.append(f"\n## {section}\n\n| key | type | default | |\n|---|---|---|---|\n")
@@ -53,13 +56,11 @@ def _row(option: ConfigOption[Any]) -> str:
     if option.old_keys:
         text += f" Old: {', '.join(f'`{old_key}`' for old_key in option.old_keys)}."
     default = option.default_text()
-    shown = default if default == "(none)" else f"`{default}`"
-    return (
-        f"| `{option.key}` | {option.type.value} | {shown} | {text.replace('|', chr(92) + '|')} |\n"
-    )
+    default_cell = default if default == "(none)" else f"`{default}`"
+    return f"| `{option.key}` | {option.type.value} | {default_cell} | {text.replace('|', chr(92) + '|')} |\n"
 
 
 def write_page(path: Path = _PAGE) -> None:
-    """Write the page."""
+    """Write the configuration reference to `path`."""
     path.parent.mkdir(parents=True, exist_ok=True)
     path.write_text(page(), encoding="utf-8")

@@ -1,4 +1,5 @@
-"""What connects to other systems, a directory for each: `source`, `sink`, and `table` for SQL.
+"""Connectors to external systems, with one package per system.
 
-Programs import connectors by PyFlink's names, from `flowyarn.datastream.connectors`.
+A package has the modules `source`, `sink` and, for SQL, `table`. Programs import connectors under
+their PyFlink names from `flowyarn.datastream.connectors`.
 """

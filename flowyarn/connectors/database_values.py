@@ -1,4 +1,4 @@
-"""What drivers of databases give, as values of the types that a program declares."""
+"""Conversion of values from database drivers to the declared column types."""
 
 from __future__ import annotations
 
@@ -17,14 +17,14 @@ _EPOCH: Final = datetime.datetime(1970, 1, 1, tzinfo=datetime.UTC)
 def converter_to(
     types: Sequence[TypeInformation], names: Sequence[str]
 ) -> Callable[[Sequence[Sequence[Any]]], Iterable[Sequence[Any]]]:
-    """A function that makes rows of these types of the rows that a driver gives.
+    """Return a function that converts rows from a driver to the declared types.
 
     Args:
-        types: of the columns.
-        names: what the columns are called, for messages.
+        types: The column types.
+        names: The column names, for error messages.
 
     Raises:
-        InputError: (the function) a value has no such type.
+        InputError: From the returned function, if a value cannot be converted.
     """
     converters = {
         index: _CONVERTERS[str(type_info)]
@@ -54,43 +54,47 @@ def converter_to(
 
 
 def _to_boolean(value: Any) -> bool:
-    """MySQL's booleans are numbers, or bits."""
+    """Convert a value to `bool`. MySQL returns booleans as numbers or bits."""
     return any(value) if isinstance(value, bytes) else bool(value)
 
 
 def _to_text(value: Any) -> Any:
-    """What is no text has one, as a UUID; but for bytes, whose encoding nobody knows."""
+    """Convert a value such as a UUID to `str`, except for bytes, whose encoding is unknown."""
     return value if isinstance(value, bytes) else str(value)
 
 
 def _to_int(value: Any) -> Any:
-    """MySQL's sums of whole numbers are decimals; what has no type in Python is a text."""
+    """Convert a string or an integral `Decimal` to `int`.
+
+    MySQL returns sums of integers as decimals. Drivers return strings for types that have no Python
+    equivalent.
+    """
     if isinstance(value, str):
         return int(value)
     return int(value) if isinstance(value, Decimal) and value == value.to_integral() else value
 
 
 def _to_decimal(value: Any) -> Decimal:
-    """MySQL's whole numbers without a sign do not fit into BIGINT."""
+    """Convert a value to `Decimal`, such as an unsigned MySQL integer too large for BIGINT."""
     return Decimal(str(value))
 
 
 def _to_time(value: Any) -> Any:
-    """MySQL's times are durations."""
+    """Convert a `timedelta`, which MySQL returns for TIME columns, to a time of day."""
     if isinstance(value, datetime.timedelta):
         return (datetime.datetime.min + value).time()
     return value
 
 
 def _to_timestamp(value: Any) -> Any:
-    """An instant has the date and time that it is in UTC."""
+    """Convert an aware `datetime` to a naive `datetime` in UTC."""
     if isinstance(value, datetime.datetime) and value.tzinfo is not None:
         return value.astimezone(datetime.UTC).replace(tzinfo=None)
     return value
 
 
 def _to_instant(value: Any) -> Any:
-    """A time without a zone is one of UTC."""
+    """Convert a `datetime` to an `Instant`. A naive value is interpreted as UTC."""
     if isinstance(value, datetime.datetime):
         since = (value if value.tzinfo else value.replace(tzinfo=datetime.UTC)) - _EPOCH
         return Instant(since.days * 86_400 + since.seconds, since.microseconds * 1000)
@@ -99,8 +103,7 @@ def _to_instant(value: Any) -> Any:
 
 _NONE: Final = type(None)
 
-#: Declared type of a column -> the Python types that need no conversion, and how others are
-#: converted.
+#: Declared column type -> (Python types that need no conversion, converter for other types).
 _CONVERTERS: Final[dict[str, tuple[set[type], Callable[[Any], Any]]]] = {
     str(Types.BOOLEAN()): ({bool, _NONE}, _to_boolean),
     str(Types.DOUBLE()): ({float, _NONE}, float),
@@ -108,7 +111,7 @@ _CONVERTERS: Final[dict[str, tuple[set[type], Callable[[Any], Any]]]] = {
     str(Types.BIG_DEC()): ({Decimal, _NONE}, _to_decimal),
     str(Types.STRING()): ({str, _NONE}, _to_text),
     str(Types.SQL_TIME()): ({datetime.time, _NONE}, _to_time),
-    # The type of a value does not tell whether it has a zone.
+    # Naive and aware datetimes have the same type, so every value must be checked.
     str(Types.SQL_TIMESTAMP()): ({_NONE}, _to_timestamp),
     str(Types.INSTANT()): ({Instant, _NONE}, _to_instant),
     **{

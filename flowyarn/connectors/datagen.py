@@ -1,4 +1,7 @@
-"""The connector `datagen`: made-up rows at a given rate. Its options and defaults are Flink's."""
+"""The `datagen` connector, which generates rows at a configurable rate.
+
+The options and their defaults are the same as in Flink.
+"""
 
 from __future__ import annotations
 
@@ -35,7 +38,7 @@ ROWS_PER_SECOND: Final = 10_000
 TEXT_LENGTH: Final = 100
 COLLECTION_LENGTH: Final = 3
 
-#: Data type -> the smallest and the largest value, unless options set them.
+#: Data type -> default minimum and maximum value.
 _RANGES: Final[dict[str, tuple[float, float]]] = {
     "TINYINT": (-(2**7), 2**7 - 1),
     "SMALLINT": (-(2**15), 2**15 - 1),
@@ -49,7 +52,7 @@ _WHOLE: Final = ("TINYINT", "SMALLINT", "INT", "BIGINT")
 _OF_FIELDS: Final = (
     *("kind", "min", "max", "max-past", "length", "var-len", "start", "end", "null-rate"),
 )
-#: Data type -> the prefixes of the options of its parts.
+#: Collection type -> option prefixes for its elements, keys and values.
 _COLLECTIONS: Final = {"ARRAY": ("element",), "MULTISET": ("element",), "MAP": ("key", "value")}
 
 EPOCH: Final = datetime.datetime(1970, 1, 1)
@@ -59,7 +62,7 @@ def _time(now_ms: int) -> datetime.datetime:
     return EPOCH + datetime.timedelta(milliseconds=now_ms)
 
 
-#: Data type -> the function that makes a value of a time (ms since 1970).
+#: Data type -> function that converts epoch milliseconds to a value of that type.
 _OF_MOMENTS: Final[dict[str, Callable[[int], Any]]] = {
     "TIMESTAMP": _time,
     "TIMESTAMP_LTZ": Instant.of_epoch_milli,
@@ -67,22 +70,22 @@ _OF_MOMENTS: Final[dict[str, Callable[[int], Any]]] = {
     "TIME": lambda now_ms: _time(now_ms).time(),
 }
 
-#: Makes the value of a column for the row with this number.
+#: A function that generates a column value from a row number.
 Make = Callable[[int], Any]
 
 
-#: State of rows that are still to be made: `(number of the next row, step to the one after it)`.
+#: State for the remaining rows. Each entry is a series: `(next row number, stride)`.
 _SERIES: Final = ListStateDescriptor("series", Types.PICKLED_BYTE_ARRAY())
 
-#: More rows than any job makes.
+#: The row limit of an unbounded table. No job reaches it.
 _ENDLESS: Final = 2**63
 
 
 class RowGenerator(RichParallelSourceFunction, CheckpointedFunction):
-    """Makes rows, spread over its parallel instances: once a second as many as are due.
+    """A parallel source that generates each second's rows in one burst.
 
-    Each instance begins with one series of row numbers. After a restore with another parallelism an
-    instance has several, or none.
+    Each subtask starts with one series of row numbers. After a restore with a different
+    parallelism, a subtask may have several series or none.
     """
 
     def __init__(self, columns: list[Make], rows_per_second: int, rows: int | None) -> None:
@@ -95,7 +98,7 @@ class RowGenerator(RichParallelSourceFunction, CheckpointedFunction):
         return self._end != _ENDLESS
 
     def initialize_state(self, context: FunctionInitializationContext) -> None:
-        """Go on where the instances were."""
+        """Restore the series of this subtask, if the job is restored."""
         self._state = context.get_operator_state_store().get_list_state(_SERIES)
         if context.is_restored():
             self._series = list(self._state.get() or [])
@@ -111,7 +114,7 @@ class RowGenerator(RichParallelSourceFunction, CheckpointedFunction):
             self._series = [(first, runtime_context.get_number_of_parallel_subtasks())]
 
     def run(self, ctx: SourceFunction.SourceContext) -> None:
-        """Make this instance's rows until there are enough."""
+        """Generate this subtask's rows until the row limit is reached or the job is canceled."""
         assert self._series is not None, "run before open"
         due = time.monotonic()
         while any([self._make(ctx, index) for index in range(len(self._series))]):
@@ -120,7 +123,7 @@ class RowGenerator(RichParallelSourceFunction, CheckpointedFunction):
                 return
 
     def _make(self, ctx: SourceFunction.SourceContext, index: int) -> bool:
-        """Make the rows of a series that are due each second; whether there are more."""
+        """Emit one second's rows of a series and return whether more rows remain."""
         assert self._series is not None, "run before open"
         first, step = self._series[index]
         rate = max(1, len(range(first % step, self._rows_per_second, step)))
@@ -131,19 +134,18 @@ class RowGenerator(RichParallelSourceFunction, CheckpointedFunction):
         return self._series[index][0] < self._end
 
     def cancel(self) -> None:
-        """Make no more."""
         self._cancelled.set()
 
 
 class DataGen(Connector):
-    """See the module's text."""
+    """The `datagen` table connector, which generates random or sequential values."""
 
     name = "datagen"
     side_effect_free = True
     options = ("rows-per-second", "number-of-rows", "fields.")
 
     def check(self, table: TableDescriptor) -> None:
-        """Say what is wrong with the options."""
+        """Validate the table options."""
         super().check(table)
         generator(table)
 
@@ -162,12 +164,12 @@ class DataGen(Connector):
 
 
 def generator(descriptor: TableDescriptor) -> RowGenerator:
-    """The generator that the options of a table describe.
+    """Create a row generator from the options of a table.
 
     Raises:
-        ConfigurationError: an option is unknown or has a wrong value.
+        ConfigurationError: If an option is unknown or has an invalid value.
     """
-    options = {key: one for key, one in descriptor.options.items() if key not in OF_ALL}
+    options = {key: value for key, value in descriptor.options.items() if key not in OF_ALL}
     rate = _number(options, "rows-per-second", ROWS_PER_SECOND)
     rows = [_number(options, "number-of-rows", None)]
     columns = []
@@ -180,16 +182,16 @@ def generator(descriptor: TableDescriptor) -> RowGenerator:
             f"unknown option of the connector datagen: {', '.join(sorted(options))}",
             hint=f"fields have fields.NAME.<{'|'.join(_OF_FIELDS)}>",
         )
-    known = [row for row in rows if row is not None]
-    return RowGenerator(columns, rate, min(known) if known else None)
+    row_limits = [row for row in rows if row is not None]
+    return RowGenerator(columns, rate, min(row_limits) if row_limits else None)
 
 
 def _column(data_type: DataType, where: str, options: dict[str, str]) -> tuple[Make, int | None]:
-    """How a column's values are made, and after how many rows they end.
+    """Return the value generator of a column and its row limit (None if unlimited).
 
     Args:
-        data_type: of the values.
-        where: what its options begin with; they are taken out of `options`.
+        data_type: The type of the column.
+        where: The prefix of the column's options, which are removed from `options`.
     """
     kind = options.pop(f"{where}.kind", "random")
     if kind == "sequence":
@@ -266,7 +268,7 @@ def _value(data_type: DataType, where: str, options: dict[str, str]) -> Callable
 
 
 def _number(options: dict[str, str], key: str, default: Any) -> Any:
-    """An option that is a number above 0, taken out of the options."""
+    """Remove a positive integer option from `options` and return its value."""
     text = options.pop(key, None)
     if text is None:
         return default

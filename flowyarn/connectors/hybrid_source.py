@@ -1,9 +1,12 @@
-"""Sources one after the other: files of the past, then a topic. PyFlink's module of that name.
+"""`HybridSource`, which reads sources in sequence, such as historical files and then a topic.
 
-All readers are at the same source. One that has read its part says so; when all have, the
-enumerator makes that of the next source, and tells every reader to go on with it. What it says
-reaches a reader behind the barrier of the last checkpoint (see `connectors.base`), so in each
-checkpoint the enumerator and all splits belong to one source.
+This module corresponds to PyFlink's module of the same name.
+
+All readers read the same source at any time. Each reader notifies the enumerator when it has
+finished its part. When all readers have finished, the enumerator creates the next source's
+enumerator and instructs every reader to switch. Enumerator events reach a reader after the barrier
+of the latest checkpoint (see `connectors.base`), so the enumerator state and all splits in a
+checkpoint belong to the same source.
 """
 
 from __future__ import annotations
@@ -32,13 +35,26 @@ __all__ = ["HybridSource", "HybridSourceBuilder"]
 
 
 class HybridSource(Source):
-    """Reads one source to its end, then the next.
+    """A source that reads several sources in sequence, each to its end.
 
-        source = HybridSource.builder(files).add_source(topic).build()
-        env.from_source(source, WatermarkStrategy.for_monotonous_timestamps(), "orders")
+    All sources must produce records of the same type. Only the last source may be unbounded. The
+    start position of each source is fixed when that source is built. For example, start a
+    `KafkaSource` at the timestamp where the preceding files end.
 
-    All have to give records of the same type. Only the last one may be without an end. Where it
-    begins is said when it is made: a `KafkaSource` for example at a timestamp that the files reach.
+    Create instances with `HybridSource.builder`.
+
+    Args:
+        sources: The sources, in reading order.
+
+    Example:
+        >>> from flowyarn.common import WatermarkStrategy
+        >>> from flowyarn.datastream.connectors.hybrid_source import HybridSource
+        >>> from flowyarn.datastream.connectors.number_seq import NumberSequenceSource
+        >>> builder = HybridSource.builder(NumberSequenceSource(1, 3))
+        >>> source = builder.add_source(NumberSequenceSource(10, 11)).build()
+        >>> numbers = env.from_source(source, WatermarkStrategy.no_watermarks(), "ids")
+        >>> list(numbers.execute_and_collect())
+        [1, 2, 3, 10, 11]
     """
 
     def __init__(self, sources: Sequence[Source]) -> None:
@@ -47,24 +63,41 @@ class HybridSource(Source):
 
     @staticmethod
     def builder(first_source: Source) -> HybridSourceBuilder:
-        """Begin with the source that is read first."""
+        """Return a builder for a hybrid source.
+
+        Args:
+            first_source: The source to read first.
+
+        Raises:
+            ConfigurationError: If `first_source` is not a `Source`.
+        """
         return HybridSourceBuilder(first_source)
 
     def create_enumerator(
         self, context: SplitEnumeratorContext, restored: Any = None
     ) -> SplitEnumerator[HybridSplit]:
-        """Runs the enumerators one after the other."""
+        """Return an enumerator that runs the enumerators of the sources in sequence.
+
+        Args:
+            context: The enumerator's runtime context.
+            restored: The enumerator state from a checkpoint, or None to start with the first
+                source.
+        """
         return _Enumerator(context, self.sources, restored)
 
     def create_reader(self, context: SourceReaderContext) -> SourceReader[HybridSplit]:
-        """Runs the readers one after the other."""
+        """Return a reader that runs the readers of the sources in sequence.
+
+        Args:
+            context: The reader's runtime context.
+        """
         return _Reader(context, self.sources)
 
     def bounded_replay(self, ends: dict[str, Any]) -> HybridSource:
         return HybridSource([source.bounded_replay(ends) for source in self.sources])
 
     def get_produced_type(self) -> TypeInformation | None:
-        """What all sources say, if they agree."""
+        """Return the record type that all sources declare, or None if they differ."""
         first, *others = [source.get_produced_type() for source in self.sources]
         return first if all(other == first for other in others) else None
 
@@ -72,7 +105,11 @@ class HybridSource(Source):
         return self.sources[split.index].uses_enumerator_watermarks(split.split)
 
     def serialize_splits(self, splits: Sequence[HybridSplit]) -> bytes:
-        """Each as its own source has it."""
+        """Return the serialized splits, each encoded by the source that it belongs to.
+
+        Args:
+            splits: The splits to serialize.
+        """
         return pickle.dumps(
             [
                 (split.index, self.sources[split.index].serialize_splits([split.split]))
@@ -92,16 +129,27 @@ class HybridSource(Source):
 
 
 class HybridSourceBuilder:
-    """Puts sources in a row."""
+    """A builder for `HybridSource`. Sources are read in the order in which they are added.
+
+    Args:
+        first_source: The source to read first.
+
+    Raises:
+        ConfigurationError: If `first_source` is not a `Source`.
+    """
 
     def __init__(self, first_source: Source) -> None:
         self._sources = [_checked(first_source)]
 
     def add_source(self, source: Source) -> HybridSourceBuilder:
-        """Read this one when those before have ended.
+        """Add a source that is read after all previously added sources have finished.
+
+        Args:
+            source: The source to add.
 
         Raises:
-            ConfigurationError: the one before never ends.
+            ConfigurationError: If the previous source is unbounded, or if `source` is not a
+                `Source`.
         """
         before = self._sources[-1]
         if before.boundedness is not Boundedness.BOUNDED:
@@ -114,7 +162,7 @@ class HybridSourceBuilder:
         return self
 
     def build(self) -> HybridSource:
-        """The source."""
+        """Return a `HybridSource` that reads the added sources in order."""
         return HybridSource(self._sources)
 
 
@@ -129,11 +177,11 @@ def _checked(source: Source) -> Source:
 
 @dataclass(frozen=True)
 class HybridSplit:
-    """A split of one of the sources.
+    """A split of one of the underlying sources.
 
     Attributes:
-        index: which source, from 0.
-        split: as that source has it.
+        index: The zero-based index of the source.
+        split: The underlying source's split.
     """
 
     index: int
@@ -141,7 +189,7 @@ class HybridSplit:
 
     @property
     def split_id(self) -> str:
-        """Unique among all sources."""
+        """The split ID, which is unique across all sources."""
         return _id(self.index, self.split.split_id)
 
 
@@ -151,20 +199,20 @@ def _id(index: int, split_id: str) -> str:
 
 @dataclass(frozen=True)
 class _GoOn:
-    """To readers: read this source from now on."""
+    """An event that instructs a reader to switch to the source at `index`."""
 
     index: int
 
 
 @dataclass(frozen=True)
 class _Finished:
-    """To the enumerator: this reader has read its part of that source."""
+    """An event by which a reader reports that it has finished the source at `index`."""
 
     index: int
 
 
 class _Enumerator(SplitEnumerator[HybridSplit]):
-    """Its state is which source is read, and the state of that one's enumerator."""
+    """An enumerator whose state is the current source's index and enumerator state."""
 
     def __init__(
         self, context: SplitEnumeratorContext, sources: Sequence[Source], restored: Any
@@ -178,7 +226,9 @@ class _Enumerator(SplitEnumerator[HybridSplit]):
         self._enumerator: SplitEnumerator[Any]
 
     def start(self) -> None:
-        """Begin with the first source, or with the one that a checkpoint has."""
+        """Start the enumerator of the current source: the first, the restored or the next
+        source.
+        """
         self._inner = _InnerContext(self._context, self._index)
         source, state = self._sources[self._index], self._state
         self._enumerator = source.create_enumerator(self._inner, state)
@@ -190,15 +240,19 @@ class _Enumerator(SplitEnumerator[HybridSplit]):
         self._enumerator.add_reader(subtask_index)
 
     def handle_split_request(self, subtask_index: int) -> None:
-        """It is for the current source: readers ask before they say that they have finished."""
+        """Forward a split request to the current source's enumerator.
+
+        A request is never stale, because readers send their requests before they report that they
+        have finished.
+        """
         self._enumerator.handle_split_request(subtask_index)
 
     def handle_split_watermark(self, timestamp_ms: int) -> None:
-        """It is for the current source, as requests are."""
+        """Forward a watermark to the current source's enumerator, like a split request."""
         self._enumerator.handle_split_watermark(timestamp_ms)
 
     def handle_source_event(self, subtask_index: int, event: Any) -> None:
-        """A reader has finished, or says something to the current source."""
+        """Record that a reader has finished, or forward its event to the current enumerator."""
         if not isinstance(event, _Finished):
             self._enumerator.handle_source_event(subtask_index, event)
             return
@@ -229,11 +283,11 @@ class _Enumerator(SplitEnumerator[HybridSplit]):
 
 
 class _InnerContext:
-    """The `SplitEnumeratorContext` of one source's enumerator.
+    """The `SplitEnumeratorContext` for the enumerator of one underlying source.
 
     Attributes:
-        readers: those that were told to read this source.
-        closed: another source is read now.
+        readers: The subtask indexes of the readers that were switched to this source.
+        closed: Whether this source's enumerator has been closed.
     """
 
     def __init__(self, context: SplitEnumeratorContext, index: int) -> None:
@@ -278,8 +332,7 @@ class _Reader(SourceReader[HybridSplit]):
     def __init__(self, context: SourceReaderContext, sources: Sequence[Source]) -> None:
         self._context = context
         self._sources = sources
-        #: Restored splits that cannot be given to a reader yet, since the current source is not
-        #: known.
+        #: Restored splits, buffered until the enumerator announces the current source.
         self._restored: list[HybridSplit] = []
         self._index = -1
         self._reader: SourceReader[Any] | None = None
@@ -301,7 +354,7 @@ class _Reader(SourceReader[HybridSplit]):
         self._index = index
         self._reader = self._sources[index].create_reader(self._context)
         if self._restored:
-            self._reader.add_splits([one.split for one in self._restored])
+            self._reader.add_splits([split.split for split in self._restored])
             self._restored = []
         self._reader.start()
 
@@ -318,7 +371,7 @@ class _Reader(SourceReader[HybridSplit]):
         return polled
 
     def notify_no_more_splits(self) -> None:
-        # The message may come again after the last reader has finished.
+        # The notification may be repeated after the previous reader has finished.
         if self._reader is not None:
             self._reader.notify_no_more_splits()
 
@@ -330,9 +383,12 @@ class _Reader(SourceReader[HybridSplit]):
 
     def pause_or_resume_splits(self, pause: Sequence[str], resume: Sequence[str]) -> None:
         if self._reader is not None:
-            begin = _id(self._index, "")
-            own = [[one.removeprefix(begin) for one in some] for some in (pause, resume)]
-            self._reader.pause_or_resume_splits(*own)
+            prefix = _id(self._index, "")
+            inner_ids = [
+                [split_id.removeprefix(prefix) for split_id in split_ids]
+                for split_ids in (pause, resume)
+            ]
+            self._reader.pause_or_resume_splits(*inner_ids)
 
     def notify_checkpoint_complete(self, checkpoint_id: int) -> None:
         if self._reader is not None:

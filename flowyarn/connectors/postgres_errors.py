@@ -1,11 +1,12 @@
-"""Why PostgreSQL has refused a connection, for the connectors that write to it or follow it."""
+"""Classification of PostgreSQL connection errors, for the sink and CDC connectors."""
 
 from __future__ import annotations
 
 from typing import Final
 
-#: Parts of the messages of a server that is starting, ending, dying or full. Texts decide, since
-#: the driver's errors have no SQLSTATE before there is a connection.
+#: Substrings of the errors from a server that is starting, shutting down, crashing or out of
+#: connections. Messages must be matched because the driver's errors have no SQLSTATE until a
+#: connection is established.
 _PASSING: Final = (
     "the database system is",
     "terminating connection",
@@ -15,5 +16,5 @@ _PASSING: Final = (
 
 
 def refusal_may_pass(message: str) -> bool:
-    """Whether a later attempt to connect may succeed, by the driver's message about this one."""
+    """Return whether the driver's error message indicates that a retry may succeed."""
     return "FATAL" not in message or any(part in message for part in _PASSING)

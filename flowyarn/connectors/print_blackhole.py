@@ -1,4 +1,4 @@
-"""Sinks to look at, and to measure with: `print` and `blackhole`."""
+"""The `print` and `blackhole` table sinks, for debugging and benchmarking."""
 
 from __future__ import annotations
 
@@ -10,14 +10,14 @@ from flowyarn.table.table_descriptor import TableDescriptor
 
 
 class Print(Connector):
-    """Writes rows to the tasks' standard output: `+I[a, 1]`."""
+    """A sink that writes rows to the standard output of its tasks, such as `+I[a, 1]`."""
 
     name = "print"
     side_effect_free = True
     options = ("print-identifier", "standard-error")
 
     def accepts(self, table: TableDescriptor) -> SinkChangelogMode:
-        """All changes: each is a line."""
+        """Accept all row kinds. Each change is printed as one line."""
         return SinkChangelogMode.CHANGES
 
     def write(self, rows: DataStream, table: TableDescriptor, name: str) -> DataStreamSink:
@@ -31,7 +31,7 @@ class Print(Connector):
 
 
 class Blackhole(Connector):
-    """Takes rows, and drops them."""
+    """A sink that discards all rows."""
 
     name = "blackhole"
     side_effect_free = True

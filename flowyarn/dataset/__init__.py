@@ -1,6 +1,6 @@
-"""The batch words of Flink's old DataSet API, a thin face of datastream.
+"""Flink's legacy DataSet API, implemented as a thin layer over the DataStream API.
 
-A DataSet is a DataStream in BATCH mode: bounded, and with final results only.
+A DataSet is a bounded DataStream that runs in BATCH mode and emits only final results.
 """
 
 from flowyarn.dataset.data_set import DataSet, GroupedDataSet, JoinedDataSets

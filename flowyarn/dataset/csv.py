@@ -1,4 +1,4 @@
-"""Reading CSV files by the types of their columns, as the old `readCsvFile` did."""
+"""Reading of CSV files with given column types, like Flink's legacy `readCsvFile`."""
 
 from __future__ import annotations
 
@@ -19,12 +19,12 @@ def read_csv(
     field_delimiter: str,
     ignore_first_line: bool,
 ) -> DataStream:
-    """The lines of CSV files as tuples of these types.
+    """Return a stream that reads CSV lines as tuples with the given column types.
 
     Raises:
-        ArgumentTypeError: the types are not a list of types.
+        ArgumentTypeError: If `types` is empty or contains a value that is not a `TypeInformation`.
     """
-    if not types or not all(isinstance(one, TypeInformation) for one in types):
+    if not types or not all(isinstance(column_type, TypeInformation) for column_type in types):
         raise ArgumentTypeError(
             f"read_csv_file takes the types of the columns, not {types!r}",
             hint="for example [Types.STRING(), Types.INT()]",
@@ -37,6 +37,6 @@ def read_csv(
     csv_format = CsvReaderFormat.for_schema(schema.build())
     source = FileSource.for_record_stream_format(csv_format, file_path).build()
     rows = env.from_source(source, None, "CSV File")
-    # The projection turns Rows into tuples, and works on columns.
+    # A vectorized projection converts the Rows to tuples.
     fields = ProjectSpec(fields=tuple(range(len(types))))
     return rows._operator("To Tuple", fields, OutputType(Types.TUPLE(types), False))

@@ -1,4 +1,4 @@
-"""DataSet: a bounded stream, and what the old batch words make of it."""
+"""DataSet and its transformations, implemented on bounded streams."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ if TYPE_CHECKING:
 
 
 class DataSet:
-    """Bounded records. `stream` is the DataStream behind it."""
+    """A bounded collection of records, backed by the DataStream in `stream`."""
 
     def __init__(self, stream: DataStream) -> None:
         self.stream = stream
@@ -33,41 +33,41 @@ class DataSet:
     # ------------------------------------------------------------------- settings
 
     def name(self, name: str) -> Self:
-        """Name the step."""
+        """Set the name of the operator."""
         self.stream.name(name)
         return self
 
     def set_parallelism(self, parallelism: int) -> Self:
-        """Run the step in so many parallel instances."""
+        """Set the parallelism of the operator."""
         self.stream.set_parallelism(parallelism)
         return self
 
     def get_type(self) -> TypeInformation:
-        """The type of the records."""
+        """Return the type of the records."""
         return self.stream.get_type()
 
-    # ------------------------------------------------------------------- record by record
+    # ----------------------------------------------------------------------- per-record operations
 
     def map(self, func: Any, output_type: Any = None) -> DataSet:
-        """Make one record of each."""
+        """Transform each record into exactly one record."""
         return DataSet(self.stream.map(func, output_type))
 
     def flat_map(self, func: Any, output_type: Any = None) -> DataSet:
-        """Make any number of records of each."""
+        """Transform each record into zero or more records."""
         return DataSet(self.stream.flat_map(func, output_type))
 
     def filter(self, func: Any) -> DataSet:
-        """Keep the records for which the function is true."""
+        """Keep only the records that satisfy a predicate."""
         return DataSet(self.stream.filter(func))
 
     def project(self, *field_indexes: int) -> DataSet:
-        """Keep some fields of a tuple, in this order."""
+        """Select tuple fields by index, in the given order."""
         return DataSet(self.stream.project(*field_indexes))
 
     # ------------------------------------------------------------------- groups
 
     def group_by(self, *keys: Any) -> GroupedDataSet:
-        """Group the records: by a field's position or name, several of them, or a function."""
+        """Group the records by one or more field positions or names, or by a key function."""
         if not keys:
             raise ArgumentValueError("group_by takes a field, several, or a function")
         if len(keys) > 1 and not all(isinstance(key, (int, str)) for key in keys):
@@ -75,45 +75,45 @@ class DataSet:
         return GroupedDataSet(self.stream.key_by(keys[0] if len(keys) == 1 else list(keys)))
 
     def distinct(self, *keys: Any) -> DataSet:
-        """One record of all that are equal, or whose keys are."""
+        """Remove duplicates, comparing by `keys` if given and by the whole record otherwise."""
         if keys:
             return self.group_by(*keys).reduce(keep_first)
         return self.group_by(one).reduce(keep_first)
 
     def sum(self, field: int | str = 0) -> DataSet:
-        """The sum of a field over all records."""
+        """Compute the sum of a field over all records."""
         return self._all().sum(field)
 
     def min(self, field: int | str = 0) -> DataSet:
-        """The smallest value of a field."""
+        """Compute the minimum of a field over all records."""
         return self._all().min(field)
 
     def max(self, field: int | str = 0) -> DataSet:
-        """The largest value of a field."""
+        """Compute the maximum of a field over all records."""
         return self._all().max(field)
 
     def min_by(self, field: int | str = 0) -> DataSet:
-        """The record with the smallest value of a field."""
+        """Select the record with the smallest value of a field."""
         return self._all().min_by(field)
 
     def max_by(self, field: int | str = 0) -> DataSet:
-        """The record with the largest value of a field."""
+        """Select the record with the largest value of a field."""
         return self._all().max_by(field)
 
     def aggregate(self, kind: str, field: int | str) -> DataSet:
-        """A built-in aggregate ("sum", "min", "max" ...) of a field over all records."""
+        """Apply a built-in aggregate such as "sum", "min" or "max" to a field of all records."""
         return self._all().aggregate(kind, field)
 
     def reduce(self, func: Any) -> DataSet:
-        """All records combined, two by two."""
+        """Combine all records pairwise into a single record."""
         return self._all().reduce(func)
 
     def reduce_group(self, func: Callable[[Any], Any], output_type: Any = None) -> DataSet:
-        """Records made of all records at once: `func(iterable) -> iterable`."""
+        """Call `func` with an iterable of all records and emit the records that it returns."""
         return self._all().reduce_group(func, output_type)
 
     def first(self, n: int) -> DataSet:
-        """Any `n` records."""
+        """Select up to `n` arbitrary records."""
         function = FirstOfPartition(_positive(n))
         return DataSet(self.stream.global_().filter(function).force_non_parallel().name("First"))
 
@@ -123,45 +123,45 @@ class DataSet:
     # ------------------------------------------------------------------- several data sets
 
     def union(self, *others: DataSet) -> DataSet:
-        """The records of this data set and others."""
+        """Return the union of this data set and `others`."""
         return DataSet(self.stream.union(*(other.stream for other in others)))
 
     def join(self, other: DataSet) -> JoinedDataSets:
-        """Pairs of records with the same key: `a.join(b).where(0).equal_to(0).apply(function)`."""
+        """Start an inner join by key, as in `a.join(b).where(0).equal_to(0).apply(function)`."""
         return JoinedDataSets(self, other)
 
     def cross(self, other: DataSet, func: Any = None, output_type: Any = None) -> DataSet:
-        """All pairs of records, as tuples or as what `func(left, right)` makes of them."""
+        """Return the Cartesian product, as tuples or as the results of `func(left, right)`."""
         joined = JoinedDataSets(self, other)
         key = NullByteKeySelector()
         return joined.where(key).equal_to(key).apply(func, output_type)
 
     def rebalance(self) -> DataSet:
-        """Deal records out over the next step's instances, in turn."""
+        """Distribute the records round-robin across the subtasks of the next operator."""
         return DataSet(self.stream.rebalance())
 
     def partition_by_hash(self, *keys: Any) -> DataSet:
-        """Bring records of one key into one instance of the next step."""
+        """Send records with the same key to the same subtask of the next operator."""
         return DataSet(self.group_by(*keys).stream._plain())
 
-    # ------------------------------------------------------------------- ends
+    # --------------------------------------------------------------------------- sinks and results
 
     def collect(self) -> list[Any]:
-        """Run the job now and give its records."""
+        """Execute the job immediately and return the records as a list."""
         stream = self.stream._plain()
         with stream.execute_and_collect() as records:
             return list(records)
 
     def count(self) -> int:
-        """Run the job now and give the number of records."""
+        """Execute the job immediately and return the number of records."""
         return sum(DataSet(self.stream.map(lambda _: 1)).reduce(lambda a, b: a + b).collect())
 
     def print(self) -> None:
-        """Run the job now and print its records here."""
+        """Execute the job immediately and print the records to the client's standard output."""
         self._print(sys.stdout)
 
     def print_to_err(self) -> None:
-        """Run the job now and print its records here, to standard error."""
+        """Execute the job immediately and print the records to the client's standard error."""
         self._print(sys.stderr)
 
     def _print(self, out: Any) -> None:
@@ -171,7 +171,7 @@ class DataSet:
             print(line, file=out)
 
     def write_as_text(self, file_path: str, overwrite: bool = False) -> DataStreamSink:
-        """Write each record's text as a line; done by `execute()`."""
+        """Add a sink that writes each record as a line of text when `execute()` is called."""
         return self.stream.write_as_text(file_path, overwrite)
 
     def write_as_csv(
@@ -181,47 +181,49 @@ class DataSet:
         field_delimiter: str = ",",
         overwrite: bool = False,
     ) -> DataStreamSink:
-        """Write each tuple or Row as a line of fields; done by `execute()`."""
+        """Add a sink that writes each tuple or Row as a CSV line when `execute()` is called."""
         return self.stream.write_as_csv(file_path, overwrite, row_delimiter, field_delimiter)
 
     def output(self, sink: Any) -> DataStreamSink:
-        """Write to any Sink, or SinkFunction; done by `execute()`."""
+        """Add a `Sink` or `SinkFunction` that receives the records when `execute()` is called."""
         from flowyarn.io.base import Sink
 
         return self.stream.sink_to(sink) if isinstance(sink, Sink) else self.stream.add_sink(sink)
 
 
 class GroupedDataSet:
-    """Records in groups, each of which becomes one record or some."""
+    """A data set grouped by key, with operations that reduce each group."""
 
     def __init__(self, stream: KeyedStream, alone: bool = False) -> None:
         self.stream = stream
         self._alone = alone
 
     def sum(self, field: int | str = 0) -> DataSet:
-        """The sum of a field by group, in the group's first record."""
+        """Emit the first record of each group, with `field` set to the group's sum."""
         return self._made(self.stream.sum(field))
 
     def min(self, field: int | str = 0) -> DataSet:
-        """The smallest value of a field by group, in the group's first record."""
+        """Emit the first record of each group, with `field` set to the group's minimum."""
         return self._made(self.stream.min(field))
 
     def max(self, field: int | str = 0) -> DataSet:
-        """The largest value of a field by group, in the group's first record."""
+        """Emit the first record of each group, with `field` set to the group's maximum."""
         return self._made(self.stream.max(field))
 
     def min_by(self, field: int | str = 0) -> DataSet:
-        """Each group's record with the smallest value of a field."""
+        """Select the record with the smallest value of a field in each group."""
         return self._made(self.stream.min_by(field))
 
     def max_by(self, field: int | str = 0) -> DataSet:
-        """Each group's record with the largest value of a field."""
+        """Select the record with the largest value of a field in each group."""
         return self._made(self.stream.max_by(field))
 
     def aggregate(self, kind: Any, field: int | str | None = None) -> DataSet:
-        """A built-in aggregate of a field by group, or several: `[("sum", 1), ("max", 2)]`.
+        """Apply one or more built-in aggregates to each group.
 
-        One keeps the record's shape; several give (key..., aggregates...).
+        A single "sum", "min", "max", "min_by" or "max_by" of `field` preserves the structure of the
+        records. A list such as `[("sum", 1), ("max", 2)]` produces the key fields followed by the
+        aggregates.
         """
         if isinstance(kind, (list, tuple)):
             return self._made(self.stream.aggregate(kind))
@@ -232,18 +234,18 @@ class GroupedDataSet:
         return self._made(self.stream.aggregate([FieldAggregate(kind=kind, field=field)]))
 
     def reduce(self, func: Any) -> DataSet:
-        """Each group's records combined, two by two."""
+        """Combine the records of each group pairwise into a single record."""
         return self._made(self.stream.reduce(func))
 
     def reduce_group(
         self, func: Callable[[Iterable[Any]], Iterable[Any]], output_type: Any = None
     ) -> DataSet:
-        """Records made of each group at once: `func(iterable) -> iterable`."""
+        """Call `func` with an iterable of each group's records and emit the records it returns."""
         reduced = self.stream.process(ReduceGroup(func), output_type).name("GroupReduce")
         return self._made(reduced)
 
     def first(self, n: int) -> DataSet:
-        """Any `n` records of each group."""
+        """Select up to `n` arbitrary records from each group."""
         stream = self.stream.process(FirstOfEach(_positive(n))).name("First")
         stream._transformation.output_type = self.stream._transformation.output_type
         return self._made(stream)
@@ -253,7 +255,7 @@ class GroupedDataSet:
 
 
 class JoinedDataSets:
-    """Two data sets whose records are paired by key."""
+    """Builder for an inner join of two data sets by key."""
 
     def __init__(self, first: DataSet, second: DataSet) -> None:
         self._first = first
@@ -262,17 +264,17 @@ class JoinedDataSets:
         self._equal_to: Any = None
 
     def where(self, *keys: Any) -> JoinedDataSets:
-        """The key of the first data set's records, given as to `group_by`."""
+        """Set the join key of the first data set. Accepts the same keys as `group_by`."""
         self._where = keys
         return self
 
     def equal_to(self, *keys: Any) -> JoinedDataSets:
-        """The key of the second data set's records."""
+        """Set the join key of the second data set."""
         self._equal_to = keys
         return self
 
     def apply(self, func: Any = None, output_type: Any = None) -> DataSet:
-        """The pairs, as tuples or as what `func(left, right)` makes of them."""
+        """Return the joined pairs, as tuples or as the results of `func(left, right)`."""
         if not self._where or not self._equal_to:
             raise ArgumentValueError("a join needs where() and equal_to()")
         first = self._first.group_by(*self._where).stream

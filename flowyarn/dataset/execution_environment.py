@@ -1,4 +1,4 @@
-"""ExecutionEnvironment: where a program in batch words begins."""
+"""ExecutionEnvironment, the entry point of the DataSet API."""
 
 from __future__ import annotations
 
@@ -17,14 +17,14 @@ if TYPE_CHECKING:
     from flowyarn.config.execution_config import ExecutionConfig
     from flowyarn.io.base import Source
 
-#: The name of jobs to which the program gives none.
+#: Job name used when the program does not specify one.
 DEFAULT_JOB_NAME = "Flink Batch Job"
 
 
 class ExecutionEnvironment:
-    """Makes data sets of sources and executes what is made of them, as one batch job.
+    """Environment that creates data sets from sources and executes them as one batch job.
 
-    `stream_environment` is the environment behind it: whatever has no word here is said there.
+    Use the underlying `stream_environment` for features that this class does not expose.
     """
 
     def __init__(self, stream_environment: StreamExecutionEnvironment) -> None:
@@ -35,21 +35,23 @@ class ExecutionEnvironment:
     def get_execution_environment(
         configuration: Configuration | None = None,
     ) -> ExecutionEnvironment:
-        """The environment that the program is meant to run in, by context."""
+        """Return an environment for the context in which the program runs."""
         return ExecutionEnvironment(
             StreamExecutionEnvironment.get_execution_environment(configuration)
         )
 
     @staticmethod
     def create_local_environment(parallelism: int | None = None) -> ExecutionEnvironment:
-        """An environment that runs jobs inside this process."""
+        """Create an environment that runs jobs in this process."""
         return ExecutionEnvironment(
             StreamExecutionEnvironment.create_local_environment(parallelism)
         )
 
     @staticmethod
     def create_remote_environment(host: str, port: int, *bundles: str) -> ExecutionEnvironment:
-        """An environment that runs jobs on a cluster; `bundles` are Python files it needs."""
+        """Create an environment that runs jobs on a cluster, shipping the Python files in
+        `bundles`.
+        """
         return ExecutionEnvironment(
             StreamExecutionEnvironment.create_remote_environment(host, port, *bundles)
         )
@@ -57,36 +59,36 @@ class ExecutionEnvironment:
     # ------------------------------------------------------------------- settings
 
     def set_parallelism(self, parallelism: int) -> ExecutionEnvironment:
-        """Set the parallelism of steps that say none themselves."""
+        """Set the default parallelism of operators."""
         self.stream_environment.set_parallelism(parallelism)
         return self
 
     def get_parallelism(self) -> int:
-        """The parallelism of steps that say none themselves."""
+        """Return the default parallelism of operators."""
         return self.stream_environment.get_parallelism()
 
     def get_config(self) -> ExecutionConfig:
-        """The settings that functions can see."""
+        """Return the execution configuration, which is visible to user functions."""
         return self.stream_environment.get_config()
 
     # ------------------------------------------------------------------- sources
 
     def from_elements(self, *elements: Any, type_info: TypeInformation | None = None) -> DataSet:
-        """The given elements."""
+        """Create a data set from the given elements."""
         return self._data_set(self.stream_environment.from_elements(*elements, type_info=type_info))
 
     def from_collection(
         self, collection: Iterable[Any], type_info: TypeInformation | None = None
     ) -> DataSet:
-        """The elements of a collection."""
+        """Create a data set from the elements of a collection."""
         return self._data_set(self.stream_environment.from_collection(collection, type_info))
 
     def generate_sequence(self, start: int, end: int) -> DataSet:
-        """The numbers from `start` to `end`, both included."""
+        """Create a data set of the integers from `start` to `end`, inclusive."""
         return self._data_set(self.stream_environment.generate_sequence(start, end))
 
     def read_text_file(self, file_path: str, charset_name: str = "UTF-8") -> DataSet:
-        """The lines of a text file, or of all files of a directory."""
+        """Create a data set from the lines of a text file, or of all files in a directory."""
         return self._data_set(self.stream_environment.read_text_file(file_path, charset_name))
 
     def read_csv_file(
@@ -96,13 +98,13 @@ class ExecutionEnvironment:
         field_delimiter: str = ",",
         ignore_first_line: bool = False,
     ) -> DataSet:
-        """The lines of a CSV file as tuples.
+        """Create a data set of tuples from the lines of a CSV file.
 
         Args:
-            file_path: a file, or a directory of files.
-            types: the types of the columns, in order.
-            field_delimiter: what stands between two fields.
-            ignore_first_line: the first line of each file is a header.
+            file_path: The path of a file or of a directory of files.
+            types: The column types, in order.
+            field_delimiter: The separator between fields.
+            ignore_first_line: Whether to skip the first line of each file as a header.
         """
         from flowyarn.dataset.csv import read_csv
 
@@ -112,13 +114,13 @@ class ExecutionEnvironment:
         )
 
     def create_input(self, source: Source, type_info: TypeInformation | None = None) -> DataSet:
-        """The records of a bounded Source."""
+        """Create a data set from a bounded `Source`."""
         return self._data_set(self.stream_environment.create_input(source, type_info))
 
     # ------------------------------------------------------------------- executing
 
     def execute(self, job_name: str | None = None) -> JobExecutionResult:
-        """Run everything that ends in a sink (`write_as_text` ...) as one job."""
+        """Execute all pipelines that end in a sink, such as `write_as_text`, as one job."""
         return self.stream_environment.execute(job_name or DEFAULT_JOB_NAME)
 
     def execute_async(self, job_name: str | None = None) -> JobClient:
@@ -126,7 +128,7 @@ class ExecutionEnvironment:
         return self.stream_environment.execute_async(job_name or DEFAULT_JOB_NAME)
 
     def get_execution_plan(self) -> str:
-        """The job's plan as JSON."""
+        """Return the execution plan of the job as JSON."""
         return self.stream_environment.get_execution_plan()
 
     def _data_set(self, stream: Any) -> DataSet:

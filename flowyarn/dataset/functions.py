@@ -1,4 +1,4 @@
-"""The functions by which batch words are carried out as streams."""
+"""Stream functions that implement the DataSet operations."""
 
 from __future__ import annotations
 
@@ -17,17 +17,17 @@ from flowyarn.records.batch import MAX_WATERMARK
 
 
 def one(value: Any) -> Any:
-    """The record itself, as its own key."""
+    """Return the record unchanged, for use as its own key."""
     return value
 
 
 def keep_first(first: Any, second: Any) -> Any:
-    """The first one of two."""
+    """Return the first of two records."""
     return first
 
 
 class FirstOfPartition(FilterFunction):
-    """True for the first `n` records."""
+    """Filter that keeps the first `n` records of a partition."""
 
     def __init__(self, n: int) -> None:
         self._left = n
@@ -38,7 +38,7 @@ class FirstOfPartition(FilterFunction):
 
 
 class FirstOfEach(KeyedProcessFunction):
-    """Lets the first `n` records of each key pass."""
+    """Process function that emits the first `n` records of each key."""
 
     def __init__(self, n: int) -> None:
         self._n = n
@@ -47,7 +47,6 @@ class FirstOfEach(KeyedProcessFunction):
         self._count = runtime_context.get_state(ValueStateDescriptor("count", Types.LONG()))
 
     def process_element(self, value: Any, ctx: KeyedProcessFunction.Context) -> Iterator[Any]:
-        """Count, and let pass."""
         count = self._count.value() or 0
         if count < self._n:
             self._count.update(count + 1)
@@ -55,7 +54,7 @@ class FirstOfEach(KeyedProcessFunction):
 
 
 class ReduceGroup(KeyedProcessFunction):
-    """Keeps each key's records until the end of input and gives them to a function at once."""
+    """Buffers each key's records and passes them to a function at the end of the input."""
 
     def __init__(self, function: Callable[[Iterable[Any]], Iterable[Any]]) -> None:
         self._function = getattr(function, "reduce", function)
@@ -73,14 +72,14 @@ class ReduceGroup(KeyedProcessFunction):
         self._group.add(value)
 
     def on_timer(self, timestamp: int, ctx: KeyedProcessFunction.OnTimerContext) -> Any:
-        """The end: give them to the function."""
+        """Pass the buffered records to the function at the end of the input."""
         records = list(self._group)
         self._group.clear()
         return self._function(records)
 
 
 class JoinPairs(KeyedCoProcessFunction):
-    """Pairs every record with those of the other side that came before it, and keeps it."""
+    """Join that stores each record and pairs it with earlier records of the other input."""
 
     def __init__(self, function: Any) -> None:
         self._function = getattr(function, "join", function)
@@ -91,7 +90,6 @@ class JoinPairs(KeyedCoProcessFunction):
         self._right = runtime_context.get_list_state(ListStateDescriptor("right", type_info))
 
     def process_element1(self, value: Any, ctx: KeyedCoProcessFunction.Context) -> Iterator[Any]:
-        """A record of the first data set."""
         self._left.add(value)
         for other in self._right:
             yield self._pair(value, other)

@@ -1,7 +1,7 @@
-"""The words in which a program says what its job does: streams, functions, state, windows.
+"""The DataStream API: streams, functions, state and windows.
 
-Names, parameters and meaning are those of `pyflink.datastream`; what is there beyond it is Flink's
-(joins, evictors, split and select ...) or, where noted, flowyarn's own.
+Names, parameters and semantics match `pyflink.datastream`. Additional features, such as joins,
+evictors, and split and select, follow Flink unless they are marked as specific to flowyarn.
 """
 
 from __future__ import annotations
@@ -9,7 +9,7 @@ from __future__ import annotations
 import importlib
 from typing import Any
 
-#: Exported name -> its module, which is imported when the name is first used.
+#: Maps each exported name to its module, which is imported on first use.
 _EXPORTS = {
     **dict.fromkeys(
         (

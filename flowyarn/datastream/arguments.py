@@ -1,4 +1,4 @@
-"""What streams take as functions and keys, checked when a program says it."""
+"""Validation of the functions and keys passed to stream methods while a job is defined."""
 
 from __future__ import annotations
 
@@ -24,34 +24,37 @@ _GIVE_ONE: Final = frozenset({"map", "filter", "reduce", "select"})
 
 
 def is_function(value: Any) -> bool:
-    """Whether a value is a Function or a class of them (whose instances are wanted)."""
+    """Return whether a value is a `Function` instance or subclass."""
     return isinstance(value, Function) or (isinstance(value, type) and issubclass(value, Function))
 
 
 def check_function(function: Any, kind: type[Function], *, plain: bool = True) -> None:
-    """Refuse what is neither a `kind` nor (where `plain`) a plain callable.
+    """Check that `function` is an instance of `kind` or, if `plain` is true, a plain callable.
 
     Raises:
-        ArgumentTypeError: it is something else; the message names both.
+        ArgumentTypeError: If `function` has another type. The error names the expected type and the
+            value.
     """
     for method in _GIVE_ONE & kind.__abstractmethods__:
         _check_gives_one(getattr(function, method, function), method)
     if isinstance(function, kind):
         return
-    # Built-in classes such as `str` are fine as functions. The class of a Function is probably a
-    # mistake: an instance was meant.
-    forgotten = isinstance(function, type) and _looks_like_function(function, kind)
-    if plain and not forgotten and not isinstance(function, Function):
-        # An object of another class is accepted if it has the methods.
+    # Built-in classes such as `str` are valid callables. A Function class, however, was probably
+    # meant to be instantiated.
+    is_uninstantiated = isinstance(function, type) and _looks_like_function(function, kind)
+    if plain and not is_uninstantiated and not isinstance(function, Function):
+        # Accept an object of another class if it has the required methods.
         methods = kind.__abstractmethods__
         if isinstance(function, FunctionType) and len(methods) == 1:
             (method,) = methods
             check_parameters(function, getattr(kind, method), function.__name__)
-        if callable(function) or all(callable(getattr(function, one, None)) for one in methods):
+        if callable(function) or all(
+            callable(getattr(function, method_name, None)) for method_name in methods
+        ):
             return
-    wanted = f"{kind.__name__} or a callable function" if plain else kind.__name__
+    expected_type = f"{kind.__name__} or a callable function" if plain else kind.__name__
     raise ArgumentTypeError(
-        f"the input must be a {wanted}",
+        f"the input must be a {expected_type}",
         detail=f"it is {function!r}",
         hint="give an instance: MyFunction()" if isinstance(function, type) else None,
     )
@@ -77,14 +80,14 @@ def _check_gives_one(function: Any, method: str) -> None:
 
 
 def _returns_nothing(function: Any) -> bool:
-    """Whether each way through a Python function ends with None."""
+    """Return whether every return path of a Python function returns the constant None."""
     code = getattr(function, "__code__", None)
     instructions = [] if code is None else list(dis.get_instructions(code))
     # From Python 3.12 on a single instruction may load and return a constant.
     returned = [
-        one if one.opname == "RETURN_CONST" else before
-        for before, one in pairwise(instructions)
-        if one.opname in ("RETURN_VALUE", "RETURN_CONST")
+        instruction if instruction.opname == "RETURN_CONST" else previous
+        for previous, instruction in pairwise(instructions)
+        if instruction.opname in ("RETURN_VALUE", "RETURN_CONST")
     ]
     constants = ("LOAD_CONST", "RETURN_CONST")
     return bool(returned) and all(x.opname in constants and x.argval is None for x in returned)
@@ -99,15 +102,15 @@ def _looks_like_function(cls: type, kind: type[Function]) -> bool:
 def key_spec(
     key_selector: Any, *more: int | str, records: TypeInformation | None = None
 ) -> KeySpec:
-    """What says the key: a callable, a KeySelector, one field or several.
+    """Return the key specification for a callable, a `KeySelector`, or one or more fields.
 
     Args:
-        key_selector: the user's.
-        more: further fields.
-        records: the type of the records, if known.
+        key_selector: The key argument that the user passed.
+        more: Additional key fields.
+        records: The record type, if known.
 
     Raises:
-        ArgumentTypeError: it is none of these.
+        ArgumentTypeError: If `key_selector` is not a supported kind of key.
     """
     if isinstance(key_selector, KeySelector):
         if type(key_selector).open is not Function.open:
@@ -133,12 +136,13 @@ def key_spec(
 
 
 def selector_key(selector: Any, records: TypeInformation | None = None) -> KeySpec:
-    """The key that a function computes, which may do nothing but take a field.
+    """Return the key specification for a function, detecting a simple field access.
 
     Args:
-        selector: the function.
-        records: the type of the records. With one that has the field, the key can stay in columns;
-            a text's first letter is no field.
+        selector: The key function.
+        records: The record type. If the type has the accessed field, key extraction can be
+            vectorized. Indexing alone is not enough, because the first character of a string is not
+            a field.
     """
     field = taken_field(selector)
     if field is None:
@@ -147,10 +151,10 @@ def selector_key(selector: Any, records: TypeInformation | None = None) -> KeySp
 
 
 def field_aggregate(aggregate: Any) -> specs.FieldAggregate:
-    """A built-in aggregate, given as such or as (kind, field).
+    """Convert a `FieldAggregate`, a `(kind, field)` tuple or a kind to a `FieldAggregate`.
 
     Raises:
-        ArgumentValueError: there is no such aggregate.
+        ArgumentValueError: If the aggregate is unknown.
     """
     kinds = ("sum", "min", "max", "min_by", "max_by", "count", "avg")
     if isinstance(aggregate, str):

@@ -1,6 +1,6 @@
-"""AsyncDataStream: functions that wait for something outside, on a stream.
+"""Asynchronous I/O on streams, for requests to external systems.
 
-AsyncDataStream.unordered_wait(stream, Lookup(), Time.seconds(5), capacity=20)
+For example: `AsyncDataStream.unordered_wait(stream, Lookup(), Time.seconds(5), capacity=20)`.
 """
 
 from __future__ import annotations
@@ -20,15 +20,15 @@ from flowyarn.errors import ProgramError
 
 __all__ = ["AsyncDataStream"]
 
-#: A function object, or a coroutine function (record) -> list of records.
+#: An `AsyncFunction`, or a coroutine function that maps a record to a list of records.
 AsyncCallable = AsyncFunction | Callable[[Any], Awaitable[list[Any]]]
 
 
 class AsyncDataStream:
-    """Puts async functions on streams.
+    """Static methods that apply an async function to a stream.
 
-    Everywhere: `timeout` (Time, Duration or ms; 0: none) is for a record with all its retries, then
-    the function's `timeout` is asked; at most `capacity` records wait in each parallel instance.
+    In every method, `timeout` covers all attempts for a record. When it expires, the function's
+    `timeout` method is called. At most `capacity` records are in flight in each subtask.
     """
 
     @staticmethod
@@ -39,7 +39,28 @@ class AsyncDataStream:
         capacity: int = 100,
         output_type: Any = None,
     ) -> DataStream:
-        """Results as they come; none passes a watermark."""
+        """Apply an async function and emit the results in order of completion.
+
+        Results are never reordered across a watermark.
+
+        Args:
+            data_stream: The input stream.
+            async_function: An `AsyncFunction`, or a coroutine function that maps a record to a list
+                of records.
+            timeout: The time limit per record, as a `Time`, a `Duration` or milliseconds. 0
+                disables the timeout.
+            capacity: The maximum number of in-flight records per subtask.
+            output_type: The type of the output records, if known.
+
+        Returns:
+            A stream of the results.
+
+        Raises:
+            ArgumentTypeError: If an argument has the wrong type.
+            ArgumentValueError: If `capacity` is less than 1.
+            ProgramError: If the function is not `async def`, or `python.execution-mode` is
+                `thread`.
+        """
         return _wait(data_stream, async_function, timeout, None, capacity, output_type, False)
 
     @staticmethod
@@ -51,7 +72,30 @@ class AsyncDataStream:
         capacity: int = 100,
         output_type: Any = None,
     ) -> DataStream:
-        """Results as they come; a strategy says when to ask again."""
+        """Apply an async function with retries and emit the results in order of completion.
+
+        Results are never reordered across a watermark.
+
+        Args:
+            data_stream: The input stream.
+            async_function: An `AsyncFunction`, or a coroutine function that maps a record to a list
+                of records.
+            timeout: The time limit per record, including all retries, as a `Time`, a `Duration` or
+                milliseconds.
+            async_retry_strategy: The strategy that decides whether and when to retry.
+            capacity: The maximum number of in-flight records per subtask.
+            output_type: The type of the output records, if known.
+
+        Returns:
+            A stream of the results.
+
+        Raises:
+            ArgumentTypeError: If an argument has the wrong type.
+            ArgumentValueError: If `capacity` is less than 1, or retries are enabled and `timeout`
+                is not positive.
+            ProgramError: If the function is not `async def`, the strategy has no retry predicate,
+                or `python.execution-mode` is `thread`.
+        """
         retry = _checked(async_retry_strategy)
         return _wait(data_stream, async_function, timeout, retry, capacity, output_type, False)
 
@@ -63,7 +107,35 @@ class AsyncDataStream:
         capacity: int = 100,
         output_type: Any = None,
     ) -> DataStream:
-        """Results in the order of the records that they are for."""
+        """Apply an async function and emit the results in input order.
+
+        Args:
+            data_stream: The input stream.
+            async_function: An `AsyncFunction`, or a coroutine function that maps a record to a list
+                of records.
+            timeout: The time limit per record, as a `Time`, a `Duration` or milliseconds. 0
+                disables the timeout.
+            capacity: The maximum number of in-flight records per subtask.
+            output_type: The type of the output records, if known.
+
+        Returns:
+            A stream of the results.
+
+        Raises:
+            ArgumentTypeError: If an argument has the wrong type.
+            ArgumentValueError: If `capacity` is less than 1.
+            ProgramError: If the function is not `async def`, or `python.execution-mode` is
+                `thread`.
+
+        Example:
+            >>> from flowyarn.datastream import AsyncDataStream
+            >>> async def double(n):
+            ...     return [2 * n]
+            >>> numbers = env.from_collection([1, 2, 3])
+            >>> doubled = AsyncDataStream.ordered_wait(numbers, double, 10_000)
+            >>> list(doubled.execute_and_collect())
+            [2, 4, 6]
+        """
         return _wait(data_stream, async_function, timeout, None, capacity, output_type, True)
 
     @staticmethod
@@ -75,7 +147,28 @@ class AsyncDataStream:
         capacity: int = 100,
         output_type: Any = None,
     ) -> DataStream:
-        """Results in the order of the records; a strategy says when to ask again."""
+        """Apply an async function with retries and emit the results in input order.
+
+        Args:
+            data_stream: The input stream.
+            async_function: An `AsyncFunction`, or a coroutine function that maps a record to a list
+                of records.
+            timeout: The time limit per record, including all retries, as a `Time`, a `Duration` or
+                milliseconds.
+            async_retry_strategy: The strategy that decides whether and when to retry.
+            capacity: The maximum number of in-flight records per subtask.
+            output_type: The type of the output records, if known.
+
+        Returns:
+            A stream of the results.
+
+        Raises:
+            ArgumentTypeError: If an argument has the wrong type.
+            ArgumentValueError: If `capacity` is less than 1, or retries are enabled and `timeout`
+                is not positive.
+            ProgramError: If the function is not `async def`, the strategy has no retry predicate,
+                or `python.execution-mode` is `thread`.
+        """
         retry = _checked(async_retry_strategy)
         return _wait(data_stream, async_function, timeout, retry, capacity, output_type, True)
 

@@ -1,6 +1,6 @@
-"""Functions that wait for something outside, and what says whether to ask again.
+"""Base classes for async functions and their retry strategies.
 
-Users import them from `flowyarn.datastream` or `flowyarn.datastream.functions`.
+Import them from `flowyarn.datastream` or `flowyarn.datastream.functions`.
 """
 
 from __future__ import annotations
@@ -11,60 +11,92 @@ from typing import Any
 
 from flowyarn.datastream.process_functions import Function
 
-#: Tells whether a result (a list of records) or an error is a reason to try again.
+#: Predicates that decide whether a result (a list of records) or an exception triggers a retry.
 ResultPredicate = Callable[[list[Any]], bool]
 ExceptionPredicate = Callable[[Exception], bool]
 
 
 class AsyncFunction(Function):
-    """Makes records of each by waiting for something outside: a service, a database.
+    """A function that sends asynchronous requests to an external service or database.
 
-    Many records wait at the same time, on one asyncio loop: a call that blocks holds up all.
+    Many records are processed concurrently on one asyncio event loop, so a blocking call stalls all
+    of them.
     """
 
     @abstractmethod
     async def async_invoke(self, value: Any) -> list[Any]:
-        """The records that take the place of `value`: [] for none. An error fails the job."""
+        """Process one record asynchronously.
+
+        An exception fails the job unless the retry strategy retries the call.
+
+        Args:
+            value: The input record.
+
+        Returns:
+            The output records, or an empty list to emit nothing.
+        """
 
     def timeout(self, value: Any) -> list[Any]:
-        """The records for a `value` whose time is up; may be `async`.
+        """Return the records to emit for an input record that timed out.
+
+        An override may be declared `async`.
+
+        Args:
+            value: The input record.
 
         Raises:
-            TimeoutError: always, unless overridden; the job fails.
+            TimeoutError: Always, unless this method is overridden. The error fails the job.
         """
         raise TimeoutError(f"the async function gave no result in time for {value!r}")
 
 
 class AsyncRetryPredicate(ABC):
-    """What is reason to ask again. None stands for "never"."""
+    """The conditions under which a call of an async function is retried."""
 
     @abstractmethod
     def result_predicate(self) -> ResultPredicate | None:
-        """Whether a list of records calls for another attempt."""
+        """Return the predicate that decides whether a list of results triggers a retry.
+
+        None means that results never trigger a retry.
+        """
 
     @abstractmethod
     def exception_predicate(self) -> ExceptionPredicate | None:
-        """Whether an error calls for another attempt."""
+        """Return the predicate that decides whether an exception triggers a retry.
+
+        None means that exceptions never trigger a retry.
+        """
 
 
 class AsyncRetryStrategy(ABC):
-    """Whether, and when, to ask again. It is shared by all records, so it must not change."""
+    """A strategy that decides whether and when to retry a call of an async function.
+
+    All records share one instance, so it must be immutable.
+    """
 
     @abstractmethod
     def can_retry(self, current_attempts: int) -> bool:
-        """Whether one may ask again after so many attempts (at least 1)."""
+        """Return whether another attempt is allowed.
+
+        Args:
+            current_attempts: The number of attempts so far, at least 1.
+        """
 
     @abstractmethod
     def get_backoff_time_millis(self, current_attempts: int) -> int:
-        """How long to wait, in ms, after so many attempts."""
+        """Return the delay before the next attempt, in milliseconds.
+
+        Args:
+            current_attempts: The number of attempts so far.
+        """
 
     @abstractmethod
     def get_retry_predicate(self) -> AsyncRetryPredicate:
-        """What is reason to ask again."""
+        """Return the conditions that trigger a retry."""
 
     @staticmethod
     def no_retry() -> AsyncRetryStrategy:
-        """Never ask again."""
+        """Return a strategy that never retries."""
         from flowyarn.datastream.async_retry_strategies import NO_RETRY_STRATEGY
 
         return NO_RETRY_STRATEGY
@@ -76,7 +108,19 @@ class AsyncRetryStrategy(ABC):
         result_predicate: ResultPredicate | None = None,
         exception_predicate: ExceptionPredicate | None = None,
     ) -> AsyncRetryStrategy:
-        """Ask again up to `max_attempts` times, each after the same time."""
+        """Return a strategy that retries with a fixed delay.
+
+        Args:
+            max_attempts: The maximum number of retries, not counting the first attempt.
+            backoff_time_millis: The delay before each retry, in milliseconds.
+            result_predicate: A function that returns true if a list of results should trigger a
+                retry. If None, results never do.
+            exception_predicate: A function that returns true if an exception should trigger a
+                retry. If None, exceptions never do.
+
+        Raises:
+            ArgumentValueError: If `max_attempts` or `backoff_time_millis` is not positive.
+        """
         from flowyarn.datastream.async_retry_strategies import FixedDelayRetryStrategy
 
         return FixedDelayRetryStrategy(
@@ -92,7 +136,21 @@ class AsyncRetryStrategy(ABC):
         result_predicate: ResultPredicate | None = None,
         exception_predicate: ExceptionPredicate | None = None,
     ) -> AsyncRetryStrategy:
-        """Ask again up to `max_attempts` times, each time later. Delays are in ms."""
+        """Return a strategy that retries with exponential backoff.
+
+        Args:
+            max_attempts: The maximum number of retries, not counting the first attempt.
+            initial_delay: The delay before the first retry, in milliseconds.
+            max_retry_delay: The maximum delay, in milliseconds.
+            multiplier: The factor by which the delay is multiplied after each retry.
+            result_predicate: A function that returns true if a list of results should trigger a
+                retry. If None, results never do.
+            exception_predicate: A function that returns true if an exception should trigger a
+                retry. If None, exceptions never do.
+
+        Raises:
+            ArgumentValueError: If a numeric argument is not positive.
+        """
         from flowyarn.datastream.async_retry_strategies import ExponentialBackoffDelayRetryStrategy
 
         return ExponentialBackoffDelayRetryStrategy(

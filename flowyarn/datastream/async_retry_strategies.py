@@ -1,4 +1,4 @@
-"""Ready-made retry strategies of async functions."""
+"""Built-in retry strategies for async functions."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ __all__ = [
 
 
 class RetryPredicate(AsyncRetryPredicate):
-    """One predicate for results and one for errors, either of which may be None."""
+    """A result predicate and an exception predicate, either of which may be None."""
 
     def __init__(
         self,
@@ -40,23 +40,21 @@ class RetryPredicate(AsyncRetryPredicate):
 
 
 class NoRetryStrategy(AsyncRetryStrategy):
-    """What came, came."""
+    """Strategy that never retries."""
 
     def can_retry(self, current_attempts: int) -> bool:
-        """Never."""
         return False
 
     def get_backoff_time_millis(self, current_attempts: int) -> int:
-        """There is no delay: -1."""
+        """Return -1, because there are no retries."""
         return -1
 
     def get_retry_predicate(self) -> AsyncRetryPredicate:
-        """Nothing is a reason."""
         return RetryPredicate(None, None)
 
 
 class _LimitedRetries(AsyncRetryStrategy):
-    """A number of retries, by two predicates."""
+    """Base class for strategies with a retry limit and result and exception predicates."""
 
     def __init__(
         self,
@@ -69,7 +67,7 @@ class _LimitedRetries(AsyncRetryStrategy):
         self._predicate = RetryPredicate(result_predicate, exception_predicate)
 
     def can_retry(self, current_attempts: int) -> bool:
-        """Up to the limit; the first attempt is not a retry."""
+        """Return whether retries remain. The first attempt does not count as a retry."""
         return current_attempts <= self._max_attempts
 
     def get_retry_predicate(self) -> AsyncRetryPredicate:
@@ -77,7 +75,7 @@ class _LimitedRetries(AsyncRetryStrategy):
 
 
 class FixedDelayRetryStrategy(_LimitedRetries):
-    """Asks again after the same time, in ms."""
+    """Strategy that retries after a fixed delay in milliseconds."""
 
     def __init__(
         self,
@@ -95,7 +93,7 @@ class FixedDelayRetryStrategy(_LimitedRetries):
 
 
 class ExponentialBackoffDelayRetryStrategy(_LimitedRetries):
-    """Asks again after a time (ms) that is multiplied from retry to retry, up to a limit."""
+    """Strategy that retries with capped exponential backoff. Delays are in milliseconds."""
 
     def __init__(
         self,
@@ -115,7 +113,9 @@ class ExponentialBackoffDelayRetryStrategy(_LimitedRetries):
         self._multiplier = multiplier
 
     def get_backoff_time_millis(self, current_attempts: int) -> int:
-        """By the number of attempts alone: many records are asked for at the same time."""
+        """Compute the delay from the attempt count alone, as concurrent records share this
+        object.
+        """
         delay: float = self._initial_delay
         for _ in range(1, current_attempts):
             delay *= self._multiplier

@@ -1,4 +1,4 @@
-"""Where checkpoints are written."""
+"""Checkpoint storage classes, which determine where checkpoints are written."""
 
 from __future__ import annotations
 
@@ -19,18 +19,22 @@ __all__ = [
 
 
 class CheckpointStorage:
-    """Base of the places where checkpoints can be written."""
+    """Base class for checkpoint storage locations."""
 
     def _configure(self, configuration: Configuration) -> None:
-        """Say it as options."""
+        """Write the settings of this storage to `configuration`."""
 
 
 class JobManagerCheckpointStorage(CheckpointStorage):
-    """Keeps checkpoints in the JobManager's memory: for trying things out.
+    """Checkpoint storage in the JobManager's memory, intended for experiments.
 
     Args:
-        checkpoint_path: where their metadata is written, if anywhere.
-        max_state_size: of all state of a task, in bytes; with more, checkpoints fail.
+        checkpoint_path: The directory for checkpoint metadata, if it should be written.
+        max_state_size: The maximum total state size of a task, in bytes. Checkpoints fail if the
+            state is larger. The default is 5 MiB.
+
+    Raises:
+        ArgumentValueError: If `max_state_size` is not positive.
     """
 
     DEFAULT_MAX_STATE_SIZE = 5 * 1024 * 1024
@@ -46,15 +50,15 @@ class JobManagerCheckpointStorage(CheckpointStorage):
             raise ArgumentValueError(f"the maximum state size must be above 0: {max_state_size}")
 
     def get_checkpoint_path(self) -> str | None:
-        """Where metadata is written, or None."""
+        """Return the directory for checkpoint metadata, or None if it is not set."""
         return self._checkpoint_path
 
     def get_max_state_size(self) -> int:
-        """The most bytes of state that a task may have."""
+        """Return the maximum state size of a task, in bytes."""
         return self._max_state_size
 
     def get_savepoint_path(self) -> str | None:
-        """The default directory of savepoints: none of its own."""
+        """Return None, because this storage has no default savepoint directory."""
         return None
 
     def _configure(self, configuration: Configuration) -> None:
@@ -72,15 +76,22 @@ class JobManagerCheckpointStorage(CheckpointStorage):
 
 
 class FileSystemCheckpointStorage(CheckpointStorage):
-    """Writes checkpoints to a file system.
+    """Checkpoint storage on a file system.
 
     Args:
-        checkpoint_path: the directory: a path or URL (`file://`, `hdfs://` ...).
-        file_state_size_threshold: states below so many bytes go into the metadata file.
-        write_buffer_size: in bytes; -1 for the default.
+        checkpoint_path: The checkpoint directory, as a path or a URL such as `file://...` or
+            `hdfs://...`.
+        file_state_size_threshold: The size in bytes below which Flink stores state in the metadata
+            file. The default is 20 KiB. Has no effect in flowyarn.
+        write_buffer_size: The write buffer size in bytes, or -1 for the default. Has no effect in
+            flowyarn.
+
+    Raises:
+        ArgumentValueError: If the path is None or empty, or the threshold is not between 0 and 1
+            MiB.
     """
 
-    #: The largest threshold (bytes) that Flink allows.
+    #: The largest threshold that Flink allows, in bytes.
     MAX_FILE_STATE_THRESHOLD = 1024 * 1024
     _DEFAULT_THRESHOLD = 20 * 1024
     _DEFAULT_WRITE_BUFFER = 4096
@@ -116,19 +127,19 @@ class FileSystemCheckpointStorage(CheckpointStorage):
         )
 
     def get_checkpoint_path(self) -> str:
-        """The directory of checkpoints."""
+        """Return the checkpoint directory."""
         return self._checkpoint_path
 
     def get_savepoint_path(self) -> str | None:
-        """The default directory of savepoints: none of its own."""
+        """Return None, because this storage has no default savepoint directory."""
         return None
 
     def get_min_file_size_threshold(self) -> int:
-        """States below so many bytes go into the metadata file."""
+        """Return the configured `file_state_size_threshold`, in bytes."""
         return self._threshold
 
     def get_write_buffer_size(self) -> int:
-        """The size of a write buffer, in bytes."""
+        """Return the write buffer size in bytes, which is at least the state size threshold."""
         return self._write_buffer_size
 
     def _configure(self, configuration: Configuration) -> None:
@@ -140,7 +151,14 @@ class FileSystemCheckpointStorage(CheckpointStorage):
 
 
 class CustomCheckpointStorage(CheckpointStorage):
-    """Refused: in PyFlink it wraps a Java class."""
+    """Unsupported. In PyFlink, this class wraps a Java checkpoint storage.
+
+    Args:
+        storage: Ignored.
+
+    Raises:
+        ProgramError: Always.
+    """
 
     def __init__(self, storage: object = None) -> None:
         raise ProgramError(
@@ -150,7 +168,7 @@ class CustomCheckpointStorage(CheckpointStorage):
 
 
 def _path(path: str) -> str:
-    """The path as Flink prints it: `file:///a` as `file:/a`, no slash at the end."""
+    """Normalize a path as Flink prints it (`file:/a` for `file:///a`, no trailing slash)."""
     if path.startswith("file:///"):
         path = "file:" + path[len("file://") :]
     return path if path.endswith(":/") or path == "/" else path.rstrip("/")

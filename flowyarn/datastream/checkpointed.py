@@ -1,7 +1,7 @@
-"""Functions that keep state of their own instance, beside or without a key.
+"""Interfaces for functions that manage operator state or react to checkpoints.
 
-Users import these from `flowyarn.datastream.functions`. A function implements them beside its own
-class: `class BufferingSink(SinkFunction, CheckpointedFunction)`.
+Import them from `flowyarn.datastream.functions` and use them as mixins, as in `class
+BufferingSink(SinkFunction, CheckpointedFunction)`.
 """
 
 from __future__ import annotations
@@ -17,63 +17,95 @@ if TYPE_CHECKING:
 
 @dataclass(frozen=True)
 class FunctionSnapshotContext:
-    """Which checkpoint is being taken."""
+    """Information about the checkpoint that is being taken.
+
+    Args:
+        checkpoint_id: The ID of the checkpoint.
+        checkpoint_timestamp: The time at which the JobManager triggered the checkpoint, in
+            milliseconds.
+    """
 
     checkpoint_id: int
     checkpoint_timestamp: int
 
     def get_checkpoint_id(self) -> int:
-        """Its id: ids ascend."""
+        """Return the ID of the checkpoint. Later checkpoints have higher IDs."""
         return self.checkpoint_id
 
     def get_checkpoint_timestamp(self) -> int:
-        """When the JobManager began it, ms."""
+        """Return the time at which the JobManager triggered the checkpoint, in milliseconds."""
         return self.checkpoint_timestamp
 
 
 @dataclass(frozen=True)
 class FunctionInitializationContext:
-    """Where a function's state is, and whether there is some from before."""
+    """Context that provides a function's state stores during initialization.
+
+    Args:
+        operator_state_store: The store for the operator state of this subtask.
+        keyed_state_store: The store for keyed state.
+        restored: Whether the job was restored from a checkpoint or savepoint.
+    """
 
     operator_state_store: OperatorStateStore
     keyed_state_store: KeyedStateStore
     restored: bool
 
     def is_restored(self) -> bool:
-        """Whether the job goes on from a checkpoint or savepoint."""
+        """Return whether the job was restored from a checkpoint or savepoint."""
         return self.restored
 
     def get_operator_state_store(self) -> OperatorStateStore:
-        """State of this parallel instance."""
+        """Return the store for the operator state of this subtask."""
         return self.operator_state_store
 
     def get_keyed_state_store(self) -> KeyedStateStore:
-        """State by key, on a keyed stream."""
+        """Return the store for keyed state, which requires a keyed stream."""
         return self.keyed_state_store
 
 
 class CheckpointedFunction(ABC):
-    """Puts what it remembers into state when a checkpoint is taken, and finds it there again."""
+    """Mixin for functions that save their data at checkpoints and restore it on recovery."""
 
     @abstractmethod
     def initialize_state(self, context: FunctionInitializationContext) -> None:
-        """Called once, before `open`: ask for state, and take back what is in it.
+        """Register state and load any restored contents. Called once, before `open`.
 
-        The state object is kept for `snapshot_state`. What list state holds was dealt out anew if
-        the parallelism changed; every instance finds all of union list state.
+        Store the state objects for use in `snapshot_state`. List state is redistributed if the
+        parallelism has changed. With union list state, every subtask receives all elements.
+
+        Args:
+            context: The context that provides the state stores.
         """
 
     @abstractmethod
     def snapshot_state(self, context: FunctionSnapshotContext) -> None:
-        """A checkpoint is taken: bring the state up to date. Records wait meanwhile."""
+        """Update the state for a checkpoint. No records are processed during this call.
+
+        Args:
+            context: The ID and timestamp of the checkpoint.
+        """
 
 
 class CheckpointListener(ABC):
-    """Is told how checkpoints end; after a failure it may be told nothing."""
+    """Mixin for functions that are notified when a checkpoint completes or is aborted.
+
+    Notifications may be lost after a failure.
+    """
 
     @abstractmethod
     def notify_checkpoint_complete(self, checkpoint_id: int) -> None:
-        """What was in that checkpoint will not be asked for again."""
+        """Handle the completion of a checkpoint.
+
+        The records covered by the checkpoint will not be replayed.
+
+        Args:
+            checkpoint_id: The ID of the completed checkpoint.
+        """
 
     def notify_checkpoint_aborted(self, checkpoint_id: int) -> None:  # noqa: B027
-        """That checkpoint is none; a later one will hold its state."""
+        """Handle an aborted checkpoint. A later checkpoint will include its state.
+
+        Args:
+            checkpoint_id: The ID of the aborted checkpoint.
+        """

@@ -1,4 +1,4 @@
-"""What checkpoints promise about state."""
+"""Consistency guarantees of checkpoints."""
 
 from __future__ import annotations
 
@@ -8,7 +8,11 @@ __all__ = ["CheckpointingMode"]
 
 
 class CheckpointingMode(Enum):
-    """EXACTLY_ONCE: after a recovery each record is in the state once; AT_LEAST_ONCE: or more."""
+    """The consistency guarantee for state after a recovery.
+
+    With `EXACTLY_ONCE`, each record is reflected in the state exactly once. With `AT_LEAST_ONCE`, a
+    record may be reflected more than once.
+    """
 
     EXACTLY_ONCE = 0
     AT_LEAST_ONCE = 1

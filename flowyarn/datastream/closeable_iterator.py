@@ -1,4 +1,4 @@
-"""Getting a job's records back into the program."""
+"""Collection of a job's output records in the client program."""
 
 from __future__ import annotations
 
@@ -17,9 +17,14 @@ if TYPE_CHECKING:
 
 
 class CloseableIterator:
-    """The records of a running job, as they come. Closing it cancels a job that still runs.
+    """An iterator over the records of a running job, as they arrive.
 
-    Iterating raises JobFailedError when the job fails.
+    Closing the iterator cancels the job if it is still running. Iteration raises `JobFailedError`
+    if the job fails.
+
+    Args:
+        records: The underlying iterator.
+        client: The client of the job, or None if there is no job to cancel.
     """
 
     def __init__(self, records: Iterator[Any], client: JobClient | None = None) -> None:
@@ -29,7 +34,14 @@ class CloseableIterator:
         self._convert: Callable[[Any], Any] | None = None
 
     def converted(self, convert: Callable[[Any], Any]) -> Self:
-        """Have a function make something else of each record; gives the iterator itself."""
+        """Set a function that converts each record before it is returned.
+
+        Args:
+            convert: The conversion function. Replaces any previous function.
+
+        Returns:
+            This iterator.
+        """
         self._convert = convert
         return self
 
@@ -40,7 +52,12 @@ class CloseableIterator:
         return self.next()
 
     def next(self) -> Any:
-        """The next record; waits for it. Raises StopIteration when the job has ended."""
+        """Return the next record, blocking until it is available.
+
+        Raises:
+            StopIteration: If the job has finished and all records have been read.
+            JobFailedError: If the job fails.
+        """
         try:
             record = next(self._records)
         except StopIteration:
@@ -49,11 +66,14 @@ class CloseableIterator:
         return record if self._convert is None else self._convert(record)
 
     def get_job_client(self) -> JobClient | None:
-        """The job, to take a savepoint of it, say; None where there is none, or after `close`."""
+        """Return the job's client, for example to trigger a savepoint.
+
+        The result is None if there is no job or the iterator is closed.
+        """
         return self._client
 
     def close(self) -> None:
-        """Cancel the job, unless all its records were read."""
+        """Close the iterator and cancel the job, unless all records have been read."""
         client, self._client = self._client, None
         close = getattr(self._records, "close", None)
         if close is not None:
@@ -62,7 +82,7 @@ class CloseableIterator:
             try:
                 client.cancel().result()
             except ClusterError:
-                # A job that has ended meanwhile cannot be cancelled.
+                # Cancellation fails if the job has already ended.
                 if not client.get_job_status().result().is_terminal_state():
                     raise
 
@@ -76,12 +96,14 @@ class CloseableIterator:
 def execute_and_collect(
     stream: DataStream, job_name: str | None, limit: int | None
 ) -> CloseableIterator | list[Any]:
-    """See `DataStream.execute_and_collect`."""
+    """Execute the job and return an iterator over the stream, or a list of up to `limit`
+    records.
+    """
     if limit is not None and limit <= 0:
         raise ArgumentValueError(f"limit must be greater than 0, not {limit}")
     env = stream.get_execution_environment()
     sink = stream._sink("Collect", CollectSpec())
-    # The operator id of the sink is chosen here, since the client asks for records by that id.
+    # Choose the sink's operator ID here, because the client uses it to fetch the records.
     operator_id = uuid.uuid4().hex
     sink.set_uid_hash(operator_id).set_parallelism(1)
     client = env.execute_async(job_name or "DataStream Collect")

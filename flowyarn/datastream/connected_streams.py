@@ -1,6 +1,6 @@
-"""Two streams handled by one function: ConnectedStreams, and a stream beside a broadcast one.
+"""Connected and broadcast streams, which process two inputs with one function.
 
-Users import these from `flowyarn.datastream` or `flowyarn.datastream.data_stream`.
+Import these classes from `flowyarn.datastream` or `flowyarn.datastream.data_stream`.
 """
 
 from __future__ import annotations
@@ -28,9 +28,14 @@ if TYPE_CHECKING:
 
 
 class ConnectedStreams:
-    """Two streams of any types, each with its own method of one function.
+    """Two streams, possibly of different types, that are processed by one function.
 
-    Where both are keyed, the function sees the same keyed state from either.
+    The function has a separate method for each input. If both streams are keyed, the two methods
+    share the same keyed state. Create connected streams with `DataStream.connect`.
+
+    Args:
+        stream1: The first input.
+        stream2: The second input.
     """
 
     def __init__(self, stream1: DataStream, stream2: DataStream) -> None:
@@ -40,14 +45,55 @@ class ConnectedStreams:
     def key_by(
         self, key_selector1: Any, key_selector2: Any, key_type: TypeInformation | None = None
     ) -> ConnectedStreams:
-        """Key both streams; their keys must be of one type."""
+        """Partition both streams by key. The keys of both streams must have the same type.
+
+        Args:
+            key_selector1: The key of the first stream, in any form that `DataStream.key_by`
+                accepts.
+            key_selector2: The key of the second stream.
+            key_type: The type of the keys, or None to leave it undeclared.
+
+        Returns:
+            The connected keyed streams.
+
+        Example:
+            >>> from flowyarn.datastream import KeyedStream
+            >>> orders = env.from_collection([("alice", 3)])
+            >>> users = env.from_collection([(1, "alice")])
+            >>> keyed = orders.connect(users).key_by(lambda o: o[0], lambda u: u[1])
+            >>> isinstance(keyed.stream1, KeyedStream)
+            True
+        """
         return ConnectedStreams(
             self.stream1.key_by(key_selector1, key_type),
             self.stream2.key_by(key_selector2, key_type),
         )
 
     def map(self, func: CoMapFunction, output_type: Any = None) -> DataStream:
-        """Make at most one record of each: of those of the first stream by `map1`, else `map2`."""
+        """Transform each record of either stream into at most one record.
+
+        Args:
+            func: A `CoMapFunction`. Its `map1` handles the first stream and its `map2` the second.
+                A result of None emits nothing.
+            output_type: The type of the results. By default, it is inferred from the function.
+
+        Returns:
+            A stream of the results for both inputs.
+
+        Raises:
+            ArgumentTypeError: If `func` is not a `CoMapFunction`.
+
+        Example:
+            >>> from flowyarn.datastream.functions import CoMapFunction
+            >>> class ToInt(CoMapFunction):
+            ...     def map1(self, value):
+            ...         return value
+            ...     def map2(self, value):
+            ...         return int(value)
+            >>> both = env.from_collection([1, 2]).connect(env.from_collection(["3"]))
+            >>> sorted(both.map(ToInt()).execute_and_collect())
+            [1, 2, 3]
+        """
         if not isinstance(func, CoMapFunction):
             raise ArgumentTypeError("the input must be a CoMapFunction", detail=f"it is {func!r}")
         output = output_type_of(func, "map1", output_type)
@@ -58,7 +104,30 @@ class ConnectedStreams:
         return self.stream1._with_second(self.stream2, "Co-Map", spec, output)
 
     def flat_map(self, func: CoFlatMapFunction, output_type: Any = None) -> DataStream:
-        """Make any number of records of each: by `flat_map1`, or by `flat_map2`."""
+        """Transform each record of either stream into zero or more records.
+
+        Args:
+            func: A `CoFlatMapFunction`. Its `flat_map1` handles the first stream and its
+                `flat_map2` the second.
+            output_type: The type of the results. By default, it is inferred from the function.
+
+        Returns:
+            A stream of the results for both inputs.
+
+        Raises:
+            ArgumentTypeError: If `func` is not a `CoFlatMapFunction`.
+
+        Example:
+            >>> from flowyarn.datastream.functions import CoFlatMapFunction
+            >>> class Words(CoFlatMapFunction):
+            ...     def flat_map1(self, value):
+            ...         return value.split()
+            ...     def flat_map2(self, value):
+            ...         return value.split(",")
+            >>> both = env.from_elements("a b").connect(env.from_elements("c,d"))
+            >>> sorted(both.flat_map(Words()).execute_and_collect())
+            ['a', 'b', 'c', 'd']
+        """
         if not isinstance(func, CoFlatMapFunction):
             raise ArgumentTypeError(
                 "the input must be a CoFlatMapFunction", detail=f"it is {func!r}"
@@ -73,7 +142,33 @@ class ConnectedStreams:
     def process(
         self, func: CoProcessFunction | KeyedCoProcessFunction, output_type: Any = None
     ) -> DataStream:
-        """Handle each record with timestamps and side outputs; with state where both are keyed."""
+        """Apply a process function, which can read timestamps and emit to side outputs.
+
+        If both streams are keyed, the function can also use keyed state.
+
+        Args:
+            func: A `CoProcessFunction` or `KeyedCoProcessFunction`. Its `process_element1` handles
+                the first stream and its `process_element2` the second.
+            output_type: The type of the results. By default, it is inferred from the function.
+
+        Returns:
+            A stream of the records that the function emits.
+
+        Raises:
+            ArgumentTypeError: If `func` has another type, or if it is a `KeyedCoProcessFunction`
+                and either stream is not keyed.
+
+        Example:
+            >>> from flowyarn.datastream.functions import CoProcessFunction
+            >>> class Label(CoProcessFunction):
+            ...     def process_element1(self, value, ctx):
+            ...         yield f"first: {value}"
+            ...     def process_element2(self, value, ctx):
+            ...         yield f"second: {value}"
+            >>> both = env.from_elements(1).connect(env.from_elements(2))
+            >>> sorted(both.process(Label()).execute_and_collect())
+            ['first: 1', 'second: 2']
+        """
         if not isinstance(func, (CoProcessFunction, KeyedCoProcessFunction)):
             raise ArgumentTypeError(
                 "the input must be a CoProcessFunction or KeyedCoProcessFunction",
@@ -95,7 +190,14 @@ class ConnectedStreams:
 
 
 class BroadcastStream:
-    """A stream whose every record goes to all instances, where it is kept in broadcast state."""
+    """A stream whose records are sent to all subtasks of an operator with broadcast state.
+
+    Create a broadcast stream with `DataStream.broadcast`.
+
+    Args:
+        input_stream: The stream to broadcast.
+        broadcast_state_descriptors: The descriptors of the broadcast states.
+    """
 
     def __init__(
         self, input_stream: DataStream, broadcast_state_descriptors: list[MapStateDescriptor]
@@ -105,7 +207,13 @@ class BroadcastStream:
 
 
 class BroadcastConnectedStream:
-    """A stream, keyed or not, beside a broadcast one."""
+    """A keyed or non-keyed stream that is connected to a broadcast stream.
+
+    Args:
+        non_broadcast_stream: The regular input.
+        broadcast_stream: The broadcast input.
+        broadcast_state_descriptors: The descriptors of the broadcast states.
+    """
 
     def __init__(
         self,
@@ -123,17 +231,27 @@ class BroadcastConnectedStream:
         | KeyedBroadcastProcessFunction[Any, Any, Any, Any],
         output_type: Any = None,
     ) -> DataStream:
-        """Handle both sides' records with one function; only the broadcast side changes the state.
+        """Process the records of both inputs with one function.
+
+        Only the broadcast side can modify the broadcast state.
+
+        Args:
+            func: A `KeyedBroadcastProcessFunction` if the non-broadcast stream is keyed, otherwise
+                a `BroadcastProcessFunction`.
+            output_type: The type of the results. By default, it is inferred from the function.
+
+        Returns:
+            A stream of the records that the function emits.
 
         Raises:
-            ArgumentTypeError: the function is not of the kind that the stream needs.
+            ArgumentTypeError: If `func` does not have the type that the stream requires.
         """
         keyed = self.non_broadcast_stream._key is not None
-        wanted = KeyedBroadcastProcessFunction if keyed else BroadcastProcessFunction
-        if not isinstance(func, wanted):
+        expected_class = KeyedBroadcastProcessFunction if keyed else BroadcastProcessFunction
+        if not isinstance(func, expected_class):
             kind = "keyed" if keyed else "non-keyed"
             raise ArgumentTypeError(
-                f"{wanted.__name__} should be applied to {kind} DataStream",
+                f"{expected_class.__name__} should be applied to {kind} DataStream",
                 detail=f"the function is {func!r}",
             )
         output = output_type_of(func, "process_element", output_type, many=True)
@@ -147,12 +265,12 @@ class BroadcastConnectedStream:
 
 
 def _opened(function: Function) -> bool:
-    """Whether the function has an `open`, in which it may ask for keyed state."""
+    """Return whether the function overrides `open`, where it may request keyed state."""
     return type(function).open is not Function.open
 
 
 class _CoAdapter(KeyedCoProcessFunction):
-    """A function of connected streams as a KeyedCoProcessFunction: keyed state is there for it."""
+    """An adapter that runs a co-function as a `KeyedCoProcessFunction` to provide keyed state."""
 
     def __init__(self, function: Any) -> None:
         self._function = function

@@ -1,8 +1,9 @@
-"""How a program is being run: what the client says before the program's own code starts.
+"""The execution context: settings that the client passes to a program before it starts.
 
-`flow run` starts the user's program in a process of its own; there it calls `set_context`, or sets
-the environment variable FLOWYARN_CONTEXT (the same fields as JSON), before the program asks for
-its environment. A program that is started by itself finds neither, and runs embedded.
+`flow run` starts the user's program in a separate process. Before the program requests its
+environment, the client either calls `set_context` in that process or sets the environment variable
+FLOWYARN_CONTEXT to the same fields as JSON. A program that is started directly has no such context
+and runs embedded.
 """
 
 from __future__ import annotations
@@ -18,28 +19,29 @@ from flowyarn.errors import FlowyarnError, ProgramError
 if TYPE_CHECKING:
     from flowyarn.datastream.executor import JobExecutor
 
-#: The environment variable that carries a context as JSON.
+#: The environment variable that contains the context as JSON.
 CONTEXT_VARIABLE = "FLOWYARN_CONTEXT"
 
 
 @dataclass
 class ContextEnvironment:
-    """What the client has decided. It stands below the program's own settings.
+    """The client's settings for a program. The program's own settings take precedence.
 
     Attributes:
-        target: `execution.target` for environments that are made by context; None: as configured,
-            else `local`.
-        parallelism: of `-p`; None where the configuration's default holds.
-        configuration: the client's options (`-D` and those that its flags stand for), over the
-            file's. `configuration_complete` says that the file is already in it.
-        attached: False for `-d`: `execute()` returns as soon as the job is accepted.
-        single_job: the cluster is made for one job, so a second `execute()` is refused.
-        python_files, python_archives, python_requirements, python_executable: of `-pyfs`,
-            `-pyarch`, `-pyreq`, `-pyexec`; the program may add to them.
-        executor: who runs the job, where it is not to be found by target (never in JSON).
-        job_ids: the jobs that were submitted so far, in order; the client reads it.
-        refused: why the last job was not submitted, where the program asked for one (never in
-            JSON).
+        target: The `execution.target` of environments created from this context. None selects the
+            configured target, or `local` by default.
+        parallelism: The value of `-p`, or None to use the configured default.
+        configuration: The client's options, from `-D` and from other flags. They override the
+            configuration file.
+        configuration_complete: Whether `configuration` already includes the file's options.
+        attached: False with `-d`, in which case `execute()` returns as soon as the job is accepted.
+        single_job: Whether the cluster is dedicated to one job, so that a second `execute()` is
+            rejected.
+        python_files, python_archives, python_requirements, python_executable: The values of
+            `-pyfs`, `-pyarch`, `-pyreq` and `-pyexec`. The program may add to them.
+        executor: The executor to use instead of looking one up by target. Not serialized to JSON.
+        job_ids: The IDs of the jobs submitted so far, in order. Read by the client.
+        refused: The error from the last failed job submission, if any. Not serialized to JSON.
     """
 
     target: str | None = None
@@ -57,10 +59,10 @@ class ContextEnvironment:
     refused: FlowyarnError | None = field(default=None, repr=False)
 
     def check_may_execute(self) -> None:
-        """Refuse a second job where the cluster lives for one.
+        """Reject a second job on a single-job cluster.
 
         Raises:
-            ProgramError: a job was submitted already.
+            ProgramError: If `single_job` is set and a job was already submitted.
         """
         if self.single_job and self.job_ids:
             raise ProgramError(
@@ -70,17 +72,19 @@ class ContextEnvironment:
             )
 
     def to_json(self) -> str:
-        """The text for FLOWYARN_CONTEXT; `executor` and `refused` are left out."""
-        values = {one.name: getattr(self, one.name) for one in fields(self)}
+        """Return the JSON for FLOWYARN_CONTEXT, without `executor` and `refused`."""
+        values = {
+            context_field.name: getattr(self, context_field.name) for context_field in fields(self)
+        }
         del values["executor"], values["refused"]
         return json.dumps(values)
 
     @classmethod
     def from_json(cls, text: str) -> ContextEnvironment:
-        """The context that `to_json` wrote.
+        """Parse the output of `to_json`.
 
         Raises:
-            ProgramError: the text is not one.
+            ProgramError: If `text` is not a valid serialized context.
         """
         try:
             values: Mapping[str, Any] = json.loads(text)
@@ -103,13 +107,13 @@ _context: ContextEnvironment | None = None
 
 
 def set_context(context: ContextEnvironment | None) -> None:
-    """Make environments of this process by `context` (None: as if started by itself)."""
+    """Set the context for new environments in this process, or clear it with None."""
     global _context
     _context = context
 
 
 def get_context() -> ContextEnvironment:
-    """How this program is being run; FLOWYARN_CONTEXT is read at the first call."""
+    """Return the context of this process, reading FLOWYARN_CONTEXT if none is set yet."""
     global _context
     if _context is None:
         text = os.environ.get(CONTEXT_VARIABLE)

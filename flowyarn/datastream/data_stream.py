@@ -1,4 +1,4 @@
-"""Streams and what can be done with them: everything that PyFlink's module of this name has."""
+"""The stream classes, including everything that PyFlink's `data_stream` module exports."""
 
 from typing import TYPE_CHECKING
 

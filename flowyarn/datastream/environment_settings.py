@@ -1,7 +1,7 @@
-"""How an environment's jobs run: everything of it that is configuration.
+"""The configuration methods of `StreamExecutionEnvironment`.
 
-Each setting is an option of the configuration (spelled as in flow-conf.yaml), so that what the
-program sets, what `-D` says and what the file says are one thing with one precedence.
+Settings are stored as configuration options, under the same keys as in flow-conf.yaml. Values from
+the program, from `-D` and from the file therefore follow one order of precedence.
 """
 
 from __future__ import annotations
@@ -31,7 +31,8 @@ if TYPE_CHECKING:
 
 log = logging.getLogger(__name__)
 
-#: Flink's old option for the default time of windows. It is not a part of a job's configuration.
+#: Flink's legacy option for the default time domain of windows. It is not part of a job's
+#: configuration.
 TIME_CHARACTERISTIC = "pipeline.time-characteristic"
 
 
@@ -54,17 +55,27 @@ class EnvironmentSettings:
     # ------------------------------------------------------------------- configuration
 
     def get_config(self) -> ExecutionConfig:
-        """The settings that functions can see; changes to it change the environment."""
+        """Return the execution config, which contains the settings visible to functions.
+
+        Changes to the returned object apply to this environment.
+        """
         from flowyarn.config.execution_config import ExecutionConfig
 
         return ExecutionConfig(self._configuration)
 
     def get_configuration(self) -> Configuration:
-        """The options as they are now: the file's, the client's and the program's."""
+        """Return the current options, merged from the file, the client and the program."""
         return self._configuration
 
     def configure(self, configuration: Configuration) -> None:
-        """Set all options of a configuration, over what was set before."""
+        """Apply all options of a configuration, overriding earlier values.
+
+        Args:
+            configuration: A `Configuration` or a mapping of option keys to values.
+
+        Raises:
+            ArgumentTypeError: If `configuration` has another type.
+        """
         from flowyarn.common.configuration import Configuration
 
         check_argument(configuration, Configuration, Mapping)
@@ -74,53 +85,77 @@ class EnvironmentSettings:
     # ------------------------------------------------------------------- parallelism and chains
 
     def set_parallelism(self, parallelism: int) -> Self:
-        """Set the parallelism of steps made from now on that say none themselves."""
+        """Set the default parallelism for operators that are created after this call.
+
+        Args:
+            parallelism: The number of subtasks of each operator that does not set its own
+                parallelism.
+
+        Raises:
+            ArgumentTypeError: If `parallelism` is not an integer.
+            ArgumentValueError: If `parallelism` is less than 1.
+        """
         check_parallelism(parallelism)
         self._keep_parallelism()
         self._configuration.set_string("parallelism.default", str(parallelism))
         return self
 
     def get_parallelism(self) -> int:
-        """The parallelism of steps that say none themselves."""
+        """Return the parallelism of operators that do not set their own."""
         return self._configuration.get(options.PARALLELISM_DEFAULT)
 
     def _keep_parallelism(self) -> None:
-        """Steps made so far stay at the parallelism that held when they were made."""
+        """Pin existing operators to the current default parallelism, if one is configured."""
         if not self._configuration.contains_key("parallelism.default"):
             return
-        for step in self._steps_made():
-            if step.parallelism is None:
-                step.parallelism = self.get_parallelism()
+        for transformation in self._steps_made():
+            if transformation.parallelism is None:
+                transformation.parallelism = self.get_parallelism()
 
     def set_max_parallelism(self, max_parallelism: int) -> Self:
-        """Set to how many instances steps can ever be rescaled: the number of key groups."""
+        """Set the max parallelism, which is the upper limit for rescaling operators.
+
+        Args:
+            max_parallelism: The number of key groups, from 1 to 32768.
+
+        Raises:
+            ArgumentTypeError: If `max_parallelism` is not an integer.
+            ArgumentValueError: If `max_parallelism` is out of range.
+        """
         check_max_parallelism(max_parallelism)
         self._configuration.set_string("pipeline.max-parallelism", str(max_parallelism))
         return self
 
     def get_max_parallelism(self) -> int:
-        """The max parallelism, or -1 where it is derived from the parallelism."""
+        """Return the max parallelism, or -1 if it is derived from the parallelism."""
         return self._configuration.get(options.MAX_PARALLELISM)
 
     def disable_operator_chaining(self) -> Self:
-        """Run each operator in a task of its own."""
+        """Disable operator chaining, so that each operator runs in its own task."""
         self._configuration.set_string("pipeline.operator-chaining.enabled", "false")
         return self
 
     def is_chaining_enabled(self) -> bool:
-        """Whether operators may run in one task."""
+        """Return whether operators can be chained into one task."""
         return self._configuration.get(options.OPERATOR_CHAINING)
 
     def is_chaining_of_operators_with_different_max_parallelism_enabled(self) -> bool:
-        """Whether operators of different max parallelism may run in one task."""
+        """Return whether operators with different max parallelism can be chained."""
         return self._configuration.get_boolean(
             "pipeline.operator-chaining.chain-operators-with-different-max-parallelism", True
         )
 
     def register_slot_sharing_group(self, slot_sharing_group: SlotSharingGroup) -> Self:
-        """Make a slot sharing group known.
+        """Register a slot sharing group.
 
-        Every slot is of the same size here: the resources of a group are kept, not enforced.
+        All slots have the same size, so the group's resource requirements are stored but not
+        enforced.
+
+        Args:
+            slot_sharing_group: The group to register.
+
+        Raises:
+            ArgumentTypeError: If the argument is not a `SlotSharingGroup`.
         """
         from flowyarn.datastream.slot_sharing_group import SlotSharingGroup
 
@@ -133,15 +168,32 @@ class EnvironmentSettings:
             )
         return self
 
-    # ------------------------------------------------------------------- how records travel
+    # --------------------------------------------------------------------- execution and buffering
 
     def set_runtime_mode(self, execution_mode: RuntimeExecutionMode) -> None:
-        """Run as a stream, as a batch (final results only), or by whether the sources end."""
+        """Set the runtime execution mode.
+
+        Args:
+            execution_mode: `STREAMING` emits every update, and `BATCH` emits only final results.
+                `AUTOMATIC` selects `BATCH` if all sources are bounded.
+
+        Raises:
+            ArgumentTypeError: If `execution_mode` is not a `RuntimeExecutionMode`.
+        """
         check_argument(execution_mode, RuntimeExecutionMode)
         self._configuration.set_string("execution.runtime-mode", execution_mode.name)
 
     def set_buffer_timeout(self, timeout_millis: int) -> Self:
-        """Send records on at the latest after so many ms; -1: only full batches; 0: at once."""
+        """Set the maximum time that records are buffered before they are sent downstream.
+
+        Args:
+            timeout_millis: The timeout in milliseconds. 0 sends records immediately, and -1 sends
+                only full batches.
+
+        Raises:
+            ArgumentTypeError: If `timeout_millis` is not an integer.
+            ArgumentValueError: If `timeout_millis` is less than -1.
+        """
         check_argument(timeout_millis, int, hint="write milliseconds")
         if timeout_millis < -1:
             raise ArgumentValueError(f"timeout of buffer must be at least -1, not {timeout_millis}")
@@ -153,31 +205,44 @@ class EnvironmentSettings:
         return self
 
     def get_buffer_timeout(self) -> int:
-        """After how many ms records are sent on at the latest; -1: never for that reason."""
+        """Return the buffer timeout in milliseconds, or -1 if it is disabled."""
         if not self._configuration.get(options.BUFFER_TIMEOUT_ENABLED):
             return -1
         return self._configuration.get(options.BUFFER_TIMEOUT).to_millis()
 
     def set_stream_time_characteristic(self, characteristic: TimeCharacteristic) -> None:
-        """Set by which time `time_window` and its like go (event time, unless set)."""
+        """Set the time characteristic that `time_window` and similar methods use.
+
+        Args:
+            characteristic: The time characteristic. An environment uses event time by default.
+
+        Raises:
+            ArgumentTypeError: If `characteristic` is not a `TimeCharacteristic`.
+        """
         check_argument(characteristic, TimeCharacteristic)
         self._configuration.set_string(TIME_CHARACTERISTIC, characteristic.name)
 
     def get_stream_time_characteristic(self) -> TimeCharacteristic:
-        """By which time `time_window` and its like go."""
+        """Return the time characteristic that `time_window` and similar methods use."""
         name = self._configuration.get_string(TIME_CHARACTERISTIC, None)
         return TimeCharacteristic[name] if name else TimeCharacteristic.EventTime
 
     # ------------------------------------------------------------------- state and recovery
 
     def get_checkpoint_config(self) -> CheckpointConfig:
-        """The settings of checkpoints; changes to it change the environment."""
+        """Return the checkpoint settings. Changes to them apply to this environment."""
         from flowyarn.datastream.checkpoint_config import CheckpointConfig
 
         return CheckpointConfig(self._configuration)
 
     def enable_checkpointing(self, interval: int, mode: CheckpointingMode | None = None) -> Self:
-        """Take a checkpoint every `interval` ms."""
+        """Enable periodic checkpoints.
+
+        Args:
+            interval: The checkpoint interval in milliseconds, at least 10.
+            mode: The consistency mode. None keeps the current mode, which is exactly-once by
+                default.
+        """
         config = self.get_checkpoint_config()
         config.set_checkpoint_interval(interval)
         if mode is not None:
@@ -185,27 +250,34 @@ class EnvironmentSettings:
         return self
 
     def get_checkpoint_interval(self) -> int:
-        """Every how many ms a checkpoint is taken; -1 for never."""
+        """Return the checkpoint interval in milliseconds, or -1 if checkpointing is disabled."""
         return self.get_checkpoint_config().get_checkpoint_interval()
 
     def get_checkpointing_mode(self) -> CheckpointingMode:
-        """What checkpoints promise."""
+        """Return the checkpointing mode: exactly-once or at-least-once."""
         return self.get_checkpoint_config().get_checkpointing_mode()
 
     def get_checkpointing_consistency_mode(self) -> CheckpointingMode:
-        """What checkpoints promise."""
+        """Return the checkpointing mode. This is an alias of `get_checkpointing_mode`."""
         return self.get_checkpointing_mode()
 
     def is_unaligned_checkpoints_enabled(self) -> bool:
-        """Whether barriers may overtake records."""
+        """Return whether checkpoints are unaligned, so that barriers can overtake records."""
         return self.get_checkpoint_config().is_unaligned_checkpoints_enabled()
 
     def is_force_unaligned_checkpoints(self) -> bool:
-        """Whether they may even where that is not known to be safe."""
+        """Return whether unaligned checkpoints are allowed even if they may be unsafe."""
         return self.get_checkpoint_config().is_force_unaligned_checkpoints()
 
     def set_state_backend(self, state_backend: StateBackend) -> Self:
-        """Set where keyed state lives."""
+        """Set the state backend, which stores keyed state.
+
+        Args:
+            state_backend: The state backend to use.
+
+        Raises:
+            ArgumentTypeError: If `state_backend` is not a `StateBackend`.
+        """
         from flowyarn.datastream.state_backend import StateBackend
 
         check_argument(state_backend, StateBackend)
@@ -214,53 +286,73 @@ class EnvironmentSettings:
         return self
 
     def get_state_backend(self) -> StateBackend | None:
-        """Where keyed state lives, if it was set on this environment."""
+        """Return the backend passed to `set_state_backend`, or None if none was set."""
         return self._state_backend
 
     def enable_changelog_state_backend(self, enabled: bool) -> Self:
-        """Say whether changes of state are also written to a log between checkpoints."""
+        """Set Flink's `state.changelog.enabled` option.
+
+        In Flink, this option also writes state changes to a log between checkpoints. flowyarn
+        stores the option, but its runtime does not use it.
+
+        Args:
+            enabled: The value of the option.
+        """
         self._configuration.set_boolean("state.changelog.enabled", enabled)
         return self
 
     def is_changelog_state_backend_enabled(self) -> bool | None:
-        """Whether changes are logged; None where nobody said."""
+        """Return the value of `state.changelog.enabled`, or None if it is not set."""
         if not self._configuration.contains_key("state.changelog.enabled"):
             return None
         return self._configuration.get_boolean("state.changelog.enabled", False)
 
     def set_default_savepoint_directory(self, directory: str) -> Self:
-        """Set where savepoints go whose command names no directory."""
+        """Set the directory for savepoints that are triggered without a target directory.
+
+        Args:
+            directory: The path or URL of the directory.
+        """
         self._configuration.set_string("execution.checkpointing.savepoint-dir", directory)
         return self
 
     def get_default_savepoint_directory(self) -> str | None:
-        """Where savepoints go whose command names no directory."""
+        """Return the default savepoint directory, or None if it is not set."""
         return self._configuration.get_string("execution.checkpointing.savepoint-dir", None)
 
     def set_restart_strategy(
         self, restart_strategy_configuration: RestartStrategyConfiguration
     ) -> None:
-        """Set when a failed job is tried again."""
+        """Set the restart strategy, which determines whether and when a failed job restarts.
+
+        Args:
+            restart_strategy_configuration: A strategy created with `RestartStrategies`.
+        """
         self.get_config().set_restart_strategy(restart_strategy_configuration)
 
     def get_restart_strategy(self) -> RestartStrategyConfiguration:
-        """When a failed job is tried again."""
+        """Return the restart strategy for failed jobs."""
         return self.get_config().get_restart_strategy()
 
-    # ------------------------------------------------------------------- what tasks need
+    # -------------------------------------------------------------------------------- dependencies
 
     def add_python_file(self, file_path: str) -> None:
-        """Ship a module, a directory, a zip or a wheel to the tasks; it is on their path."""
+        """Ship Python code with the job and add it to the tasks' module search path.
+
+        Args:
+            file_path: The path of a module, directory, zip file or wheel.
+        """
         # The file added last comes first on the path, as in PyFlink.
         self._python_files.insert(0, str(file_path))
 
     def add_python_archive(self, archive_path: str, target_dir: str | None = None) -> None:
-        """Ship an archive; it is unpacked beside the tasks, in a directory of that name.
+        """Ship an archive with the job and extract it for the tasks.
 
         Args:
-            archive_path: the archive; as with `-pyarch` it may name the directory:
-                "a.zip#directory".
-            target_dir: the directory.
+            archive_path: The path of the archive. If `target_dir` is None, the path can include the
+                target directory, as with `-pyarch`: "a.zip#directory".
+            target_dir: The name of the directory to extract to. Defaults to the name of the
+                archive.
         """
         if target_dir is None:
             archive_path, _, target_dir = str(archive_path).partition("#")
@@ -269,20 +361,34 @@ class EnvironmentSettings:
     def set_python_requirements(
         self, requirements_file_path: str, requirements_cache_dir: str | None = None
     ) -> None:
-        """Give the tasks an environment with these requirements.
+        """Run the tasks in a Python environment that has the specified requirements installed.
 
         Args:
-            requirements_file_path: a requirements.txt.
-            requirements_cache_dir: a directory of packages to install from, without network.
+            requirements_file_path: The path of a requirements.txt file.
+            requirements_cache_dir: An optional directory of packages for offline installation.
         """
         self._python_requirements = (str(requirements_file_path), requirements_cache_dir)
 
     def set_python_executable(self, python_exec: str) -> None:
-        """Run the tasks with this Python: a path that exists on every node."""
+        """Set the Python interpreter that runs the tasks.
+
+        Args:
+            python_exec: The path of the interpreter, which must exist on every node.
+        """
         self._configuration.set_string("python.executable", python_exec)
 
     def register_cached_file(self, file_path: str, name: str, executable: bool = False) -> None:
-        """Ship a file; functions open it by name."""
+        """Register a file in the distributed cache, so that functions can access it by name.
+
+        Args:
+            file_path: A local path, or a URL that the tasks can read.
+            name: The name by which functions look up the file.
+            executable: Whether the file should be executable.
+
+        Raises:
+            ArgumentValueError: If `name` is already registered.
+            ProgramError: If `file_path` is a local path that does not exist.
+        """
         if name in self._cached_files:
             raise ArgumentValueError(f"cached file {name!r} is registered twice")
         if "://" not in file_path and not Path(file_path).exists():
@@ -291,32 +397,64 @@ class EnvironmentSettings:
             )
         self._cached_files[name] = CachedFile(file_path, executable)
 
-    # ------------------------------------------------------------------- what needs a JVM
+    # ---------------------------------------------------------------------------- JVM dependencies
 
     def add_jars(self, *jars_path: str) -> None:
-        """Without effect, said aloud: connectors are Python here, and need no jar."""
-        known = self._configuration.get(options.JARS) or []
-        self._configuration.set(options.JARS, [*known, *jars_path])
+        """Accept JAR files for compatibility with PyFlink. They are ignored with a warning.
+
+        Connectors are implemented in Python and need no JAR files.
+
+        Args:
+            *jars_path: The URLs to append to `pipeline.jars`.
+        """
+        existing_jars = self._configuration.get(options.JARS) or []
+        self._configuration.set(options.JARS, [*existing_jars, *jars_path])
 
     def add_classpaths(self, *classpaths: str) -> None:
-        """Without effect, said aloud: connectors are Python here, and need no jar."""
-        known = self._configuration.get(options.CLASSPATHS) or []
-        self._configuration.set(options.CLASSPATHS, [*known, *classpaths])
+        """Accept classpaths for compatibility with PyFlink. They are ignored with a warning.
 
-    # ---------------------------------------------- what only tunes Java's serializers: noted
+        Connectors are implemented in Python and need no JAR files.
+
+        Args:
+            *classpaths: The URLs to append to `pipeline.classpaths`.
+        """
+        existing_paths = self._configuration.get(options.CLASSPATHS) or []
+        self._configuration.set(options.CLASSPATHS, [*existing_paths, *classpaths])
+
+    # ------------------------------------------------ Java serializer settings (stored but unused)
 
     def add_default_kryo_serializer(self, type_class_name: str, serializer_class_name: str) -> None:
-        """Without effect: records are Python objects, Kryo has no part in them."""
+        """Record a default Kryo serializer, for compatibility with PyFlink.
+
+        This has no effect, because records are Python objects and Kryo is not used.
+
+        Args:
+            type_class_name: The Java class name of the type.
+            serializer_class_name: The Java class name of the serializer.
+        """
         config = self.get_config()
         config.add_default_kryo_serializer(type_class_name, serializer_class_name)
 
     def register_type_with_kryo_serializer(
         self, type_class_name: str, serializer_class_name: str
     ) -> None:
-        """Without effect: records are Python objects, Kryo has no part in them."""
+        """Record a type and its Kryo serializer, for compatibility with PyFlink.
+
+        This has no effect, because records are Python objects and Kryo is not used.
+
+        Args:
+            type_class_name: The Java class name of the type.
+            serializer_class_name: The Java class name of the serializer.
+        """
         config = self.get_config()
         config.register_type_with_kryo_serializer(type_class_name, serializer_class_name)
 
     def register_type(self, type_class_name: str) -> None:
-        """Without effect: records are Python objects, Kryo has no part in them."""
+        """Record a Java type, for compatibility with PyFlink.
+
+        This has no effect, because records are Python objects and Kryo is not used.
+
+        Args:
+            type_class_name: The Java class name of the type.
+        """
         self.get_config().register_pojo_type(type_class_name)

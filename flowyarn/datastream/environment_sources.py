@@ -1,4 +1,4 @@
-"""Where an environment's streams begin."""
+"""The methods of `StreamExecutionEnvironment` that create source streams."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ if TYPE_CHECKING:
 
 
 class EnvironmentSources:
-    """The sources of a StreamExecutionEnvironment."""
+    """A mixin that adds the source methods to `StreamExecutionEnvironment`."""
 
     @overload
     def from_collection(self, collection: Iterable[T]) -> DataStreamSource[T]: ...
@@ -38,14 +38,22 @@ class EnvironmentSources:
     def from_collection(
         self, collection: Iterable[Any], type_info: TypeInformation | None = None
     ) -> DataStreamSource:
-        """The elements of a collection, in order, read by one instance.
+        """Create a stream from the elements of a collection.
 
         Args:
-            collection: the elements; they travel with the job.
-            type_info: their type; each is checked and converted here and now.
+            collection: The elements, which are shipped with the job.
+            type_info: The element type. If set, this call checks and converts every element.
+
+        Returns:
+            A bounded stream with parallelism 1 that emits the elements in order.
 
         Raises:
-            TypeMismatchError: an element is not of that type; it names its position.
+            TypeMismatchError: If an element does not match `type_info`. The message includes the
+                element's index.
+
+        Example:
+            >>> list(env.from_collection([1, 2, 3]).execute_and_collect())
+            [1, 2, 3]
         """
         from flowyarn.io.collection import CollectionSource
 
@@ -54,20 +62,48 @@ class EnvironmentSources:
         if declared is not None:
             elements = _converted(elements, declared)
         source = CollectionSource(elements, declared)
-        # The elements are converted to their type already, so the source need not do it.
+        # The elements are already converted, so the source does not need to convert them.
         output = OutputType(declared, False)
         return self._source("Collection Source", specs.SourceSpec(source=source), output, True)
 
     def from_elements(
         self, *elements: Any, type_info: TypeInformation | None = None
     ) -> DataStreamSource:
-        """The given elements, in order, read by one instance."""
+        """Create a stream from the positional arguments.
+
+        Args:
+            *elements: The elements, which are shipped with the job.
+            type_info: The element type. If set, this call checks and converts every element.
+
+        Returns:
+            A bounded stream with parallelism 1 that emits the elements in order.
+
+        Raises:
+            ArgumentValueError: If no elements are passed.
+            TypeMismatchError: If an element does not match `type_info`.
+
+        Example:
+            >>> list(env.from_elements("a", "b").execute_and_collect())
+            ['a', 'b']
+        """
         if not elements:
             raise ArgumentValueError("from_elements needs at least one element")
         return self.from_collection(elements, type_info)
 
     def from_sequence(self, start: int, end: int) -> DataStreamSource:
-        """The numbers from `start` to `end`, both included; several instances share them."""
+        """Create a stream of consecutive integers.
+
+        Args:
+            start: The first number.
+            end: The last number, inclusive.
+
+        Returns:
+            A bounded stream. The range is divided among the source's subtasks.
+
+        Example:
+            >>> list(env.from_sequence(1, 3).execute_and_collect())
+            [1, 2, 3]
+        """
         from flowyarn.io.number_seq import NumberSequenceSource
 
         source = NumberSequenceSource(start, end)
@@ -75,7 +111,15 @@ class EnvironmentSources:
         return self._source("Sequence Source", specs.SourceSpec(source=source), output)
 
     def generate_sequence(self, start: int, end: int) -> DataStreamSource:
-        """The numbers from `start` to `end`, both included (the old name of `from_sequence`)."""
+        """Create a stream of consecutive integers. This is the legacy name of `from_sequence`.
+
+        Args:
+            start: The first number.
+            end: The last number, inclusive.
+
+        Returns:
+            A bounded stream of the numbers.
+        """
         return self.from_sequence(start, end)
 
     def from_source(
@@ -85,13 +129,20 @@ class EnvironmentSources:
         source_name: str,
         type_info: TypeInformation | None = None,
     ) -> DataStreamSource:
-        """The records of a Source.
+        """Create a stream from a `Source`.
 
         Args:
-            source: where they come from.
-            watermark_strategy: how they get event time, split by split.
-            source_name: for plans, metrics and logs.
-            type_info: their type, where the source does not know it.
+            source: The source to read.
+            watermark_strategy: The strategy that assigns timestamps and generates watermarks per
+                split, or None.
+            source_name: The operator name shown in plans, metrics and logs.
+            type_info: The record type. Defaults to the type that the source reports.
+
+        Returns:
+            A stream of the source's records.
+
+        Raises:
+            ArgumentTypeError: If `source` is not a `Source`.
         """
         from flowyarn.io.base import Source
 
@@ -112,7 +163,20 @@ class EnvironmentSources:
         source_name: str = "Custom Source",
         type_info: TypeInformation | None = None,
     ) -> DataStreamSource:
-        """The records that a SourceFunction pushes; parallel only for a ParallelSourceFunction."""
+        """Create a stream from a `SourceFunction`.
+
+        Args:
+            source_func: The function that emits the records. It runs with parallelism 1 unless it
+                is a `ParallelSourceFunction`.
+            source_name: The operator name shown in plans, metrics and logs.
+            type_info: The record type. Defaults to the type that the function reports, if any.
+
+        Returns:
+            A stream of the emitted records.
+
+        Raises:
+            ArgumentTypeError: If `source_func` is not a `SourceFunction`.
+        """
         if not isinstance(source_func, SourceFunction):
             raise ArgumentTypeError(
                 f"add_source takes a SourceFunction, not {source_func!r}",
@@ -126,16 +190,24 @@ class EnvironmentSources:
         output = OutputType(declared, declared is not None)
         if declared is None and isinstance(source_func, ResultTypeQueryable):
             output = OutputType(source_func.get_produced_type(), False)
-        alone = not isinstance(source_func, ParallelSourceFunction)
-        return self._source(source_name, spec, output, alone)
+        non_parallel = not isinstance(source_func, ParallelSourceFunction)
+        return self._source(source_name, spec, output, non_parallel)
 
     def read_text_file(self, file_path: str, charset_name: str = "UTF-8") -> DataStreamSource:
-        """The lines of a text file, in order, or of all files of a directory.
+        """Read a text file, or all files in a directory, line by line.
 
-        An instance reads one file at a time; only in BATCH mode several share a large one.
+        Each subtask reads one file at a time and emits its lines in order. A large file is divided
+        among several subtasks only in BATCH mode.
+
+        Args:
+            file_path: The path or URL of the file or directory.
+            charset_name: The character encoding of the files.
+
+        Returns:
+            A bounded stream with one string per line.
 
         Raises:
-            InputError: there is no such file.
+            InputError: If the file does not exist.
         """
         from flowyarn.io.file_source import FileSource, StreamFormat
 
@@ -146,13 +218,17 @@ class EnvironmentSources:
     def socket_text_stream(
         self, hostname: str, port: int, delimiter: str = "\n", max_retry: int = 0
     ) -> DataStreamSource:
-        """The lines that a server sends, read by one instance.
+        """Read delimited UTF-8 text from a TCP server.
 
         Args:
-            hostname: of the server.
-            port: of the server.
-            delimiter: what stands between two records.
-            max_retry: for how many seconds to try again when the connection breaks; -1: for ever.
+            hostname: The host name of the server.
+            port: The port of the server.
+            delimiter: The string that separates records.
+            max_retry: The maximum number of consecutive retries, 0.5 seconds apart, when the
+                connection fails or closes. 0 disables retries, and -1 retries indefinitely.
+
+        Returns:
+            A stream of strings with parallelism 1.
         """
         from flowyarn.datastream.socket_source import SocketTextStreamFunction
 
@@ -162,7 +238,19 @@ class EnvironmentSources:
     def create_input(
         self, input_format: Any, type_info: TypeInformation | None = None
     ) -> DataStreamSource:
-        """The records of an input format: here any bounded Source of the connectors."""
+        """Create a stream from an input format.
+
+        Args:
+            input_format: Any bounded `Source` of a connector. flowyarn uses sources instead of
+                Flink's `InputFormat`.
+            type_info: The record type. Defaults to the type that the source reports.
+
+        Returns:
+            A stream of the source's records.
+
+        Raises:
+            ArgumentTypeError: If `input_format` is not a `Source`.
+        """
         return self.from_source(input_format, None, "Custom File source", type_info)
 
     def _source(
@@ -170,7 +258,7 @@ class EnvironmentSources:
     ) -> DataStreamSource:
         from flowyarn.datastream.stream import DataStreamSource
 
-        step = OperatorTransformation(
+        transformation = OperatorTransformation(
             name=name,
             spec=spec,
             output_type=output.type_info,
@@ -178,11 +266,11 @@ class EnvironmentSources:
             parallelism=1 if alone else None,
             fixed_parallelism=alone,
         )
-        return DataStreamSource(cast("StreamExecutionEnvironment", self), step)
+        return DataStreamSource(cast("StreamExecutionEnvironment", self), transformation)
 
 
 def _converted(elements: list[Any], type_info: TypeInformation) -> list[Any]:
-    """The elements converted to a type; the first that does not fit is named with its index."""
+    """Convert the elements to `type_info`, reporting the index of the first mismatch."""
     from flowyarn.records.conversion import converter
 
     convert = converter(type_info)

@@ -1,6 +1,7 @@
-"""Which of a window's records are left out when it fires.
+"""Evictors, which remove records from a window when it fires.
 
-PyFlink has no evictors; these are Flink's. Users import them from `flowyarn.datastream.window`.
+PyFlink has no evictors, so these follow Flink's Java API. Import them from
+`flowyarn.datastream.window`.
 """
 
 from __future__ import annotations
@@ -16,69 +17,107 @@ if TYPE_CHECKING:
 
 
 class TimestampedValue(NamedTuple):
-    """A record of a window, with its timestamp (ms)."""
+    """A record in a window, together with its timestamp.
+
+    Attributes:
+        value: The record.
+        timestamp: The record's timestamp in milliseconds.
+    """
 
     value: Any
     timestamp: int
 
 
 class Evictor(ABC):
-    """Removes records of a window before or after its function is called.
+    """Removes records from a window before or after the window function runs.
 
-    A window with an evictor keeps all its records; nothing is aggregated as they arrive.
+    A window with an evictor buffers all its records instead of aggregating them incrementally.
     """
 
     class EvictorContext(ABC):
-        """What an evictor may ask."""
+        """Provides an evictor with the current processing time and watermark."""
 
         @abstractmethod
         def get_current_processing_time(self) -> int:
-            """What the processing-time clock says, ms."""
+            """Return the current processing time in milliseconds."""
 
         @abstractmethod
         def get_current_watermark(self) -> int:
-            """The watermark, ms."""
+            """Return the current watermark in milliseconds."""
 
     @abstractmethod
     def evict_before(
         self, elements: list[TimestampedValue], size: int, window: Any, ctx: Evictor.EvictorContext
     ) -> None:
-        """Remove records from `elements`, which the function is about to see."""
+        """Evict records before the window function runs.
+
+        Args:
+            elements: The records in the window. Modify the list in place to evict records.
+            size: The number of records in the window.
+            window: The window that is firing.
+            ctx: The context, which provides the processing time and the watermark.
+        """
 
     @abstractmethod
     def evict_after(
         self, elements: list[TimestampedValue], size: int, window: Any, ctx: Evictor.EvictorContext
     ) -> None:
-        """Remove records from `elements`, which the function has seen."""
+        """Evict records after the window function has run.
+
+        Args:
+            elements: The records in the window. Modify the list in place to evict records.
+            size: The number of records in the window.
+            window: The window that is firing.
+            ctx: The context, which provides the processing time and the watermark.
+        """
 
 
 class _Evictor(Evictor):
-    """Does the same thing either before the function or after it."""
+    """Base class for evictors that run either before or after the window function."""
 
     def __init__(self, do_evict_after: bool) -> None:
         self._do_evict_after = do_evict_after
 
     @abstractmethod
     def _evict(self, elements: list[TimestampedValue], size: int) -> None:
-        """Remove records."""
+        """Remove records from `elements` in place."""
 
     def evict_before(
         self, elements: list[TimestampedValue], size: int, window: Any, ctx: Evictor.EvictorContext
     ) -> None:
-        """Remove records, unless that is to be done afterwards."""
+        """Evict records before the window function runs, unless `do_evict_after` is set.
+
+        Args:
+            elements: The records in the window. The list is modified in place.
+            size: The number of records in the window.
+            window: The window that is firing.
+            ctx: The evictor context.
+        """
         if not self._do_evict_after:
             self._evict(elements, size)
 
     def evict_after(
         self, elements: list[TimestampedValue], size: int, window: Any, ctx: Evictor.EvictorContext
     ) -> None:
-        """Remove records, if that is to be done afterwards."""
+        """Evict records after the window function has run, if `do_evict_after` is set.
+
+        Args:
+            elements: The records in the window. The list is modified in place.
+            size: The number of records in the window.
+            window: The window that is firing.
+            ctx: The evictor context.
+        """
         if self._do_evict_after:
             self._evict(elements, size)
 
 
 class CountEvictor(_Evictor):
-    """Keeps the last so many records."""
+    """An evictor that keeps only the last `max_count` records of a window.
+
+    Args:
+        max_count: The maximum number of records to keep.
+        do_evict_after: Whether to evict after the window function instead of before it.
+    """
 
     def __init__(self, max_count: int, do_evict_after: bool = False) -> None:
         super().__init__(do_evict_after)
@@ -86,7 +125,12 @@ class CountEvictor(_Evictor):
 
     @staticmethod
     def of(max_count: int, do_evict_after: bool = False) -> CountEvictor:
-        """One that keeps so many."""
+        """Return an evictor that keeps only the last `max_count` records of a window.
+
+        Args:
+            max_count: The maximum number of records to keep.
+            do_evict_after: Whether to evict after the window function instead of before it.
+        """
         return CountEvictor(max_count, do_evict_after)
 
     def _evict(self, elements: list[TimestampedValue], size: int) -> None:
@@ -95,7 +139,13 @@ class CountEvictor(_Evictor):
 
 
 class TimeEvictor(_Evictor):
-    """Keeps the records that are at most so much older than the newest one."""
+    """An evictor that keeps only the records within a time span of the newest record.
+
+    Args:
+        window_size: The time span in milliseconds. Records that are older than the newest record by
+            `window_size` or more are evicted.
+        do_evict_after: Whether to evict after the window function instead of before it.
+    """
 
     def __init__(self, window_size: int, do_evict_after: bool = False) -> None:
         super().__init__(do_evict_after)
@@ -103,7 +153,16 @@ class TimeEvictor(_Evictor):
 
     @staticmethod
     def of(window_size: Time, do_evict_after: bool = False) -> TimeEvictor:
-        """One that keeps so long."""
+        """Return an evictor that keeps only the records within a time span of the newest record.
+
+        Args:
+            window_size: The time span, as a `Time`, `Duration`, `timedelta` or number of
+                milliseconds.
+            do_evict_after: Whether to evict after the window function instead of before it.
+
+        Raises:
+            ArgumentTypeError: If `window_size` has another type.
+        """
         return TimeEvictor(milliseconds(window_size), do_evict_after)
 
     def _evict(self, elements: list[TimestampedValue], size: int) -> None:
@@ -113,7 +172,14 @@ class TimeEvictor(_Evictor):
 
 
 class DeltaEvictor(_Evictor):
-    """Keeps the records whose distance to the last one is below a threshold."""
+    """An evictor that keeps only the records that are close to the window's last record.
+
+    Args:
+        threshold: Records whose distance is greater than or equal to this value are evicted.
+        delta_function: A callable that takes a record and the last record and returns their
+            distance.
+        do_evict_after: Whether to evict after the window function instead of before it.
+    """
 
     def __init__(
         self,
@@ -131,7 +197,14 @@ class DeltaEvictor(_Evictor):
         delta_function: Callable[[Any, Any], float],
         do_evict_after: bool = False,
     ) -> DeltaEvictor:
-        """One with a threshold and a function (record, last record) -> distance."""
+        """Return an evictor that keeps only the records that are close to the last record.
+
+        Args:
+            threshold: Records whose distance is greater than or equal to this value are evicted.
+            delta_function: A callable that takes a record and the last record and returns their
+                distance.
+            do_evict_after: Whether to evict after the window function instead of before it.
+        """
         return DeltaEvictor(threshold, delta_function, do_evict_after)
 
     def _evict(self, elements: list[TimestampedValue], size: int) -> None:

@@ -1,4 +1,4 @@
-"""Whether a job runs as a stream or as a batch."""
+"""The runtime execution modes: streaming, batch and automatic."""
 
 from __future__ import annotations
 
@@ -8,7 +8,13 @@ __all__ = ["RuntimeExecutionMode"]
 
 
 class RuntimeExecutionMode(Enum):
-    """STREAMING emits every change; BATCH final results only; AUTOMATIC: by the sources' ends."""
+    """The mode in which a job is executed.
+
+    Attributes:
+        STREAMING: Emit every update of a result.
+        BATCH: Emit only final results.
+        AUTOMATIC: Use `BATCH` if all sources are bounded, and `STREAMING` otherwise.
+    """
 
     STREAMING = 0
     BATCH = 1

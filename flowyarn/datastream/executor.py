@@ -1,8 +1,8 @@
-"""How a program hands its job to whoever runs it: the protocol, and how an implementation is found.
+"""The `JobExecutor` protocol for submitting jobs, and the lookup of its implementations.
 
-`datastream` records transformations and knows this protocol only. Implementations live in
-`flowyarn.deployment`, or in packages that have entry points of the group `flowyarn.executors`, and
-are found by name (`execution.target`).
+The `datastream` package records transformations and depends only on this protocol. Implementations
+are looked up by `execution.target`. They are defined in `flowyarn.deployment` or in packages with
+entry points in the `flowyarn.executors` group.
 """
 
 from __future__ import annotations
@@ -17,10 +17,10 @@ from flowyarn.system.plugins import Plugins
 if TYPE_CHECKING:
     from flowyarn.common.job_client import JobClient
 
-#: The longest name of a job, in characters.
+#: The maximum length of a job name, in characters.
 JOB_NAME_MAX = 1_000
 
-#: `execution.target` -> the executor for it.
+#: The executors, keyed by `execution.target`.
 _EXECUTORS: Final = Plugins(
     "flowyarn.executors",
     {
@@ -43,18 +43,20 @@ class CachedFile:
 
 @dataclass(frozen=True)
 class Pipeline:
-    """What a program has said, frozen at `execute()`: all that an executor needs.
+    """An immutable description of a job, created by `execute()` for the executor.
 
     Attributes:
-        name: the job's name, at most JOB_NAME_MAX long.
-        sinks: the transformations that nothing consumes (`flowyarn.datastream.transformations`);
-            everything else is reached through their inputs.
-        configuration: the effective options, flat, spelled as in flow-conf.yaml; values are
-            strings. Program > -D > file is already applied; defaults are not written out.
-        python_files: paths of `add_python_file` / `-pyfs`.
-        python_archives: (path, target directory or None) of `add_python_archive` / `-pyarch`.
-        python_requirements: (requirements.txt, cache directory or None) or None.
-        cached_files: name -> file.
+        name: The job name, at most `JOB_NAME_MAX` characters long.
+        sinks: The transformations that have no consumers (see
+            `flowyarn.datastream.transformations`). All other transformations are reachable through
+            their inputs.
+        configuration: The effective options as a flat mapping of flow-conf.yaml keys to strings.
+            The precedence (program, then `-D`, then file) is already applied. Defaults are omitted.
+        python_files: The paths from `add_python_file` and `-pyfs`.
+        python_archives: The (path, target directory or None) pairs from `add_python_archive` and
+            `-pyarch`.
+        python_requirements: A (requirements file, cache directory or None) pair, or None.
+        cached_files: The files in the distributed cache, by name.
     """
 
     name: str
@@ -67,32 +69,32 @@ class Pipeline:
 
 
 class JobExecutor(Protocol):
-    """Takes pipelines to a cluster. Made once per `execute`; keeps nothing between calls."""
+    """Submits pipelines to a cluster. Executors are stateless and created per `execute` call."""
 
     def submit(self, pipeline: Pipeline, *, attached: bool) -> JobClient:
-        """Start the job and return once it is accepted (it need not run yet).
+        """Submit the job and return once it is accepted, possibly before it is running.
 
         Args:
-            pipeline: what to run.
-            attached: the caller will wait for the result on this thread at once, by
-                `client.get_job_execution_result().result()`. An embedded executor may then use
-                the caller's thread to run the job.
+            pipeline: The job to run.
+            attached: Whether the caller will immediately block on
+                `client.get_job_execution_result().result()` in this thread. If so, an embedded
+                executor may run the job in the caller's thread.
 
         Raises:
-            FlowyarnError: the job was refused, or no cluster could be reached.
+            FlowyarnError: If the job is rejected or the cluster is unreachable.
         """
         ...
 
     def plan(self, pipeline: Pipeline) -> str:
-        """The StreamGraph as Flink's execution plan JSON (`get_execution_plan`)."""
+        """Return the StreamGraph as Flink's execution plan JSON, for `get_execution_plan`."""
         ...
 
 
 def find_executor(target: str) -> JobExecutor:
-    """The executor registered for an `execution.target`.
+    """Create the executor that is registered for an `execution.target`.
 
     Raises:
-        ConfigurationError: nobody is registered under that name.
+        ConfigurationError: If no executor is registered for `target`.
     """
     executor = _EXECUTORS.load(target)
     if executor is None:

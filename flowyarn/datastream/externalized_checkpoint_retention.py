@@ -1,4 +1,4 @@
-"""What becomes of a job's checkpoints when it ends."""
+"""Retention policies for the checkpoints of a terminated job."""
 
 from __future__ import annotations
 
@@ -8,9 +8,12 @@ __all__ = ["ExternalizedCheckpointRetention"]
 
 
 class ExternalizedCheckpointRetention(Enum):
-    """Whether the last checkpoint stays when the job is cancelled; it stays when the job fails.
+    """The policy for retaining the latest checkpoint when a job fails or is canceled.
 
-    With NO_EXTERNALIZED_CHECKPOINTS it is deleted in either case.
+    Attributes:
+        DELETE_ON_CANCELLATION: Retain the checkpoint on failure, but delete it on cancellation.
+        RETAIN_ON_CANCELLATION: Retain the checkpoint on both failure and cancellation.
+        NO_EXTERNALIZED_CHECKPOINTS: Delete the checkpoint in both cases.
     """
 
     DELETE_ON_CANCELLATION = 0

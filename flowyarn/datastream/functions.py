@@ -1,9 +1,9 @@
-"""The functions that a program is made of.
+"""The interfaces for user-defined functions in the DataStream API.
 
-Wherever a function is taken, a plain callable may be given instead, except for process functions
-and the functions of connected streams. A class brings `open` and `close`, which run once for each
-parallel instance, and constructor arguments. Functions are pickled when a job is submitted: what
-cannot be pickled (a connection, say) is made in `open`.
+Operations accept a plain callable in place of a function object, except for process functions and
+the functions of connected streams. A function class can also take constructor arguments and define
+`open` and `close`, which run once per subtask. Functions are pickled when the job is submitted, so
+create unpicklable objects, such as connections, in `open`.
 """
 
 from __future__ import annotations
@@ -112,8 +112,8 @@ __all__ = [
 if not TYPE_CHECKING:
     __getattr__ = all_names(__name__)
 
-#: Classes in which people look for methods of Java's API -> what to use instead. (The same methods
-#: with Java's spelling are found without this.)
+#: Hints for Java API methods that users may try to call, by class. Hints for the camelCase names of
+#: existing methods are generated automatically.
 _ASKED_FOR: dict[type, Mapping[str, str]] = {
     RuntimeContext: {},
     TimerService: {},
@@ -129,149 +129,243 @@ for _class, _instead in _ASKED_FOR.items():
 
 
 class MapFunction(Function):
-    """Makes exactly one record of each."""
+    """A function that transforms each record into exactly one record."""
 
     @abstractmethod
     def map(self, value: Any) -> Any:
-        """The record that takes the place of `value`."""
+        """Return the output record for an input record.
+
+        Args:
+            value: The input record.
+        """
 
 
 class CoMapFunction(Function):
-    """Maps the records of two connected streams to one; None emits nothing."""
+    """A function that maps each record of two connected streams to at most one record."""
 
     @abstractmethod
     def map1(self, value: Any) -> Any:
-        """What a record of the first stream becomes."""
+        """Return the output for a record of the first stream, or None to emit nothing.
+
+        Args:
+            value: The input record.
+        """
 
     @abstractmethod
     def map2(self, value: Any) -> Any:
-        """What a record of the second stream becomes."""
+        """Return the output for a record of the second stream, or None to emit nothing.
+
+        Args:
+            value: The input record.
+        """
 
 
 class FlatMapFunction(Function):
-    """Makes any number of records of each."""
+    """A function that transforms each record into zero or more records."""
 
     @abstractmethod
     def flat_map(self, value: Any) -> Iterable[Any]:
-        """The records that take the place of `value`: usually a generator."""
+        """Return or yield the output records for an input record.
+
+        Args:
+            value: The input record.
+        """
 
 
 class CoFlatMapFunction(Function):
-    """Makes any number of records of each record of two connected streams."""
+    """A function that maps each record of two connected streams to zero or more records."""
 
     @abstractmethod
     def flat_map1(self, value: Any) -> Iterable[Any] | None:
-        """What a record of the first stream becomes; None for nothing."""
+        """Return or yield the output records for a record of the first stream.
+
+        Returning None emits nothing.
+
+        Args:
+            value: The input record.
+        """
 
     @abstractmethod
     def flat_map2(self, value: Any) -> Iterable[Any] | None:
-        """What a record of the second stream becomes; None for nothing."""
+        """Return or yield the output records for a record of the second stream.
+
+        Returning None emits nothing.
+
+        Args:
+            value: The input record.
+        """
 
 
 class ReduceFunction(Function):
-    """Combines two values into one of the same type; must be associative."""
+    """An associative function that combines two values into one value of the same type."""
 
     @abstractmethod
     def reduce(self, value1: Any, value2: Any) -> Any:
-        """The combination: `value1` is what was combined so far, `value2` is new."""
+        """Return the combination of two values.
+
+        Args:
+            value1: The result so far.
+            value2: The new value.
+        """
 
 
 class AggregateFunction(Function):
-    """Adds records to an accumulator, from which the result is read."""
+    """A function that aggregates records incrementally in an accumulator."""
 
     @abstractmethod
     def create_accumulator(self) -> Any:
-        """A fresh accumulator, for a new aggregate."""
+        """Return an empty accumulator for a new aggregate."""
 
     @abstractmethod
     def add(self, value: Any, accumulator: Any) -> Any:
-        """The accumulator with `value` added: a new one, or the same one changed."""
+        """Add a record to an accumulator.
+
+        Args:
+            value: The record to add.
+            accumulator: The current accumulator.
+
+        Returns:
+            The updated accumulator, which can be a new object or `accumulator` modified in place.
+        """
 
     @abstractmethod
     def get_result(self, accumulator: Any) -> Any:
-        """The result of what was accumulated."""
+        """Return the result of the aggregation.
+
+        Args:
+            accumulator: The accumulator to compute the result from.
+        """
 
     @abstractmethod
     def merge(self, acc_a: Any, acc_b: Any) -> Any:
-        """Two accumulators as one (called when session windows grow together)."""
+        """Merge two accumulators. This method is called when session windows merge.
+
+        Args:
+            acc_a: The first accumulator.
+            acc_b: The second accumulator.
+
+        Returns:
+            The merged accumulator.
+        """
 
 
 class KeySelector(Function):
-    """Says which key a record has. Must give equal keys for equal records, everywhere."""
+    """A function that extracts the key from a record.
+
+    The function must return equal keys for equal records in every process.
+    """
 
     @abstractmethod
     def get_key(self, value: Any) -> Any:
-        """The key of `value`: hashable, and of a type with a canonical encoding."""
+        """Return the key of a record.
+
+        The key must be hashable, and its type must have a canonical encoding.
+
+        Args:
+            value: The record.
+        """
 
 
 class NullByteKeySelector(KeySelector):
-    """The same key for every record: makes a stream keyed without partitioning it."""
+    """A key selector that returns 0 for every record, so that all records share one key."""
 
     def get_key(self, value: Any) -> int:
         return 0
 
 
 class FilterFunction(Function):
-    """Decides which records stay."""
+    """A predicate that selects the records to keep."""
 
     @abstractmethod
     def filter(self, value: Any) -> bool:
-        """Whether `value` stays."""
+        """Return true to keep a record and false to drop it.
+
+        Args:
+            value: The record to test.
+        """
 
 
 class Partitioner(Function):
-    """Decides to which parallel instance of the next operator a record goes."""
+    """A function that selects the downstream subtask for each record."""
 
     @abstractmethod
     def partition(self, key: Any, num_partitions: int) -> int:
-        """The instance, from 0 to `num_partitions` - 1, for a record with `key`."""
+        """Return the index of the target subtask, from 0 to `num_partitions - 1`.
+
+        Args:
+            key: The key of the record.
+            num_partitions: The number of downstream subtasks.
+        """
 
 
 class JoinFunction(Function):
-    """Makes one record of a pair that a join found."""
+    """A function that combines each joined pair of records into one record."""
 
     @abstractmethod
     def join(self, first: Any, second: Any) -> Any:
-        """The record made of the pair."""
+        """Return the output record for a joined pair.
+
+        Args:
+            first: The record from the first stream.
+            second: The record from the second stream.
+        """
 
 
 class FlatJoinFunction(Function):
-    """Makes any number of records of a pair that a join found."""
+    """A function that emits zero or more records for each joined pair of records."""
 
     @abstractmethod
     def join(self, first: Any, second: Any) -> Iterable[Any]:
-        """The records made of the pair."""
+        """Return or yield the output records for a joined pair.
+
+        Args:
+            first: The record from the first stream.
+            second: The record from the second stream.
+        """
 
 
 class CoGroupFunction(Function):
-    """Makes any number of records of all that share a key and a window, on both sides."""
+    """A function that processes all records of two streams that share a key and a window."""
 
     @abstractmethod
     def co_group(self, first: Iterable[Any], second: Iterable[Any]) -> Iterable[Any]:
-        """The records made of the two groups; one of them may be empty."""
+        """Return or yield the output records for two groups, one of which may be empty.
+
+        Args:
+            first: The records from the first stream.
+            second: The records from the second stream.
+        """
 
 
 class ProcessJoinFunction(Function):
-    """Makes any number of records of a pair that an interval join found."""
+    """A function that emits zero or more records for each pair in an interval join."""
 
     class Context(ABC):
-        """What is known about a joined pair."""
+        """Provides the timestamps of a joined pair."""
 
         @abstractmethod
         def get_left_timestamp(self) -> int:
-            """The left record's timestamp, ms."""
+            """Return the timestamp of the left record in milliseconds."""
 
         @abstractmethod
         def get_right_timestamp(self) -> int:
-            """The right record's timestamp, ms."""
+            """Return the timestamp of the right record in milliseconds."""
 
         @abstractmethod
         def get_timestamp(self) -> int:
-            """The pair's timestamp, ms: the later one of the two."""
+            """Return the pair's timestamp in milliseconds: the later of the two timestamps."""
 
     @abstractmethod
     def process_element(self, left: Any, right: Any, ctx: ProcessJoinFunction.Context) -> Any:
-        """The records made of the pair: an iterable, usually a generator, or None."""
+        """Return or yield the output records for a joined pair.
+
+        Returning None emits nothing.
+
+        Args:
+            left: The record from the left stream.
+            right: The record from the right stream.
+            ctx: The context, which provides the timestamps of the pair.
+        """
 
 
 class RichMapFunction(RichFunction, MapFunction):
@@ -291,15 +385,28 @@ class RichReduceFunction(RichFunction, ReduceFunction):
 
 
 class FunctionWrapper(Function):
-    """Base of wrappers that make a Function of a plain callable."""
+    """Base class for wrappers that adapt a plain callable to a `Function`.
+
+    Args:
+        func: The callable to wrap.
+    """
 
     def __init__(self, func: Callable[..., Any]) -> None:
         self._func = func
 
 
 class ReduceFunctionWrapper(FunctionWrapper):
-    """A plain callable of two values as a ReduceFunction."""
+    """A wrapper that provides a two-argument callable as a `reduce` method.
+
+    Args:
+        func: The callable that combines two values.
+    """
 
     def reduce(self, value1: Any, value2: Any) -> Any:
-        """Call the callable."""
+        """Return the result of calling the wrapped callable with both values.
+
+        Args:
+            value1: The result so far.
+            value2: The new value.
+        """
         return self._func(value1, value2)

@@ -1,8 +1,9 @@
-"""Sentences for what people write who know Flink from Java.
+"""Error hints for users who are used to Flink's Java API.
 
-Python alone would say that there is no such attribute, or that an argument is missing; and a method
-`onTimer` would never be called. What there is instead is said here: for attributes when they are
-asked for, for parameters and names of methods when a program gives its function to a stream.
+Without these hints, Python would only report a missing attribute or argument, and a method named
+`onTimer` would silently never be called. The errors in this module name the Python equivalent.
+Attributes are checked on access. Method names and parameters are checked when a function is applied
+to a stream.
 """
 
 from __future__ import annotations
@@ -28,14 +29,14 @@ _GETTERS: Final = (
     "get_aggregating_state",
 )
 
-#: Names that users of Java's API look for in contexts of functions on records -> what to use here.
+#: Hints for Java API methods on the contexts of process functions, by method name.
 OF_CONTEXTS: Final = {
     "collect": _YIELD,
     "output": "yield tag, value",
     **dict.fromkeys(_GETTERS, _IN_OPEN),
 }
 
-#: Names that users of Java's API look for in contexts of functions on windows -> what to use here.
+#: Hints for Java API methods on the contexts of window functions, by method name.
 OF_WINDOWS: Final = {
     "collect": _YIELD,
     "output": "yield tag, value",
@@ -44,11 +45,11 @@ OF_WINDOWS: Final = {
 
 
 def _camel_case(name: str) -> str:
-    return re.sub("_([a-z])", lambda found: found[1].upper(), name)
+    return re.sub("_([a-z])", lambda match: match[1].upper(), name)
 
 
 class _Instead:
-    """An attribute that is not there, and says what is."""
+    """A descriptor that raises `AttributeError` with a hint about the Python equivalent."""
 
     def __init__(self, name: str, instead: str) -> None:
         self._text = f"there is no {name}() here: {instead}"
@@ -58,23 +59,25 @@ class _Instead:
 
 
 def explain(cls: type, instead: Mapping[str, str]) -> None:
-    """Let a class say what there is in place of these methods, and of its own by Java's names.
+    """Add hints to `cls` for the methods in `instead` and for camelCase names of its own methods.
 
-    A `__getattr__` would do the same, and make every other attribute slower.
+    The hints are descriptors because a `__getattr__` would slow down access to all other
+    attributes.
     """
-    own = [name for name in dir(cls) if "_" in name and not name.startswith("_")]
-    sentences = {name: text.format(name=name) for name, text in instead.items()}
-    sentences |= {name: f"its name is {name}()" for name in own}
-    for name, text in sentences.items():
-        for spelled in {name, _camel_case(name)}.difference(dir(cls)):
-            setattr(cls, spelled, _Instead(spelled, text))
+    public_names = [name for name in dir(cls) if "_" in name and not name.startswith("_")]
+    hints = {name: text.format(name=name) for name, text in instead.items()}
+    hints |= {name: f"its name is {name}()" for name in public_names}
+    for name, text in hints.items():
+        for spelling in {name, _camel_case(name)}.difference(dir(cls)):
+            setattr(cls, spelling, _Instead(spelling, text))
 
 
 def check_functions(spec: OperatorSpec) -> None:
-    """Refuse functions of a step that have a method which cannot be called, or never would be.
+    """Reject an operator's functions if a method has too many parameters or a Java-style name.
 
     Raises:
-        ArgumentTypeError: says which, and how it is called.
+        ArgumentTypeError: If a method cannot be called or would never be called. The error names
+            the method and the expected form.
     """
     for function in spec.functions:
         if isinstance(function, Function):
@@ -82,19 +85,18 @@ def check_functions(spec: OperatorSpec) -> None:
 
 
 def _check_methods(cls: type) -> None:
-    ours: dict[str, Any] = {}
+    interface_methods: dict[str, Any] = {}
     for base in cls.__mro__:
         if base.__module__.startswith("flowyarn."):
             for name, method in vars(base).items():
                 if inspect.isfunction(method) and not name.startswith("_"):
-                    ours.setdefault(name, method)
-    for name, method in ours.items():
-        given = inspect.getattr_static(cls, name)
+                    interface_methods.setdefault(name, method)
+    for name, method in interface_methods.items():
+        implementation = inspect.getattr_static(cls, name)
         java = _camel_case(name)
-        if given is not method and inspect.isfunction(given):
-            # The method is bound first, so that `self`, whatever its name, does not count as a
-            # parameter.
-            check_parameters(given.__get__(cls), method, f"{cls.__name__}.{name}")
+        if implementation is not method and inspect.isfunction(implementation):
+            # Bind the method so that `self`, whatever its name, is not counted as a parameter.
+            check_parameters(implementation.__get__(cls), method, f"{cls.__name__}.{name}")
         elif java != name and inspect.isfunction(inspect.getattr_static(cls, java, None)):
             raise ArgumentTypeError(
                 f"{cls.__name__}.{java}() would never be called", hint=f"its name is {name}()"
@@ -102,36 +104,41 @@ def _check_methods(cls: type) -> None:
 
 
 def check_parameters(function: Any, like: Any, name: str) -> None:
-    """Refuse a function that wants more arguments than it will get.
+    """Reject a function that requires more arguments than it will receive.
 
     Args:
-        function: the user's.
-        like: our method that shows how it will be called.
-        name: what the user's is called in the error.
+        function: The user's function.
+        like: The interface method whose signature defines the arguments.
+        name: The name of the user's function in the error message.
 
     Raises:
-        ArgumentTypeError: it wants more.
+        ArgumentTypeError: If `function` has too many required parameters.
     """
-    wanted = _required(function)
+    required = _required(function)
     called_with = [
         parameter for parameter in inspect.signature(like).parameters if parameter != "self"
     ]
-    if wanted[:1] == ["self"]:
-        wanted = wanted[1:]
-    if len(wanted) > len(called_with):
+    if required[:1] == ["self"]:
+        required = required[1:]
+    if len(required) > len(called_with):
         hint = f"there is no Collector as in Java: {_YIELD}"
-        if called_with == ["value"] and wanted[-1] not in ("out", "collector"):
+        if called_with == ["value"] and required[-1] not in ("out", "collector"):
             hint = (
                 "a record is one argument, also where it is a tuple: its fields are value[0], ..."
             )
         raise ArgumentTypeError(
-            f"{name}() takes ({', '.join(wanted)}), but is called with ({', '.join(called_with)})",
+            f"{name}() takes ({', '.join(required)}), but is called with "
+            f"({', '.join(called_with)})",
             hint=hint,
         )
 
 
 def _required(function: Any) -> list[str]:
-    """The parameters of a function without which it cannot be called."""
+    """Return the names of a function's required positional parameters."""
     kinds = (inspect.Parameter.POSITIONAL_ONLY, inspect.Parameter.POSITIONAL_OR_KEYWORD)
     parameters = inspect.signature(function).parameters.values()
-    return [one.name for one in parameters if one.kind in kinds and one.default is one.empty]
+    return [
+        parameter.name
+        for parameter in parameters
+        if parameter.kind in kinds and parameter.default is parameter.empty
+    ]

@@ -1,6 +1,6 @@
 """Window joins: `a.join(b).where(key).equal_to(key).window(assigner).apply(function)`.
 
-PyFlink has no joins of streams; these are Flink's.
+PyFlink has no DataStream joins, so these follow Flink's Java API.
 """
 
 from __future__ import annotations
@@ -26,7 +26,7 @@ if TYPE_CHECKING:
 
 
 class JoinedStreams:
-    """Two streams whose records are paired where key and window are the same."""
+    """A builder for a window join, which pairs records that share a key and a window."""
 
     _co_group: ClassVar[bool] = False
     _function_kinds: ClassVar[tuple[type[Function], ...]] = (JoinFunction, FlatJoinFunction)
@@ -41,47 +41,54 @@ class JoinedStreams:
         self._allowed_lateness_ms = 0
 
     def where(self, key_selector: Any) -> Self:
-        """The key of the first stream's records, given as to `key_by`."""
+        """Set the key of the first stream, in any form that `key_by` accepts."""
         self._keys["where"] = key_selector
         return self
 
     def equal_to(self, key_selector: Any) -> Self:
-        """The key of the second stream's records."""
+        """Set the key of the second stream, in any form that `key_by` accepts."""
         self._keys["equal_to"] = key_selector
         return self
 
     def window(self, assigner: WindowAssigner[Any, Any]) -> Self:
-        """The windows of both streams."""
+        """Set the window assigner for both streams."""
         if not isinstance(assigner, WindowAssigner):
             raise ArgumentTypeError(f"not a WindowAssigner: {assigner!r}")
         self._assigner = assigner
         return self
 
     def trigger(self, trigger: Trigger[Any, Any]) -> Self:
-        """When a window fires, in place of the assigner's default."""
+        """Set the trigger that fires the windows, replacing the assigner's default trigger."""
         self._trigger = trigger
         return self
 
     def evictor(self, evictor: Evictor) -> Self:
-        """Which records a firing window leaves out."""
+        """Set the evictor, which removes records from a window when it fires."""
         self._evictor = evictor
         return self
 
     def allowed_lateness(self, time: Any) -> Self:
-        """How long a fired window is kept for late records: Time, Duration or ms."""
+        """Set how long a fired window accepts late records, as a `Time`, `Duration` or
+        milliseconds.
+        """
         self._allowed_lateness_ms = milliseconds(time)
         return self
 
     def apply(self, function: Callable[..., Any] | Function, output_type: Any = None) -> DataStream:
-        """Make records of each pair (join), or of each two groups (co_group).
+        """Apply a function to each joined pair or, for a co-group, to each pair of groups.
 
         Args:
-            function: JoinFunction, FlatJoinFunction or callable (left, right) -> record; for
-                co_group a CoGroupFunction or callable (lefts, rights) -> records.
-            output_type: the type of the records it makes.
+            function: For a join, a `JoinFunction`, a `FlatJoinFunction` or a callable `(left,
+                right) -> record`. For a co-group, a `CoGroupFunction` or a callable `(lefts,
+                rights) -> records`.
+            output_type: The type of the results. By default, it is inferred from the function.
+
+        Returns:
+            A stream of the function's results.
 
         Raises:
-            ProgramError: a key or the window is missing.
+            ProgramError: If a key or the window assigner is not set.
+            ArgumentTypeError: If `function` has an unsupported type.
         """
         for missing in ("where", "equal_to"):
             if missing not in self._keys:
@@ -95,7 +102,7 @@ class JoinedStreams:
             )
         plain = callable(function) and not is_function(function)
         if not plain and not isinstance(function, self._function_kinds):
-            names = ", ".join(one.__name__ for one in self._function_kinds)
+            names = ", ".join(function_class.__name__ for function_class in self._function_kinds)
             raise ArgumentTypeError(
                 f"the input must be a {names} or a callable function", detail=f"it is {function!r}"
             )
@@ -118,7 +125,7 @@ class JoinedStreams:
 
 
 class CoGroupedStreams(JoinedStreams):
-    """Two streams whose records are grouped where key and window are the same."""
+    """A builder for a co-group, which groups records that share a key and a window."""
 
     _co_group = True
     _function_kinds = (CoGroupFunction,)

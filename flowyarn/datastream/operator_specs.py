@@ -1,9 +1,10 @@
-"""What an operator is, before it runs: one frozen value a kind.
+"""Operator specs: immutable descriptions of operators, with one class per operator type.
 
-A spec is configuration, made by the DataStream API and shipped (cloudpickled) to the tasks, where
-`flowyarn_engine.operators` builds the operator that carries it out. It holds the user's functions
-and settings, never state. User functions are stored as the user gave them: a Function object
-(MapFunction ...) or a plain callable; the engine takes either.
+The DataStream API creates the specs, which are serialized with cloudpickle and shipped to the
+tasks. In each task, `flowyarn_engine.operators` builds the operator that implements the spec. A
+spec contains user functions and settings, but never state. User functions are stored unchanged,
+either as `Function` objects (such as a `MapFunction`) or as plain callables. The engine accepts
+both.
 """
 
 from __future__ import annotations
@@ -19,7 +20,10 @@ if TYPE_CHECKING:
 
 
 class OperatorSpec(Struct, frozen=True, kw_only=True):
-    """Base of all specs; `flowyarn_engine.operators.registry` finds the operator by its class."""
+    """Base class of operator specs.
+
+    `flowyarn_engine.operators.registry` looks up the operator by the class of the spec.
+    """
 
     @property
     def functions(self) -> tuple[Any, ...]:
@@ -32,14 +36,17 @@ class OperatorSpec(Struct, frozen=True, kw_only=True):
 
 
 class SourceSpec(OperatorSpec, frozen=True, kw_only=True):
-    """A FLIP-27 source (`connectors.base.Source`), with its watermark strategy or None."""
+    """A FLIP-27 source (`connectors.base.Source`) with an optional watermark strategy."""
 
     source: Any
     watermark_strategy: Any = None
 
 
 class LegacySourceSpec(OperatorSpec, frozen=True, kw_only=True):
-    """A SourceFunction: `run(ctx)` in a thread of its own, emitting under the checkpoint lock."""
+    """A legacy `SourceFunction`.
+
+    Its `run(ctx)` method runs in a dedicated thread and emits under the checkpoint lock.
+    """
 
     function: Any
 
@@ -48,45 +55,51 @@ class LegacySourceSpec(OperatorSpec, frozen=True, kw_only=True):
 
 
 class MapSpec(OperatorSpec, frozen=True, kw_only=True):
-    """One record in, one out. `function`: MapFunction or callable(record)."""
+    """A map operator. `function` is a `MapFunction` or a callable that takes a record."""
 
     method: ClassVar[str] = "map"
     function: Any
 
 
 class FlatMapSpec(OperatorSpec, frozen=True, kw_only=True):
-    """One record in, any number out. `function`: FlatMapFunction or callable -> iterable."""
+    """A flat map operator.
+
+    `function` is a `FlatMapFunction` or a callable that returns an iterable of records.
+    """
 
     method: ClassVar[str] = "flat_map"
     function: Any
 
 
 class FilterSpec(OperatorSpec, frozen=True, kw_only=True):
-    """Keeps the records for which it is true. `function`: FilterFunction or callable."""
+    """A filter operator. `function` is a `FilterFunction` or a callable predicate."""
 
     method: ClassVar[str] = "filter"
     function: Any
 
 
 class MapBatchesSpec(OperatorSpec, frozen=True, kw_only=True):
-    """`function(pyarrow.RecordBatch) -> RecordBatch | Table | iterable of them`."""
+    """An operator that applies `function` to each `pyarrow.RecordBatch`.
+
+    The function returns a `RecordBatch`, a `Table` or an iterable of either.
+    """
 
     function: Any
 
 
 class ProjectSpec(OperatorSpec, frozen=True, kw_only=True):
-    """Some fields of a tuple or Row, by position, in that order, as a tuple."""
+    """Projects a tuple or `Row` to a tuple of the fields at the specified positions."""
 
     fields: tuple[int, ...]
 
 
 class CalcSpec(OperatorSpec, frozen=True, kw_only=True):
-    """A filter and a projection that a query describes.
+    """The filter and projection of a query.
 
     Attributes:
-        calculation: `flowyarn.table.runtime.evaluation.Calculation`.
-        time_field: the column of the rows made that is their event time, a time without zone, and
-            becomes their timestamp; None: they keep those they have.
+        calculation: A `flowyarn.table.runtime.evaluation.Calculation`.
+        time_field: The index of the output column that contains the event time, without a time
+            zone. Its value becomes the row's timestamp. If None, rows keep their timestamps.
     """
 
     calculation: Any
@@ -94,30 +107,30 @@ class CalcSpec(OperatorSpec, frozen=True, kw_only=True):
 
 
 class CombineSpec(OperatorSpec, frozen=True, kw_only=True):
-    """Makes one record of many with the same key, before they travel; only of columns.
+    """Pre-aggregates records with the same key before the shuffle (columnar batches only).
 
     Attributes:
-        combination: `flowyarn.table.runtime.vectorized.local_aggregate.Combination`.
+        combination: A `flowyarn.table.runtime.vectorized.local_aggregate.Combination`.
     """
 
     combination: Any
 
 
 class WindowTablesSpec(OperatorSpec, frozen=True, kw_only=True):
-    """Keeps what a query has of each window by key, and gives the results of all keys together.
+    """Stores a query's window state per key and emits the results of all keys together.
 
     Attributes:
-        function: `flowyarn.table.runtime.operators.windows.WindowQueryFunction`.
+        function: A `flowyarn.table.runtime.operators.windows.WindowQueryFunction`.
     """
 
     function: Any
 
 
 class SplitSpec(OperatorSpec, frozen=True, kw_only=True):
-    """Sends a record to the side outputs whose names `selector(record)` gives.
+    """Routes each record to the side outputs selected by `selector(record)`.
 
-    `selector` returns a name or an iterable of names; records are emitted under those names as
-    side-output tags, and never on the main output.
+    `selector` returns a name or an iterable of names, which are used as side output tags. Records
+    are never emitted to the main output.
     """
 
     selector: Any
@@ -128,13 +141,16 @@ class SplitSpec(OperatorSpec, frozen=True, kw_only=True):
 
 
 class TimestampsAndWatermarksSpec(OperatorSpec, frozen=True, kw_only=True):
-    """Assigns timestamps and generates watermarks. `strategy`: WatermarkStrategy."""
+    """Assigns timestamps and generates watermarks using a `WatermarkStrategy`."""
 
     strategy: Any
 
 
 class DelayWatermarksSpec(OperatorSpec, frozen=True, kw_only=True):
-    """Passes records on, and says event time so much later: they may be behind it by that."""
+    """Forwards records and holds back watermarks by `delay_ms`.
+
+    Records can then lag the input watermark by up to `delay_ms` without being late downstream.
+    """
 
     delay_ms: int
 
@@ -143,21 +159,23 @@ class DelayWatermarksSpec(OperatorSpec, frozen=True, kw_only=True):
 
 
 class ReduceSpec(OperatorSpec, frozen=True, kw_only=True):
-    """A running reduce by key: every input gives the key's new value.
+    """A rolling reduce that emits the key's updated value for each input record.
 
-    `function`: ReduceFunction or callable(a, b). In BATCH mode only final values are emitted.
+    `function` is a `ReduceFunction` or a callable that takes two records. In BATCH mode, only final
+    values are emitted.
     """
 
     function: Any
 
 
 class FieldAggregate(Struct, frozen=True, kw_only=True):
-    """One built-in aggregate of one field.
+    """A built-in aggregate of a single field.
 
     Attributes:
-        kind: "sum", "min", "max", "min_by", "max_by", "count", "avg".
-        field: position or name; None for a stream of plain values (and for count).
-        first: for min_by/max_by: among equals keep the first record (Flink's default) or the last.
+        kind: "sum", "min", "max", "min_by", "max_by", "count" or "avg".
+        field: The position or name of the field. None for a stream of scalar values and for count.
+        first: Whether min_by and max_by keep the first record on a tie (Flink's default) rather
+            than the last.
     """
 
     kind: str
@@ -166,30 +184,32 @@ class FieldAggregate(Struct, frozen=True, kw_only=True):
 
 
 class AggregateSpec(OperatorSpec, frozen=True, kw_only=True):
-    """A running built-in aggregate by key: every input gives a record with the new value.
+    """A rolling built-in aggregation that emits the key's updated result for each record.
 
-    One aggregate keeps the record's shape, as Flink does: sum/min/max replace the field and leave
-    the other fields as in the key's first record; min_by/max_by give the whole record that has the
-    extreme. Several (`.aggregate([...])`) give (key fields..., aggregates...). Carried out on
-    columns where the batch has them.
+    A single aggregate preserves the record's structure, as in Flink. The sum, min and max
+    aggregates replace the field and take the other fields from the key's first record. The min_by
+    and max_by aggregates emit the whole record that contains the extreme value. Multiple aggregates
+    (`.aggregate([...])`) produce the key fields followed by the aggregates. Execution is vectorized
+    for columnar batches.
     """
 
     aggregates: tuple[FieldAggregate, ...]
 
 
 class ProcessSpec(OperatorSpec, frozen=True, kw_only=True):
-    """A ProcessFunction on a stream without key."""
+    """A `ProcessFunction` on a non-keyed stream."""
 
     function: Any
 
 
 class KeyedProcessSpec(OperatorSpec, frozen=True, kw_only=True):
-    """A KeyedProcessFunction, or a ProcessFunction on a keyed stream.
+    """A `KeyedProcessFunction`, or a `ProcessFunction` on a keyed stream.
 
     Attributes:
-        function: the function.
-        by_batch: it is a query's (`flowyarn.table.runtime.operators.aggregation.GroupAggregation`),
-            and may tell the changes of a batch together.
+        function: The process function.
+        by_batch: Whether the function is a query's
+            `flowyarn.table.runtime.operators.aggregation.GroupAggregation` and may emit the changes
+            of a whole batch together.
     """
 
     function: Any
@@ -209,14 +229,17 @@ class CoFlatMapSpec(OperatorSpec, frozen=True, kw_only=True):
 
 
 class CoProcessSpec(OperatorSpec, frozen=True, kw_only=True):
-    """A CoProcessFunction, or a KeyedCoProcessFunction where `keyed`."""
+    """A `CoProcessFunction`, or a `KeyedCoProcessFunction` if `keyed` is true."""
 
     function: Any
     keyed: bool = False
 
 
 class BroadcastProcessSpec(OperatorSpec, frozen=True, kw_only=True):
-    """A (Keyed)BroadcastProcessFunction: input 0 is the stream, input 1 the broadcast side."""
+    """A `BroadcastProcessFunction` or `KeyedBroadcastProcessFunction`.
+
+    Input 0 is the non-broadcast side, and input 1 is the broadcast side.
+    """
 
     function: Any
     state_descriptors: tuple[Any, ...]
@@ -224,16 +247,18 @@ class BroadcastProcessSpec(OperatorSpec, frozen=True, kw_only=True):
 
 
 class WindowSpec(OperatorSpec, frozen=True, kw_only=True):
-    """A window operation on a keyed stream (window_all: on a constant key).
+    """A window operation on a keyed stream. `window_all` uses a constant key.
 
     Attributes:
-        assigner, trigger, evictor: the API's own objects (`trigger` None: the assigner's default).
-        allowed_lateness_ms: how long a fired window is kept.
-        late_tag: side output of late records, or None to drop (and count) them.
-        aggregation: None to keep the records, or a ReduceFunction / AggregateFunction / callable /
-            tuple of FieldAggregate that is applied as they arrive.
-        function: WindowFunction, ProcessWindowFunction (or their All forms), or None to emit the
-            aggregation's result as it is.
+        assigner, trigger, evictor: The corresponding API objects. If `trigger` is None, the
+            assigner's default trigger is used.
+        allowed_lateness_ms: The time for which a window is retained for late records after it
+            fires.
+        late_tag: The side output for late records, or None to drop and count them.
+        aggregation: A `ReduceFunction`, `AggregateFunction`, callable or tuple of `FieldAggregate`
+            that is applied incrementally. If None, the records are buffered.
+        function: A `WindowFunction`, a `ProcessWindowFunction` or an all-window variant of either.
+            If None, the aggregation result is emitted unchanged.
     """
 
     assigner: Any
@@ -248,13 +273,15 @@ class WindowSpec(OperatorSpec, frozen=True, kw_only=True):
     @property
     def functions(self) -> tuple[Any, ...]:
         aggregation = None if isinstance(self.aggregation, tuple) else self.aggregation
-        return tuple([one for one in (aggregation, self.function) if one is not None])
+        return tuple(
+            [function for function in (aggregation, self.function) if function is not None]
+        )
 
 
 class WindowJoinSpec(OperatorSpec, frozen=True, kw_only=True):
-    """Window join (`join`) or coGroup of two keyed inputs.
+    """A window join or coGroup of two keyed inputs.
 
-    `function(left, right)` for a join, `function(lefts, rights)` for a coGroup.
+    A join calls `function(left, right)`, and a coGroup calls `function(lefts, rights)`.
     """
 
     assigner: Any
@@ -266,7 +293,7 @@ class WindowJoinSpec(OperatorSpec, frozen=True, kw_only=True):
 
 
 class IntervalJoinSpec(OperatorSpec, frozen=True, kw_only=True):
-    """Pairs of records of two keyed inputs whose timestamps are within bounds of each other."""
+    """An interval join of two keyed inputs, with bounds on the timestamp difference."""
 
     lower_ms: int
     upper_ms: int
@@ -278,7 +305,7 @@ class IntervalJoinSpec(OperatorSpec, frozen=True, kw_only=True):
 
 
 class AsyncWaitSpec(OperatorSpec, frozen=True, kw_only=True):
-    """An AsyncFunction on a stream: ordered or not, with capacity, timeout and retry."""
+    """An ordered or unordered `AsyncFunction`, with its capacity, timeout and retries."""
 
     function: Any
     timeout_ms: int
@@ -291,13 +318,13 @@ class AsyncWaitSpec(OperatorSpec, frozen=True, kw_only=True):
 
 
 class SinkSpec(OperatorSpec, frozen=True, kw_only=True):
-    """A two-phase sink (`connectors.base.Sink`)."""
+    """A two-phase commit sink (`connectors.base.Sink`)."""
 
     sink: Any
 
 
 class LegacySinkSpec(OperatorSpec, frozen=True, kw_only=True):
-    """A SinkFunction: `invoke(value, context)` for each record."""
+    """A legacy `SinkFunction`, whose `invoke(value, context)` is called for each record."""
 
     function: Any
 
@@ -310,28 +337,31 @@ class PrintSpec(OperatorSpec, frozen=True, kw_only=True):
 
 
 class CollectSpec(OperatorSpec, frozen=True, kw_only=True):
-    """Sends records back to the client (`execute_and_collect`).
+    """Sends records back to the client for `execute_and_collect`.
 
-    The sink sends chunks (pickled lists of records, at most 256 KiB or so each) as operator events;
-    the JobMaster keeps them unopened until the client fetches them, and answers each chunk that was
-    fetched with an event `b"ack"`. About `window_bytes` of a subtask may be unacknowledged. With
-    checkpoints it sends none: its chunks are what the checkpoint has to commit, each behind the id
-    of the first checkpoint that has it (8 bytes, big-endian). Later ones have it too until the task
-    hears that one is complete.
+    The sink sends chunks as operator events. A chunk is a pickled list of records of up to about
+    256 KiB. The JobMaster stores the chunks without deserializing them until the client fetches
+    them, and acknowledges each fetched chunk with a `b"ack"` event. Each subtask can have about
+    `window_bytes` of unacknowledged data.
+
+    With checkpointing enabled, the sink sends no such events. The chunks are committables of the
+    checkpoint instead. Each chunk is prefixed with the ID of the first checkpoint that contains it
+    (8 bytes, big-endian). Later checkpoints also contain the chunk until the task is notified that
+    one of these checkpoints is complete.
     """
 
     window_bytes: int = 2 << 20
 
 
 class DiscardSpec(OperatorSpec, frozen=True, kw_only=True):
-    """Takes records and drops them."""
+    """A sink that discards all records."""
 
 
 # ------------------------------------------------------------------------------------- a blob
 
 
 class Conversion(Enum):
-    """What becomes of records whose type was declared."""
+    """The policy for converting records to their declared type."""
 
     NONE = "they stay as a function returned them"
     WHERE_POSSIBLE = "they get the form of the type, if they have one"
@@ -339,15 +369,15 @@ class Conversion(Enum):
 
 
 class FunctionFacts(Struct, frozen=True, kw_only=True):
-    """What is known of the functions of a step; where nothing is, they are taken to do anything.
+    """Known properties of an operator's functions. The defaults assume arbitrary behavior.
 
-    `flowyarn_engine.functions.properties` finds it out when the job's graph is made.
+    `flowyarn_engine.functions.properties` derives the properties when the job graph is built.
 
     Attributes:
-        only_reads: none changes or keeps a record that it is given, but in state.
-        fields_read: the fields of a record that the function may look at; None: any.
-        expression: what the function computes, if it can be carried out on columns.
-        merges: parts of a window may be aggregated apart, and merged.
+        only_reads: Whether no function modifies an input record or retains it outside of state.
+        fields_read: The record fields that the function may read, or None if it may read any field.
+        expression: An equivalent expression, if the function can be vectorized.
+        merges: Whether parts of a window can be aggregated separately and then merged.
     """
 
     only_reads: bool = False
@@ -357,12 +387,12 @@ class FunctionFacts(Struct, frozen=True, kw_only=True):
 
 
 class CallsAgain(Struct, frozen=True):
-    """Records that an earlier job has put aside: a step's function is called with them again.
+    """Dead letters from a previous job to replay through an operator's function.
 
     Attributes:
-        checkpoint_id: the savepoint that the job begins with. Whoever goes on from a later one has
-            done so.
-        calls: the failed calls, as literals (`flowyarn.records.failed_call`).
+        checkpoint_id: The ID of the savepoint that the job starts from. A task that restores a
+            later checkpoint has already replayed the calls.
+        calls: The failed calls, as literals (see `flowyarn.records.failed_call`).
     """
 
     checkpoint_id: int
@@ -370,21 +400,23 @@ class CallsAgain(Struct, frozen=True):
 
 
 class OperatorBlob(Struct, frozen=True, kw_only=True):
-    """What is pickled for one operator of a JobGraph: opaque to the JobManager.
+    """The pickled payload of one operator in a `JobGraph`, opaque to the JobManager.
 
     Attributes:
-        spec: what runs.
-        keys, key_types: as in OperatorTransformation.
-        input_types: declared or derived types of the inputs, in order, where known.
-        output_type: declared or derived type of the output, where known.
-        side_output_types: tag id -> type, where declared.
-        conversions: tag id, or "" -> what is done with records whose type was declared.
-        declared_by: the name of the operator for which it was, if that is another one.
-        bounded: of a sink: every source that leads to it ends by itself.
-        job_bounded: every source of the job does.
+        spec: The operator to run.
+        keys, key_types: See `OperatorTransformation`.
+        input_types: The declared or inferred type of each input, in order, if known.
+        output_type: The declared or inferred output type, if known.
+        side_output_types: The declared type of each side output, by tag ID.
+        conversions: The conversion policy for each output with a declared type, by tag ID. The main
+            output has the key "".
+        declared_by: The name of the operator that declared the type, if that is a different
+            operator.
+        bounded: For a sink, whether all upstream sources are bounded.
+        job_bounded: Whether all sources of the job are bounded.
         job_rewinds: Whether every source of the job stores its position in checkpoints.
-        facts: what is known of the spec's functions.
-        again: what its function is called with before anything else.
+        facts: The known properties of the spec's functions.
+        again: The dead letters to replay before any other input.
     """
 
     spec: OperatorSpec
@@ -402,5 +434,5 @@ class OperatorBlob(Struct, frozen=True, kw_only=True):
     again: CallsAgain | None = None
 
     def input_type(self, index: int = 0) -> TypeInformation | None:
-        """The type of an input, where it is known."""
+        """Return the type of an input, or None if it is unknown."""
         return self.input_types[index] if index < len(self.input_types) else None

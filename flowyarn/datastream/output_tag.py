@@ -1,4 +1,4 @@
-"""The name of a side output."""
+"""`OutputTag`, the identifier of a side output."""
 
 from __future__ import annotations
 
@@ -11,14 +11,20 @@ __all__ = ["OutputTag"]
 
 @immutable
 class OutputTag:
-    """Names a side output, and says of what type its records are.
+    """Identifies a side output and declares the type of its records.
 
-    A function emits to it by yielding `(tag, value)`; `DataStream.get_side_output(tag)` reads it.
-    Two tags are one when their ids are equal.
+    A function emits to the side output by yielding `(tag, value)`. Use
+    `DataStream.get_side_output(tag)` to read the side output. Two tags are equal if their IDs are
+    equal.
 
     Args:
-        tag_id: the name; not empty.
-        type_info: the type of the records, a list of field types for a Row, or None: any object.
+        tag_id: The name of the side output. Must not be empty.
+        type_info: The type of the records, or a list of field types for a `Row`. If None, the
+            records can be any objects.
+
+    Raises:
+        ArgumentTypeError: If `tag_id` is not a non-empty string, or if `type_info` is not a
+            `TypeInformation`, a list or None.
     """
 
     __slots__ = ("tag_id", "type_info")

@@ -1,4 +1,4 @@
-"""What type the records of a step have: as declared, as hinted, as its function says."""
+"""Resolution of an operator's output type from its declaration, function or type hints."""
 
 from __future__ import annotations
 
@@ -11,7 +11,10 @@ if TYPE_CHECKING:
 
 
 class OutputType(NamedTuple):
-    """A type (None: not known), and whether the user declared it: then records are converted."""
+    """An output type (None if unknown) and whether the user declared it.
+
+    Records are converted only to declared types.
+    """
 
     type_info: TypeInformation | None
     declared: bool
@@ -21,10 +24,12 @@ UNKNOWN = OutputType(None, False)
 
 
 def declared_type(output_type: Any) -> TypeInformation | None:
-    """A declared type as the API takes it: a TypeInformation, or a list of a Row's field types.
+    """Normalize a declared type to a `TypeInformation`, or return None if there is none.
+
+    A list is interpreted as the field types of a `Row`.
 
     Raises:
-        ArgumentTypeError: it is neither.
+        ArgumentTypeError: If `output_type` is not a `TypeInformation`, a list or None.
     """
     if output_type is None:
         return None
@@ -44,13 +49,13 @@ def declared_type(output_type: Any) -> TypeInformation | None:
 def output_type_of(
     function: Any, method: str, output_type: Any, *, many: bool = False
 ) -> OutputType:
-    """The type of what a function makes.
+    """Return the type of the records that a function produces.
 
     Args:
-        function: a Function object or a callable.
-        method: the Function's method that makes records ("map", "flat_map" ...).
-        output_type: what the user declared, or None.
-        many: the function returns an iterable of records.
+        function: A `Function` object or a callable.
+        method: The name of the method that produces the records, such as "map" or "flat_map".
+        output_type: The type that the user declared, or None.
+        many: Whether the function returns an iterable of records.
     """
     type_info = declared_type(output_type)
     if type_info is not None:
@@ -59,5 +64,5 @@ def output_type_of(
         return OutputType(function.get_produced_type(), False)
     from flowyarn.records.hints import type_from_hints
 
-    made_by = getattr(function, method, function)
-    return OutputType(type_from_hints(made_by, element=many), False)
+    producer = getattr(function, method, function)
+    return OutputType(type_from_hints(producer, element=many), False)

@@ -1,8 +1,8 @@
-"""Functions with access to time, timers, state and side outputs.
+"""Process functions, which have access to time, timers, state and side outputs.
 
-Users import them from `flowyarn.datastream.functions`. Each `process_element` and `on_timer` is
-usually a generator: what it yields is emitted; `yield tag, value` with an OutputTag emits to that
-side output; returning None emits nothing.
+Import them from `flowyarn.datastream.functions`. The `process_element` and `on_timer` methods are
+usually generators, and each yielded value is emitted. To emit to a side output, use `yield tag,
+value` with an `OutputTag`. A method that returns None emits nothing.
 """
 
 from __future__ import annotations
@@ -31,20 +31,27 @@ KEY = TypeVar("KEY")
 
 
 class Function(ABC):  # noqa: B024
-    """Base of all functions: it is opened once before its first record, and closed at the end."""
+    """Base class of all user-defined functions.
+
+    A function is opened once before its first record and closed after its last record.
+    """
 
     def open(self, runtime_context: RuntimeContext) -> None:  # noqa: B027
-        """Prepare: called once for each parallel instance, before anything else."""
+        """Initialize the function. Called once per subtask, before any other method.
+
+        Args:
+            runtime_context: The context that provides subtask information, metrics and keyed state.
+        """
 
     def close(self) -> None:  # noqa: B027
-        """Tidy up: called once after the last record, also when the task failed."""
+        """Release resources. Called once after the last record, or when the task fails."""
 
 
 class RichFunction(Function):
-    """A function that keeps its RuntimeContext.
+    """A function that stores its `RuntimeContext`.
 
-    Every function has `open` and `close`; this adds `get_runtime_context`. Whoever overrides
-    `open` and wants it calls `super().open(runtime_context)`.
+    Every function has `open` and `close`, and this class adds `get_runtime_context`. A subclass
+    that overrides `open` must call `super().open(runtime_context)` to use that method.
     """
 
     _runtime_context: RuntimeContext | None = None
@@ -53,10 +60,10 @@ class RichFunction(Function):
         self._runtime_context = runtime_context
 
     def get_runtime_context(self) -> RuntimeContext:
-        """The context that `open` was given.
+        """Return the context that was passed to `open`.
 
         Raises:
-            ProgramError: the function is not open.
+            ProgramError: If the function has not been opened.
         """
         if self._runtime_context is None:
             raise ProgramError(
@@ -68,192 +75,319 @@ class RichFunction(Function):
 
 
 class _Timed(ABC):
-    """What every context of a process function tells."""
+    """Base class of process function contexts, with access to time and timers."""
 
     @abstractmethod
     def timer_service(self) -> TimerService:
-        """Time, and timers (which only functions on a keyed stream can register)."""
+        """Return the timer service, for querying time and registering timers.
+
+        Timers can only be registered on a keyed stream.
+        """
 
     @abstractmethod
     def timestamp(self) -> int | None:
-        """The timestamp of the record or timer, ms; None for a record that has none."""
+        """Return the timestamp of the current record or timer, in milliseconds.
+
+        Returns None if the record has no timestamp.
+        """
 
 
 class _KeyedTimed(_Timed):
-    """The same on a keyed stream."""
+    """Base class of process function contexts on a keyed stream."""
 
     @abstractmethod
     def get_current_key(self) -> Any:
-        """The key of the record or timer."""
+        """Return the key of the current record or timer."""
 
 
 class ProcessFunction(Function):
-    """Handles the records of a stream without key, one by one."""
+    """A function that processes the records of a non-keyed stream one at a time."""
 
     class Context(_Timed):
-        """What is known while a record is processed."""
+        """The context passed to `process_element`."""
 
     @abstractmethod
     def process_element(self, value: Any, ctx: ProcessFunction.Context) -> Any:
-        """Handle one record."""
+        """Process one record.
+
+        Args:
+            value: The input record.
+            ctx: The context, which provides the record's timestamp, the processing time and the
+                watermark.
+
+        Returns:
+            An iterable of the records to emit, usually a generator, or None to emit nothing.
+        """
 
 
 class KeyedProcessFunction(Function):
-    """Handles the records of a keyed stream, with state and timers of the record's key."""
+    """A function that processes a keyed stream, with access to keyed state and timers."""
 
     class Context(_KeyedTimed):
-        """What is known while a record is processed."""
+        """The context passed to `process_element`."""
 
     class OnTimerContext(Context):
-        """What is known while a timer fires."""
+        """The context passed to `on_timer`."""
 
         @abstractmethod
         def time_domain(self) -> TimeDomain:
-            """In which time the timer fired."""
+            """Return the time domain of the firing timer: event time or processing time."""
 
     @abstractmethod
     def process_element(self, value: Any, ctx: KeyedProcessFunction.Context) -> Any:
-        """Handle one record."""
+        """Process one record.
+
+        Args:
+            value: The input record.
+            ctx: The context, which provides the record's key, its timestamp and the timer service.
+
+        Returns:
+            An iterable of the records to emit, usually a generator, or None to emit nothing.
+        """
 
     def on_timer(self, timestamp: int, ctx: KeyedProcessFunction.OnTimerContext) -> Any:
-        """Handle a timer that was registered for `timestamp` (ms)."""
+        """Handle a timer when it fires. The default implementation does nothing.
+
+        Args:
+            timestamp: The time for which the timer was registered, in milliseconds.
+            ctx: The context, which provides the timer's key, its time domain and the timer service.
+
+        Returns:
+            An iterable of the records to emit, usually a generator, or None to emit nothing.
+        """
 
 
 class CoProcessFunction(Function):
-    """Handles the records of two connected streams without key."""
+    """A function that processes the records of two connected non-keyed streams."""
 
     class Context(_Timed):
-        """What is known while a record is processed."""
+        """The context passed to `process_element1` and `process_element2`."""
 
     @abstractmethod
     def process_element1(self, value: Any, ctx: CoProcessFunction.Context) -> Any:
-        """Handle a record of the first stream."""
+        """Process a record from the first stream.
+
+        Args:
+            value: The input record.
+            ctx: The context, which provides the record's timestamp, the processing time and the
+                watermark.
+
+        Returns:
+            An iterable of the records to emit, usually a generator, or None to emit nothing.
+        """
 
     @abstractmethod
     def process_element2(self, value: Any, ctx: CoProcessFunction.Context) -> Any:
-        """Handle a record of the second stream."""
+        """Process a record from the second stream.
+
+        Args:
+            value: The input record.
+            ctx: The context, which provides the record's timestamp, the processing time and the
+                watermark.
+
+        Returns:
+            An iterable of the records to emit, usually a generator, or None to emit nothing.
+        """
 
 
 class KeyedCoProcessFunction(Function):
-    """Handles the records of two connected keyed streams; both see the key's state and timers."""
+    """A function that processes the records of two connected keyed streams.
+
+    Both inputs share the state and timers of each key.
+    """
 
     class Context(_KeyedTimed):
-        """What is known while a record is processed."""
+        """The context passed to `process_element1` and `process_element2`."""
 
     class OnTimerContext(Context):
-        """What is known while a timer fires."""
+        """The context passed to `on_timer`."""
 
         @abstractmethod
         def time_domain(self) -> TimeDomain:
-            """In which time the timer fired."""
+            """Return the time domain of the firing timer: event time or processing time."""
 
     @abstractmethod
     def process_element1(self, value: Any, ctx: KeyedCoProcessFunction.Context) -> Any:
-        """Handle a record of the first stream."""
+        """Process a record from the first stream.
+
+        Args:
+            value: The input record.
+            ctx: The context, which provides the record's key, its timestamp and the timer service.
+
+        Returns:
+            An iterable of the records to emit, usually a generator, or None to emit nothing.
+        """
 
     @abstractmethod
     def process_element2(self, value: Any, ctx: KeyedCoProcessFunction.Context) -> Any:
-        """Handle a record of the second stream."""
+        """Process a record from the second stream.
+
+        Args:
+            value: The input record.
+            ctx: The context, which provides the record's key, its timestamp and the timer service.
+
+        Returns:
+            An iterable of the records to emit, usually a generator, or None to emit nothing.
+        """
 
     def on_timer(self, timestamp: int, ctx: KeyedCoProcessFunction.OnTimerContext) -> Any:
-        """Handle a timer that was registered for `timestamp` (ms)."""
+        """Handle a timer when it fires. The default implementation does nothing.
+
+        Args:
+            timestamp: The time for which the timer was registered, in milliseconds.
+            ctx: The context, which provides the timer's key, its time domain and the timer service.
+
+        Returns:
+            An iterable of the records to emit, usually a generator, or None to emit nothing.
+        """
 
 
 class BaseBroadcastProcessFunction(Function):
-    """What functions on a stream connected with a broadcast one share: their contexts."""
+    """Base class of broadcast process functions, which defines their context types."""
 
     class BaseContext(ABC):
-        """Time, on either side."""
+        """The time information that is available on both inputs."""
 
         @abstractmethod
         def timestamp(self) -> int | None:
-            """The record's timestamp, ms; None where it has none."""
+            """Return the record's timestamp in milliseconds, or None if it has no timestamp."""
 
         @abstractmethod
         def current_processing_time(self) -> int:
-            """What the processing-time clock says now, ms."""
+            """Return the current processing time, in milliseconds."""
 
         @abstractmethod
         def current_watermark(self) -> int:
-            """The watermark, ms."""
+            """Return the current watermark, in milliseconds."""
 
     class Context(BaseContext):
-        """The broadcast side: it may change broadcast state."""
+        """The context of the broadcast side, which can modify broadcast state."""
 
         @abstractmethod
         def get_broadcast_state(
             self, state_descriptor: MapStateDescriptor
         ) -> BroadcastState[Any, Any]:
-            """The broadcast state of that descriptor."""
+            """Return the broadcast state for `state_descriptor`."""
 
     class ReadOnlyContext(BaseContext):
-        """The other side: it may only read broadcast state."""
+        """The context of the non-broadcast side, which can only read broadcast state."""
 
         @abstractmethod
         def get_broadcast_state(
             self, state_descriptor: MapStateDescriptor
         ) -> ReadOnlyBroadcastState[Any, Any]:
-            """The broadcast state of that descriptor, for reading."""
+            """Return a read-only view of the broadcast state for `state_descriptor`."""
 
 
 class BroadcastProcessFunction(BaseBroadcastProcessFunction, Generic[IN1, IN2, OUT]):
-    """Handles a stream without key beside a broadcast one."""
+    """A function that processes a non-keyed stream connected to a broadcast stream."""
 
     class Context(BaseBroadcastProcessFunction.Context, ABC):
-        """The broadcast side."""
+        """The context passed to `process_broadcast_element`."""
 
     class ReadOnlyContext(BaseBroadcastProcessFunction.ReadOnlyContext, ABC):
-        """The other side."""
+        """The context passed to `process_element`."""
 
     @abstractmethod
     def process_element(self, value: IN1, ctx: ReadOnlyContext) -> Any:
-        """Handle a record of the stream."""
+        """Process a record from the non-broadcast stream.
+
+        Args:
+            value: The input record.
+            ctx: The context, which provides time information and read-only access to broadcast
+                state.
+
+        Returns:
+            An iterable of the records to emit, usually a generator, or None to emit nothing.
+        """
 
     @abstractmethod
     def process_broadcast_element(self, value: IN2, ctx: Context) -> Any:
-        """Handle a broadcast record: every parallel instance sees it and must do the same."""
+        """Process a record from the broadcast stream.
+
+        Every subtask receives the record and must update the broadcast state in the same way.
+
+        Args:
+            value: The input record.
+            ctx: The context, which provides time information and write access to broadcast state.
+
+        Returns:
+            An iterable of the records to emit, usually a generator, or None to emit nothing.
+        """
 
 
 class KeyedBroadcastProcessFunction(BaseBroadcastProcessFunction, Generic[KEY, IN1, IN2, OUT]):
-    """Handles a keyed stream beside a broadcast one, with keyed state and timers."""
+    """A function that processes a keyed stream connected to a broadcast stream.
+
+    The function has access to broadcast state, keyed state and timers.
+    """
 
     class Context(BaseBroadcastProcessFunction.Context, ABC):
-        """The broadcast side."""
+        """The context passed to `process_broadcast_element`."""
 
         @abstractmethod
         def apply_to_keyed_state(
             self, state_descriptor: StateDescriptor, function: Callable[[Any, Any], Any]
         ) -> None:
-            """Call `function(key, state)` for every key that has a value in that keyed state.
+            """Call `function(key, state)` for every key that has a value in the keyed state.
 
-            Here alone may this side touch keyed state. The order of the keys is not defined.
+            This is the only way to access keyed state from the broadcast side. The order of the
+            keys is undefined.
             """
 
     class ReadOnlyContext(BaseBroadcastProcessFunction.ReadOnlyContext, ABC):
-        """The keyed side."""
+        """The context passed to `process_element`."""
 
         @abstractmethod
         def timer_service(self) -> TimerService:
-            """Time and timers of the current key."""
+            """Return the timer service for the current key."""
 
         @abstractmethod
         def get_current_key(self) -> Any:
-            """The record's key."""
+            """Return the key of the current record."""
 
     class OnTimerContext(ReadOnlyContext, ABC):
-        """What is known while a timer fires."""
+        """The context passed to `on_timer`."""
 
         @abstractmethod
         def time_domain(self) -> TimeDomain:
-            """In which time the timer fired."""
+            """Return the time domain of the firing timer: event time or processing time."""
 
     @abstractmethod
     def process_element(self, value: IN1, ctx: ReadOnlyContext) -> Any:
-        """Handle a record of the keyed stream."""
+        """Process a record from the keyed stream.
+
+        Args:
+            value: The input record.
+            ctx: The context, which provides the record's key, the timer service and read-only
+                access to broadcast state.
+
+        Returns:
+            An iterable of the records to emit, usually a generator, or None to emit nothing.
+        """
 
     @abstractmethod
     def process_broadcast_element(self, value: IN2, ctx: Context) -> Any:
-        """Handle a broadcast record: every parallel instance sees it and must do the same."""
+        """Process a record from the broadcast stream.
+
+        Every subtask receives the record and must update the broadcast state in the same way.
+
+        Args:
+            value: The input record.
+            ctx: The context, which provides time information, write access to broadcast state and
+                `apply_to_keyed_state`.
+
+        Returns:
+            An iterable of the records to emit, usually a generator, or None to emit nothing.
+        """
 
     def on_timer(self, timestamp: int, ctx: OnTimerContext) -> Any:
-        """Handle a timer that was registered for `timestamp` (ms)."""
+        """Handle a timer when it fires. The default implementation does nothing.
+
+        Args:
+            timestamp: The time for which the timer was registered, in milliseconds.
+            ctx: The context, which provides the timer's key, its time domain and the timer service.
+
+        Returns:
+            An iterable of the records to emit, usually a generator, or None to emit nothing.
+        """

@@ -1,9 +1,12 @@
-"""PyFlink's modules have each other's names, and programs import them from wherever they are found.
+"""Fallback lookup of public names, for compatibility with PyFlink imports.
+
+PyFlink's modules import names from each other, and programs rely on these indirect exports:
 
     from pyflink.datastream.window import TumblingEventTimeWindows, Time
     from pyflink.datastream.functions import MapFunction, ValueStateDescriptor
 
-So that such lines work here, those modules look up among all public names what they lack.
+To support such imports, the corresponding flowyarn modules look up missing attributes among all
+public names.
 """
 
 from __future__ import annotations
@@ -29,7 +32,7 @@ W2 = TypeVar("W2")
 
 __all__ = ["ACC", "IN", "IN1", "IN2", "KEY", "OUT", "K", "T", "V", "W", "W2"]
 
-#: Modules with public names, in the order in which a name is looked for.
+#: The modules that export public names, in lookup order.
 _PUBLIC: Final = (
     "flowyarn.common",
     "flowyarn.datastream",
@@ -44,7 +47,7 @@ _PUBLIC: Final = (
 
 
 def all_names(module_name: str) -> Callable[[str], Any]:
-    """The `__getattr__` of a module that gives every public name."""
+    """Return a module-level `__getattr__` function that resolves any public name."""
 
     def get(name: str) -> Any:
         if not name.startswith("_"):

@@ -1,7 +1,6 @@
-"""What the engine offers a user's function while it runs.
+"""The runtime context and keyed state store that are available to user functions.
 
-These are the abstract classes; the engine implements them. Users import them from
-`flowyarn.datastream.functions`.
+The engine implements these abstract classes. Import them from `flowyarn.datastream.functions`.
 """
 
 from __future__ import annotations
@@ -26,62 +25,103 @@ if TYPE_CHECKING:
 
 
 class KeyedStateStore(ABC):
-    """Hands out state of the current key. Only functions on a keyed stream have it."""
+    """Provides access to keyed state. Available only to functions on a keyed stream."""
 
     @abstractmethod
     def get_state(self, state_descriptor: ValueStateDescriptor) -> ValueState[Any]:
-        """The single value kept under the descriptor's name for the current key."""
+        """Return a handle to value state that is scoped to the current key.
+
+        The state stores a single value.
+
+        Args:
+            state_descriptor: The descriptor that names and configures the state.
+        """
 
     @abstractmethod
     def get_list_state(self, state_descriptor: ListStateDescriptor) -> ListState[Any]:
-        """The list kept under the descriptor's name for the current key."""
+        """Return a handle to list state that is scoped to the current key.
+
+        The state stores a list of values.
+
+        Args:
+            state_descriptor: The descriptor that names and configures the state.
+        """
 
     @abstractmethod
     def get_map_state(self, state_descriptor: MapStateDescriptor) -> MapState[Any, Any]:
-        """The map kept under the descriptor's name for the current key."""
+        """Return a handle to map state that is scoped to the current key.
+
+        The state stores key-value pairs.
+
+        Args:
+            state_descriptor: The descriptor that names and configures the state.
+        """
 
     @abstractmethod
     def get_reducing_state(self, state_descriptor: ReducingStateDescriptor) -> ReducingState[Any]:
-        """The value that a ReduceFunction combines additions into, for the current key."""
+        """Return a handle to reducing state that is scoped to the current key.
+
+        The state combines added values with a `ReduceFunction`.
+
+        Args:
+            state_descriptor: The descriptor that names and configures the state.
+        """
 
     @abstractmethod
     def get_aggregating_state(
         self, state_descriptor: AggregatingStateDescriptor
     ) -> AggregatingState[Any, Any]:
-        """The accumulator that an AggregateFunction adds to, for the current key."""
+        """Return a handle to aggregating state that is scoped to the current key.
+
+        The state accumulates added values with an `AggregateFunction`.
+
+        Args:
+            state_descriptor: The descriptor that names and configures the state.
+        """
 
 
 class RuntimeContext(KeyedStateStore):
-    """Where a function runs: given to `Function.open`, one for each parallel instance."""
+    """Provides a function with subtask information, metrics and keyed state.
+
+    Each subtask has its own context, which is passed to `Function.open`.
+    """
 
     @abstractmethod
     def get_task_name(self) -> str:
-        """The name of the task, such as `Map -> Filter`."""
+        """Return the name of the task, such as `Map -> Filter`."""
 
     @abstractmethod
     def get_number_of_parallel_subtasks(self) -> int:
-        """With how many parallel instances the operator runs."""
+        """Return the parallelism of the operator."""
 
     @abstractmethod
     def get_max_number_of_parallel_subtasks(self) -> int:
-        """The largest parallelism that the operator can be rescaled to."""
+        """Return the maximum parallelism to which the operator can be rescaled."""
 
     @abstractmethod
     def get_index_of_this_subtask(self) -> int:
-        """Which of the parallel instances this is, from 0."""
+        """Return the zero-based index of this subtask."""
 
     @abstractmethod
     def get_attempt_number(self) -> int:
-        """Which try at running this subtask this is, from 0."""
+        """Return the attempt number of this subtask. The first attempt is 0."""
 
     @abstractmethod
     def get_task_name_with_subtasks(self) -> str:
-        """Name, 1-based subtask, parallelism and attempt: `Map (1/4)#0`."""
+        """Return the task name with subtask details, such as `Map (1/4)#0`.
+
+        The details are the one-based subtask index, the parallelism and the attempt number.
+        """
 
     @abstractmethod
     def get_job_parameter(self, key: str, default_value: str | None) -> str | None:
-        """A job parameter (`pipeline.global-job-parameters`), or the default."""
+        """Return a global job parameter from `pipeline.global-job-parameters`.
+
+        Args:
+            key: The name of the parameter.
+            default_value: The value to return if the parameter is not set.
+        """
 
     @abstractmethod
     def get_metrics_group(self) -> MetricGroup:
-        """The metric group of this subtask's operator."""
+        """Return the metric group of the operator in this subtask."""

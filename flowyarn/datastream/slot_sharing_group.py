@@ -1,4 +1,4 @@
-"""Which steps may share a slot, and what resources such a slot should have."""
+"""Slot sharing groups and their resource requirements."""
 
 from __future__ import annotations
 
@@ -8,7 +8,17 @@ __all__ = ["MemorySize", "SlotSharingGroup"]
 
 
 class MemorySize:
-    """A number of bytes, read in any unit (each larger unit rounds down)."""
+    """An amount of memory that can be read in different units.
+
+    Conversions to larger units round down.
+
+    Args:
+        bytes_size: The size in bytes.
+
+    Raises:
+        ArgumentTypeError: If `bytes_size` is not an integer.
+        ArgumentValueError: If `bytes_size` is negative.
+    """
 
     def __init__(self, bytes_size: int = 0) -> None:
         if not isinstance(bytes_size, int):
@@ -19,27 +29,34 @@ class MemorySize:
 
     @staticmethod
     def of_mebi_bytes(mebi_bytes: int) -> MemorySize:
-        """So many times 1024 * 1024 bytes."""
+        """Return a memory size of `mebi_bytes` MiB.
+
+        Args:
+            mebi_bytes: The size in mebibytes (1024 * 1024 bytes).
+
+        Raises:
+            ArgumentValueError: If `mebi_bytes` is negative.
+        """
         return MemorySize(mebi_bytes << 20)
 
     def get_bytes(self) -> int:
-        """In bytes."""
+        """Return the size in bytes."""
         return self._bytes
 
     def get_kibi_bytes(self) -> int:
-        """In KiB."""
+        """Return the size in KiB, rounded down."""
         return self._bytes >> 10
 
     def get_mebi_bytes(self) -> int:
-        """In MiB."""
+        """Return the size in MiB, rounded down."""
         return self._bytes >> 20
 
     def get_gibi_bytes(self) -> int:
-        """In GiB."""
+        """Return the size in GiB, rounded down."""
         return self._bytes >> 30
 
     def get_tebi_bytes(self) -> int:
-        """In TiB."""
+        """Return the size in TiB, rounded down."""
         return self._bytes >> 40
 
     def __eq__(self, other: object) -> bool:
@@ -62,9 +79,19 @@ class MemorySize:
 
 
 class SlotSharingGroup:
-    """A named group of steps that may share slots; made with `SlotSharingGroup.builder(name)`.
+    """A named group of operators that can share slots.
 
-    Resources are either all left out, or CPU cores and task heap memory are given.
+    Create a group with `SlotSharingGroup.builder(name)`. Resources are optional, but a group that
+    specifies any resource must specify both CPU cores and task heap memory. The resources are not
+    enforced, because all slots have the same size.
+
+    Args:
+        name: The name of the group.
+        cpu_cores: The number of CPU cores, or None if unspecified.
+        task_heap_memory: The memory for the tasks' objects, or None if unspecified.
+        task_off_heap_memory: The memory for the tasks' native allocations, or None if unspecified.
+        managed_memory: The memory for state backends, or None if unspecified.
+        external_resources: The amounts of external resources, by name.
     """
 
     def __init__(
@@ -85,31 +112,35 @@ class SlotSharingGroup:
 
     @staticmethod
     def builder(name: str) -> SlotSharingGroup.Builder:
-        """Start to describe a group."""
+        """Return a builder for a slot sharing group.
+
+        Args:
+            name: The name of the group.
+        """
         return SlotSharingGroup.Builder(name)
 
     def get_name(self) -> str:
-        """The group's name."""
+        """Return the name of the group."""
         return self._name
 
     def get_managed_memory(self) -> MemorySize | None:
-        """Memory for state backends, or None."""
+        """Return the memory for state backends, or None if unspecified."""
         return self._managed_memory
 
     def get_task_heap_memory(self) -> MemorySize | None:
-        """Memory for the tasks' objects, or None."""
+        """Return the memory for the tasks' objects, or None if unspecified."""
         return self._task_heap_memory
 
     def get_task_off_heap_memory(self) -> MemorySize | None:
-        """Memory for the tasks' native allocations, or None."""
+        """Return the memory for the tasks' native allocations, or None if unspecified."""
         return self._task_off_heap_memory
 
     def get_cpu_cores(self) -> float | None:
-        """CPU cores, or None."""
+        """Return the number of CPU cores, or None if unspecified."""
         return self._cpu_cores
 
     def get_external_resources(self) -> dict[str, float]:
-        """Other resources by name."""
+        """Return a copy of the external resource amounts, by name."""
         return dict(self._external_resources)
 
     def _values(self) -> tuple[object, ...]:
@@ -132,7 +163,7 @@ class SlotSharingGroup:
         return f"SlotSharingGroup({self._name!r})"
 
     class Builder:
-        """Collects what a group is to have."""
+        """A builder for `SlotSharingGroup`."""
 
         def __init__(self, name: str) -> None:
             self._name = name
@@ -143,7 +174,7 @@ class SlotSharingGroup:
             self._external_resources: dict[str, float] = {}
 
         def set_cpu_cores(self, cpu_cores: float) -> SlotSharingGroup.Builder:
-            """CPU cores; more than 0."""
+            """Set the number of CPU cores, which must be positive."""
             if cpu_cores <= 0:
                 raise ArgumentValueError(
                     f"the cpu cores should be positive, but {cpu_cores} was given"
@@ -152,40 +183,40 @@ class SlotSharingGroup:
             return self
 
         def set_task_heap_memory(self, task_heap_memory: MemorySize) -> SlotSharingGroup.Builder:
-            """Memory for the tasks' objects; more than 0."""
+            """Set the memory for the tasks' objects, which must be positive."""
             if task_heap_memory.get_bytes() <= 0:
                 raise ArgumentValueError("the task heap memory should be positive")
             self._task_heap_memory = task_heap_memory
             return self
 
         def set_task_heap_memory_mb(self, task_heap_memory_mb: int) -> SlotSharingGroup.Builder:
-            """Memory for the tasks' objects, in MiB."""
+            """Set the memory for the tasks' objects, in MiB."""
             return self.set_task_heap_memory(MemorySize.of_mebi_bytes(task_heap_memory_mb))
 
         def set_task_off_heap_memory(
             self, task_off_heap_memory: MemorySize
         ) -> SlotSharingGroup.Builder:
-            """Memory for the tasks' native allocations."""
+            """Set the memory for the tasks' native allocations."""
             self._task_off_heap_memory = task_off_heap_memory
             return self
 
         def set_task_off_heap_memory_mb(
             self, task_off_heap_memory_mb: int
         ) -> SlotSharingGroup.Builder:
-            """Memory for the tasks' native allocations, in MiB."""
+            """Set the memory for the tasks' native allocations, in MiB."""
             return self.set_task_off_heap_memory(MemorySize.of_mebi_bytes(task_off_heap_memory_mb))
 
         def set_managed_memory(self, managed_memory: MemorySize) -> SlotSharingGroup.Builder:
-            """Memory for state backends."""
+            """Set the memory for state backends."""
             self._managed_memory = managed_memory
             return self
 
         def set_managed_memory_mb(self, managed_memory_mb: int) -> SlotSharingGroup.Builder:
-            """Memory for state backends, in MiB."""
+            """Set the memory for state backends, in MiB."""
             return self.set_managed_memory(MemorySize.of_mebi_bytes(managed_memory_mb))
 
         def set_external_resource(self, name: str, value: float) -> SlotSharingGroup.Builder:
-            """So much of another resource; setting one to 0 takes it away."""
+            """Set the amount of an external resource. A value of 0 removes the resource."""
             if value < 0:
                 raise ArgumentValueError(f"external resource {name} is not negative: {value}")
             if value == 0:
@@ -195,19 +226,20 @@ class SlotSharingGroup:
             return self
 
         def build(self) -> SlotSharingGroup:
-            """The group.
+            """Build the slot sharing group.
 
             Raises:
-                ArgumentValueError: some resources are given, but not both CPU and task heap.
+                ArgumentValueError: If any resource is set, but CPU cores or task heap memory is
+                    missing.
             """
-            rest = (self._task_off_heap_memory, self._managed_memory, self._external_resources)
-            wanted = (self._cpu_cores, self._task_heap_memory)
-            if (any(wanted) or any(rest)) and None in wanted:
+            optional = (self._task_off_heap_memory, self._managed_memory, self._external_resources)
+            required = (self._cpu_cores, self._task_heap_memory)
+            if (any(required) or any(optional)) and None in required:
                 raise ArgumentValueError(
                     "the cpu cores and task heap memory must be specified together",
                     detail=f"slot sharing group {self._name}",
                 )
-            if None in wanted:
+            if None in required:
                 return SlotSharingGroup(self._name)
             zero = MemorySize(0)
             return SlotSharingGroup(

@@ -1,6 +1,6 @@
-"""Lines from a server, over TCP (`env.socket_text_stream`). For trying things out.
+"""TCP source that implements `env.socket_text_stream`, intended for experiments.
 
-A socket cannot be read again: after a failure of the job, what was received is lost.
+A socket cannot be replayed, so data received before a job failure is lost.
 """
 
 from __future__ import annotations
@@ -14,28 +14,30 @@ from typing import Any, Final
 from flowyarn.datastream.functions import SourceFunction
 from flowyarn.errors import InputError
 
-#: How long one wait for data or a connection may take before the source checks whether it is
-#: cancelled, s.
+#: Maximum time in seconds that a read blocks before the source checks for cancellation.
 POLL_S: Final = 0.1
 
-#: The pause between two attempts to connect, s. (Flink waits 500 ms.)
+#: Delay between connection attempts, in seconds. Flink also waits 500 ms.
 RETRY_S: Final = 0.5
 
-#: How long one attempt to connect may take, s.
+#: Timeout of a connection attempt, in seconds.
 CONNECT_TIMEOUT_S: Final = 5.0
 
 RECEIVE_BYTES: Final = 65_536
 
 
 class SocketTextStreamFunction(SourceFunction):
-    """Emits what lies between delimiters; what follows the last one, when the server closes.
+    """A source that reads delimited UTF-8 strings from a TCP server.
+
+    Any data after the last delimiter is emitted as a record when the server closes the connection.
 
     Args:
-        host: of the server.
-        port: of the server.
-        delimiter: ends a record. With a newline, a carriage return before it is dropped.
-        max_retries: how often to connect again (half a second apart) when the server closed the
-            connection or none is to be had; 0 never, -1 for ever.
+        host: The host name of the server.
+        port: The port of the server.
+        delimiter: The record delimiter. If it is a newline, a preceding carriage return is removed.
+        max_retries: The maximum number of consecutive reconnection attempts, 0.5 seconds apart,
+            after the connection ends or cannot be established. 0 disables retries, and -1 retries
+            indefinitely.
     """
 
     def __init__(self, host: str, port: int, delimiter: str = "\n", max_retries: int = 0) -> None:
@@ -55,38 +57,38 @@ class SocketTextStreamFunction(SourceFunction):
         return {name: value for name, value in self.__dict__.items() if name != "_wake"}
 
     def open(self, runtime_context: Any) -> None:
-        """Nothing is cancelled yet."""
+        """Create the event that lets `cancel` interrupt the retry delay."""
         self._wake = threading.Event()
 
     def run(self, ctx: Any) -> None:
-        """Receive until the server closes the connection and no try is left.
+        """Emit records until the server closes the connection and retries are exhausted.
 
         Raises:
-            InputError: nobody listens there, or the connection broke, and no try is left.
+            InputError: If the connection cannot be established or is lost, and no retries remain.
         """
-        tries = 0
+        retries = 0
         while not self._cancelled:
-            broken: OSError | None
-            what = "cannot connect to"
+            socket_error: OSError | None
+            problem = "cannot connect to"
             try:
                 connection = self._connect()
             except OSError as error:
-                broken = error
+                socket_error = error
             else:
-                tries = 0  # once a connection has worked, the attempts are counted anew
-                what = "lost the connection to"
+                retries = 0  # a successful connection resets the retry count
+                problem = "lost the connection to"
                 with contextlib.closing(connection):
-                    broken = self._receive(connection, ctx)
+                    socket_error = self._receive(connection, ctx)
             if self._cancelled:
                 return
-            if self.max_retries != -1 and tries >= self.max_retries:
-                if broken is None:
+            if self.max_retries != -1 and retries >= self.max_retries:
+                if socket_error is None:
                     return
                 raise InputError(
-                    f"{what} {self.host}:{self.port}: {broken.strerror or broken}",
+                    f"{problem} {self.host}:{self.port}: {socket_error.strerror or socket_error}",
                     hint="does the server run (nc -lk PORT)? max_retry says how often to try again",
-                ) from broken
-            tries += 1
+                ) from socket_error
+            retries += 1
             self._wake.wait(RETRY_S)
 
     def cancel(self) -> None:
@@ -100,7 +102,7 @@ class SocketTextStreamFunction(SourceFunction):
         return connection
 
     def _receive(self, connection: socket.socket, ctx: Any) -> OSError | None:
-        """Emit what comes until the server closes the connection; why, if it did not."""
+        """Emit records until the connection ends, and return the socket error, if any."""
         decoder = codecs.getincrementaldecoder("utf-8")("replace")
         delimiter = self.delimiter
         tail = ""
@@ -110,7 +112,7 @@ class SocketTextStreamFunction(SourceFunction):
             except TimeoutError:
                 continue
             except OSError as error:
-                return error  # the unfinished record at the end of a broken connection is dropped
+                return error  # an incomplete last record is dropped
             parts = (tail + decoder.decode(data, not data)).split(delimiter)
             tail = parts.pop()
             if not data and tail:

@@ -1,7 +1,7 @@
-"""Sources and sinks written as one function: simple, and without splits or transactions.
+"""Function-based sources and sinks, without splits or transactions.
 
-Users import them from `flowyarn.datastream.functions`. New connectors are better written as a
-`Source` or `Sink` of `flowyarn.datastream.connectors.base`.
+Import these classes from `flowyarn.datastream.functions`. For new connectors, prefer `Source` and
+`Sink` in `flowyarn.datastream.connectors.base`.
 """
 
 from __future__ import annotations
@@ -18,7 +18,7 @@ if TYPE_CHECKING:
 
 
 class _NoJavaClass(Function):
-    """PyFlink's sources and sinks are made with the name of a Java class: that is refused."""
+    """Base class that rejects the Java class name that PyFlink's sources and sinks accept."""
 
     def __new__(cls, *arguments: Any, **_: Any) -> Self:
         if cls.__module__ == __name__ and arguments:
@@ -31,14 +31,18 @@ class _NoJavaClass(Function):
 
 
 class SourceFunction(_NoJavaClass):
-    """A source that pushes records, in a thread of its own. Runs with parallelism 1.
+    """A source that emits records from a dedicated thread and runs with parallelism 1.
 
-    A source that keeps a position changes it and emits under one `with ctx.get_checkpoint_lock():`
-    so that no checkpoint falls between the two.
+    If the source tracks a read position, update the position and emit the record in the same `with
+    ctx.get_checkpoint_lock():` block. This prevents a checkpoint between the two actions.
+
+    Args:
+        java_class: Must be `None`. PyFlink accepts the name of a Java class here, which is not
+            supported.
     """
 
     class SourceContext(ABC):
-        """Where a source sends its records. `collect` waits while the job is slower than it."""
+        """The context through which a source emits records. `collect` blocks under backpressure."""
 
         @abstractmethod
         def collect(self, element: Any) -> None:
@@ -46,70 +50,102 @@ class SourceFunction(_NoJavaClass):
 
         @abstractmethod
         def collect_with_timestamp(self, element: Any, timestamp: int) -> None:
-            """Emit a record with its event time, ms."""
+            """Emit a record with an event timestamp in milliseconds."""
 
         @abstractmethod
         def emit_watermark(self, mark: Any) -> None:
-            """Say that no record older than `mark` (a Watermark, or ms) will come."""
+            """Emit a watermark, which declares that no records older than `mark` will follow.
+
+            Args:
+                mark: A `Watermark`, or a timestamp in milliseconds.
+            """
 
         @abstractmethod
         def mark_as_temporarily_idle(self) -> None:
-            """Say that nobody should wait for this source's watermark until its next record."""
+            """Mark the source as idle until it emits its next record.
+
+            Downstream operators do not wait for the watermark of an idle source.
+            """
 
         @abstractmethod
         def get_checkpoint_lock(self) -> AbstractContextManager[Any]:
-            """The lock under which records and position change together."""
+            """Return the lock to hold while emitting records and updating the read position."""
 
     @abstractmethod
     def run(self, ctx: SourceFunction.SourceContext) -> None:
-        """Emit records until there are no more, or `cancel` was called."""
+        """Emit records until the input is exhausted or `cancel` is called.
+
+        Args:
+            ctx: The context for emitting records and watermarks.
+        """
 
     def cancel(self) -> None:
-        """Make `run` return soon. Called from another thread."""
+        """Signal `run` to return promptly.
+
+        This method is called from a different thread than `run`.
+        """
 
     def ends_by_itself(self) -> bool:
-        """Whether `run` is sure to return without `cancel`. Not in PyFlink."""
+        """Return whether `run` is guaranteed to finish without a call to `cancel`.
+
+        The default implementation returns `False`. This method does not exist in PyFlink.
+        """
         return False
 
     def replaced_by(self) -> Source | None:
-        """A Source that does the same and is run instead; None: there is only this function."""
+        """Return an equivalent `Source` to run instead of this function.
+
+        The default implementation returns `None`, which means that the function itself runs.
+        """
         return None
 
 
 class ParallelSourceFunction(SourceFunction):
-    """A SourceFunction that may run in several parallel instances."""
+    """A `SourceFunction` that can run in multiple parallel subtasks."""
 
 
 class RichSourceFunction(RichFunction, SourceFunction):
-    """A SourceFunction with `get_runtime_context`."""
+    """A `SourceFunction` that can access its runtime context with `get_runtime_context`."""
 
 
 class RichParallelSourceFunction(RichFunction, ParallelSourceFunction):
-    """A ParallelSourceFunction with `get_runtime_context`."""
+    """A `ParallelSourceFunction` that also provides `get_runtime_context`."""
 
 
 class SinkFunction(_NoJavaClass):
-    """A sink that is given each record once; after a failure some may come again."""
+    """A sink that is invoked once per record.
+
+    Records can be delivered again after a failure.
+
+    Args:
+        java_class: Must be `None`. PyFlink accepts the name of a Java class here, which is not
+            supported.
+    """
 
     class Context(ABC):
-        """What is known about the record at hand."""
+        """Time information for the record being written."""
 
         @abstractmethod
         def current_processing_time(self) -> int:
-            """What the processing-time clock says now, ms."""
+            """Return the current processing time in milliseconds."""
 
         @abstractmethod
         def current_watermark(self) -> int:
-            """The watermark, ms."""
+            """Return the current watermark in milliseconds."""
 
         @abstractmethod
         def timestamp(self) -> int | None:
-            """The record's timestamp, ms; None where it has none."""
+            """Return the record's timestamp in milliseconds, or `None` if it has no timestamp."""
 
     @abstractmethod
     def invoke(self, value: Any, context: SinkFunction.Context) -> None:
-        """Write one record."""
+        """Write a record to the sink.
+
+        Args:
+            value: The record to write.
+            context: Provides the record's timestamp, the current watermark and the processing time.
+        """
 
 
 class RichSinkFunction(RichFunction, SinkFunction):
-    """A SinkFunction with `get_runtime_context`."""
+    """A `SinkFunction` that can access its runtime context with `get_runtime_context`."""

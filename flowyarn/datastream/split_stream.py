@@ -1,4 +1,4 @@
-"""SplitStream: what `DataStream.split` makes, and what reads it."""
+"""`SplitStream`, the result of `DataStream.split`, and selection of its outputs."""
 
 from __future__ import annotations
 
@@ -12,10 +12,13 @@ from flowyarn.datastream.utils import ArgumentValueError
 
 
 class SplitStream(DataStream):
-    """A stream whose records were given names; `select` reads those of some names."""
+    """A stream whose records are tagged with output names, for use with `select`."""
 
     def select(self, *names: str) -> DataStream:
-        """The records that have one of these names; a record that has several comes once."""
+        """Return a stream of the records tagged with any of the given output names.
+
+        A record that matches several names is emitted only once.
+        """
         if not names:
             raise ArgumentValueError("select takes at least one name")
         split = self._settable("select")
@@ -35,14 +38,14 @@ class SplitStream(DataStream):
 
 
 class _HasName:
-    """Whether a split's selector gives a record one of some names."""
+    """Predicate that tests whether a split selector tags a record with any of `names`."""
 
     def __init__(self, selector: Callable[[Any], Any], names: Iterable[str]) -> None:
         self._selector = selector
         self._names = frozenset(names)
 
     def __call__(self, value: Any) -> bool:
-        given = self._selector(value)
-        if isinstance(given, str):
-            return given in self._names
-        return given is not None and not self._names.isdisjoint(given)
+        output_names = self._selector(value)
+        if isinstance(output_names, str):
+            return output_names in self._names
+        return output_names is not None and not self._names.isdisjoint(output_names)

@@ -1,8 +1,8 @@
-"""State: what a function remembers between records, by key.
+"""State interfaces and descriptors, which let functions store data between records.
 
-A *descriptor* names a state and says what is in it; `RuntimeContext.get_state(descriptor)` gives
-the state object, which always means the current key. The classes of state objects are abstract
-here; state backends implement them.
+A *descriptor* defines the name and type of a state. `RuntimeContext.get_state(descriptor)` returns
+a state object that is always scoped to the current key. The state classes in this module are
+abstract and are implemented by the state backends.
 """
 
 from __future__ import annotations
@@ -49,118 +49,169 @@ OUT = TypeVar("OUT")
 
 
 class OperatorStateStore(ABC):
-    """Hands out state that belongs to an operator's instance rather than to a key."""
+    """Provides access to operator state, which is scoped to a subtask instead of a key."""
 
     @abstractmethod
     def get_broadcast_state(self, state_descriptor: MapStateDescriptor) -> BroadcastState[Any, Any]:
-        """The broadcast state of a descriptor."""
+        """Return the broadcast state for a descriptor.
+
+        Args:
+            state_descriptor: The name, key type and value type of the state.
+        """
 
     @abstractmethod
     def get_list_state(self, state_descriptor: ListStateDescriptor) -> ListState[Any]:
-        """A list whose items are dealt out anew when the parallelism changes."""
+        """Return a list state whose elements are redistributed when the parallelism changes.
+
+        Args:
+            state_descriptor: The name and element type of the state.
+        """
 
     @abstractmethod
     def get_union_list_state(self, state_descriptor: ListStateDescriptor) -> ListState[Any]:
-        """A list of which every instance gets all items when the job is restored."""
+        """Return a list state that uses union redistribution.
+
+        When the job is restored, every subtask receives the elements of all subtasks.
+
+        Args:
+            state_descriptor: The name and element type of the state.
+        """
 
 
 class State(ABC):
-    """Any state."""
+    """Base class for all state types."""
 
     @abstractmethod
     def clear(self) -> None:
-        """Forget everything that is kept for the current key."""
+        """Remove the contents of this state for the current key."""
 
 
 class ValueState(State, Generic[T]):
-    """One value."""
+    """State that holds a single value per key."""
 
     @abstractmethod
     def value(self) -> T | None:
-        """The value, or None where there is none."""
+        """Return the value for the current key, or `None` if no value is set."""
 
     @abstractmethod
     def update(self, value: T | None) -> None:
-        """Replace the value; None deletes it."""
+        """Set the value for the current key.
+
+        Args:
+            value: The new value. `None` clears the state.
+        """
 
 
 class AppendingState(State, Generic[IN, OUT]):
-    """A state that one adds to."""
+    """Base class for state that accumulates added values."""
 
     @abstractmethod
     def get(self) -> OUT | None:
-        """What came of everything that was added."""
+        """Return the accumulated result of all values added to the state."""
 
     @abstractmethod
     def add(self, value: IN) -> None:
-        """Add a value."""
+        """Add a value to the state.
+
+        Args:
+            value: The value to add.
+        """
 
 
 class MergingState(AppendingState[IN, OUT]):
-    """An appending state of which two can be made one (windows that grow together)."""
+    """An `AppendingState` that supports merging, for example when session windows merge."""
 
 
 class ReducingState(MergingState[T, T]):
-    """What a ReduceFunction makes of everything added."""
+    """State that combines all added values into a single value with a `ReduceFunction`."""
 
 
 class AggregatingState(MergingState[IN, OUT]):
-    """What an AggregateFunction makes of everything added."""
+    """State that aggregates all added values with an `AggregateFunction`."""
 
 
 class ListState(MergingState[T, Iterable[T]]):
-    """A list of values."""
+    """State that holds a list of values."""
 
     @abstractmethod
     def update(self, values: list[T]) -> None:
-        """Replace the list."""
+        """Replace the contents of the list.
+
+        Args:
+            values: The new elements.
+        """
 
     @abstractmethod
     def add_all(self, values: list[T]) -> None:
-        """Add several values."""
+        """Append multiple values to the list.
+
+        Args:
+            values: The values to append.
+        """
 
     def __iter__(self) -> Iterator[T]:
         return iter(self.get() or ())
 
 
 class MapState(State, Generic[K, V]):
-    """A map; entries are read and written one by one."""
+    """State that holds a map whose entries are read and written individually."""
 
     @abstractmethod
     def get(self, key: K) -> V | None:
-        """The value of `key`, or None."""
+        """Return the value for a map key, or `None` if the key is absent.
+
+        Args:
+            key: The map key to look up.
+        """
 
     @abstractmethod
     def put(self, key: K, value: V) -> None:
-        """Set the value of `key`."""
+        """Add or replace an entry.
+
+        Args:
+            key: The map key.
+            value: The value to store.
+        """
 
     @abstractmethod
     def put_all(self, dict_value: dict[K, V]) -> None:
-        """Set several."""
+        """Add or replace multiple entries.
+
+        Args:
+            dict_value: The entries to store.
+        """
 
     @abstractmethod
     def remove(self, key: K) -> None:
-        """Delete the entry of `key`, if there is one."""
+        """Remove the entry for a map key, if it exists.
+
+        Args:
+            key: The map key to remove.
+        """
 
     @abstractmethod
     def contains(self, key: K) -> bool:
-        """Whether there is an entry of `key`."""
+        """Return whether the map contains a key.
+
+        Args:
+            key: The map key to look up.
+        """
 
     @abstractmethod
     def items(self) -> Iterable[tuple[K, V]]:
-        """All entries."""
+        """Return an iterable of all `(key, value)` pairs in the map."""
 
     @abstractmethod
     def keys(self) -> Iterable[K]:
-        """All keys."""
+        """Return an iterable of all keys in the map."""
 
     @abstractmethod
     def values(self) -> Iterable[V]:
-        """All values."""
+        """Return an iterable of all values in the map."""
 
     @abstractmethod
     def is_empty(self) -> bool:
-        """Whether there is no entry."""
+        """Return whether the map has no entries."""
 
     def __getitem__(self, key: K) -> V | None:
         return self.get(key)
@@ -179,31 +230,39 @@ class MapState(State, Generic[K, V]):
 
 
 class ReadOnlyBroadcastState(State, Generic[K, V]):
-    """Broadcast state as the side that is not broadcast sees it."""
+    """A read-only view of broadcast state, used on the non-broadcast input."""
 
     @abstractmethod
     def get(self, key: K) -> V | None:
-        """The value of `key`, or None."""
+        """Return the value for a key, or `None` if the key is absent.
+
+        Args:
+            key: The key to look up.
+        """
 
     @abstractmethod
     def contains(self, key: K) -> bool:
-        """Whether there is an entry of `key`."""
+        """Return whether the broadcast state contains a key.
+
+        Args:
+            key: The key to look up.
+        """
 
     @abstractmethod
     def items(self) -> Iterable[tuple[K, V]]:
-        """All entries."""
+        """Return an iterable of all `(key, value)` pairs in the broadcast state."""
 
     @abstractmethod
     def keys(self) -> Iterable[K]:
-        """All keys."""
+        """Return an iterable of all keys in the broadcast state."""
 
     @abstractmethod
     def values(self) -> Iterable[V]:
-        """All values."""
+        """Return an iterable of all values in the broadcast state."""
 
     @abstractmethod
     def is_empty(self) -> bool:
-        """Whether there is no entry."""
+        """Return whether the broadcast state has no entries."""
 
     def __getitem__(self, key: K) -> V | None:
         return self.get(key)
@@ -216,19 +275,32 @@ class ReadOnlyBroadcastState(State, Generic[K, V]):
 
 
 class BroadcastState(ReadOnlyBroadcastState[K, V]):
-    """Broadcast state as the broadcast side sees it."""
+    """Writable broadcast state, used on the broadcast input."""
 
     @abstractmethod
     def put(self, key: K, value: V) -> None:
-        """Set the value of `key`."""
+        """Add or replace an entry.
+
+        Args:
+            key: The key of the entry.
+            value: The value to store.
+        """
 
     @abstractmethod
     def put_all(self, dict_value: dict[K, V]) -> None:
-        """Set several."""
+        """Add or replace multiple entries.
+
+        Args:
+            dict_value: The entries to store.
+        """
 
     @abstractmethod
     def remove(self, key: K) -> None:
-        """Delete the entry of `key`, if there is one."""
+        """Remove the entry for a key, if it exists.
+
+        Args:
+            key: The key to remove.
+        """
 
     def __setitem__(self, key: K, value: V) -> None:
         self.put(key, value)
@@ -238,7 +310,15 @@ class BroadcastState(ReadOnlyBroadcastState[K, V]):
 
 
 class StateDescriptor(ABC):  # noqa: B024
-    """A state's name, unique within its operator, and the type of what is in it."""
+    """Base class for descriptors, which define the name and type of a state.
+
+    Args:
+        name: The state name, which must be unique within the operator.
+        type_info: The type of the state's contents.
+
+    Raises:
+        ArgumentTypeError: If `name` is not a non-empty string.
+    """
 
     def __init__(self, name: str, type_info: TypeInformation) -> None:
         if not isinstance(name, str) or not name:
@@ -248,16 +328,20 @@ class StateDescriptor(ABC):  # noqa: B024
         self._ttl_config: StateTtlConfig | None = None
 
     def get_name(self) -> str:
-        """The name."""
+        """Return the state name."""
         return self.name
 
     def enable_time_to_live(self, ttl_config: StateTtlConfig) -> None:
-        """Let entries expire."""
+        """Enable time-to-live (TTL), so that the entries of this state expire.
+
+        Args:
+            ttl_config: The TTL settings, created with `StateTtlConfig.new_builder`.
+        """
         self._ttl_config = ttl_config
 
     @property
     def ttl_config(self) -> StateTtlConfig | None:
-        """How entries expire, or None when they never do."""
+        """The time-to-live settings, or `None` if entries never expire."""
         return self._ttl_config
 
     def __repr__(self) -> str:
@@ -265,21 +349,48 @@ class StateDescriptor(ABC):  # noqa: B024
 
 
 class ValueStateDescriptor(StateDescriptor):
-    """Describes a ValueState."""
+    """Descriptor for a `ValueState`.
+
+    Args:
+        name: The state name, which must be unique within the operator.
+        value_type_info: The type of the value. A list of types denotes a `Row` with those field
+            types.
+
+    Raises:
+        ArgumentTypeError: If `name` is not a non-empty string.
+    """
 
     def __init__(self, name: str, value_type_info: TypeInformation | list[TypeInformation]) -> None:
         super().__init__(name, _row(value_type_info))
 
 
 class ListStateDescriptor(StateDescriptor):
-    """Describes a ListState."""
+    """Descriptor for a `ListState`.
+
+    Args:
+        name: The state name, which must be unique within the operator.
+        elem_type_info: The type of the list elements. A list of types denotes a `Row` with those
+            field types.
+
+    Raises:
+        ArgumentTypeError: If `name` is not a non-empty string.
+    """
 
     def __init__(self, name: str, elem_type_info: TypeInformation | list[TypeInformation]) -> None:
         super().__init__(name, ListTypeInfo(_row(elem_type_info)))
 
 
 class MapStateDescriptor(StateDescriptor):
-    """Describes a MapState, or a BroadcastState."""
+    """Descriptor for a `MapState` or a `BroadcastState`.
+
+    Args:
+        name: The state name, which must be unique within the operator.
+        key_type_info: The type of the map keys.
+        value_type_info: The type of the map values.
+
+    Raises:
+        ArgumentTypeError: If `name` is not a non-empty string.
+    """
 
     def __init__(
         self, name: str, key_type_info: TypeInformation, value_type_info: TypeInformation
@@ -290,7 +401,18 @@ class MapStateDescriptor(StateDescriptor):
 
 
 class ReducingStateDescriptor(StateDescriptor):
-    """Describes a ReducingState: a ReduceFunction (or callable) and the type of its values."""
+    """Descriptor for a `ReducingState`.
+
+    Args:
+        name: The state name, which must be unique within the operator.
+        reduce_function: A `ReduceFunction` or callable that combines two values. A `ReduceFunction`
+            subclass is instantiated without arguments.
+        type_info: The type of the values.
+
+    Raises:
+        ArgumentTypeError: If `name` is not a non-empty string, or `reduce_function` is neither a
+            `ReduceFunction` nor a callable.
+    """
 
     def __init__(
         self,
@@ -312,12 +434,22 @@ class ReducingStateDescriptor(StateDescriptor):
             )
 
     def get_reduce_function(self) -> Any:
-        """The function: an object with `reduce(a, b)`."""
+        """Return the reduce function as an object with a `reduce(a, b)` method."""
         return self._reduce_function
 
 
 class AggregatingStateDescriptor(StateDescriptor):
-    """Describes an AggregatingState: an AggregateFunction and the type of its accumulator."""
+    """Descriptor for an `AggregatingState`.
+
+    Args:
+        name: The state name, which must be unique within the operator.
+        agg_function: The `AggregateFunction` that aggregates the added values.
+        state_type_info: The type of the accumulator.
+
+    Raises:
+        ArgumentTypeError: If `name` is not a non-empty string, or `agg_function` is not an
+            `AggregateFunction`.
+    """
 
     def __init__(
         self, name: str, agg_function: AggregateFunction, state_type_info: TypeInformation
@@ -330,10 +462,10 @@ class AggregatingStateDescriptor(StateDescriptor):
         self._agg_function = agg_function
 
     def get_agg_function(self) -> AggregateFunction:
-        """The function."""
+        """Return the aggregate function."""
         return self._agg_function
 
 
 def _row(type_info: TypeInformation | list[TypeInformation]) -> TypeInformation:
-    """A list of types means a Row of them."""
+    """Convert a list of types to a `Row` type, and return any other type unchanged."""
     return RowTypeInfo(type_info) if isinstance(type_info, list) else type_info

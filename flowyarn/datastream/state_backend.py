@@ -1,4 +1,4 @@
-"""Where keyed state lives while a job runs."""
+"""State backends, which determine where a running job stores its keyed state."""
 
 from __future__ import annotations
 
@@ -30,14 +30,14 @@ __all__ = [
 
 
 class StateBackend:
-    """Base of the places where keyed state can live."""
+    """Base class for state backends, which store the keyed state of a running job."""
 
     def _configure(self, configuration: Configuration) -> None:
-        """Say it as options."""
+        """Write this backend's settings to `configuration`."""
 
 
 class HashMapStateBackend(StateBackend):
-    """Keeps state as Python objects in memory."""
+    """A state backend that stores state as Python objects in memory."""
 
     def _configure(self, configuration: Configuration) -> None:
         configuration.set_string("state.backend.type", "hashmap")
@@ -47,7 +47,10 @@ class HashMapStateBackend(StateBackend):
 
 
 class PredefinedOptions(Enum):
-    """Settings of RocksDB for kinds of disks."""
+    """RocksDB option presets for different disk types.
+
+    The presets are accepted for PyFlink compatibility and have no effect.
+    """
 
     DEFAULT = 0
     SPINNING_DISK_OPTIMIZED = 1
@@ -56,11 +59,12 @@ class PredefinedOptions(Enum):
 
 
 class EmbeddedRocksDBStateBackend(StateBackend):
-    """Keeps state in RocksDB, on each TaskManager's disk.
+    """A state backend that stores state in RocksDB on each TaskManager's local disk.
 
     Args:
-        enable_incremental_checkpointing: write only what changed since the last checkpoint; None:
-            as configured.
+        enable_incremental_checkpointing: Whether a checkpoint writes only the changes since the
+            previous checkpoint. If `None`, the `execution.checkpointing.incremental` option
+            applies.
     """
 
     def __init__(self, enable_incremental_checkpointing: bool | None = None) -> None:
@@ -71,7 +75,14 @@ class EmbeddedRocksDBStateBackend(StateBackend):
         self._transfer_threads = 4
 
     def set_db_storage_paths(self, *paths: str) -> None:
-        """Set in which local directories the databases are."""
+        """Set the local directories in which RocksDB stores its databases.
+
+        Args:
+            *paths: Local paths or `file://` URLs. Pass no paths to restore the default.
+
+        Raises:
+            ArgumentValueError: If a path has a URL scheme other than `file`.
+        """
         if not paths:
             self._paths = None
             return
@@ -82,37 +93,62 @@ class EmbeddedRocksDBStateBackend(StateBackend):
         self._paths = [url.path.rstrip("/") or "/" for url in urls]
 
     def get_db_storage_paths(self) -> list[str] | None:
-        """In which local directories the databases are; None: in the TaskManager's own."""
+        """Return the local database directories, or `None` for the TaskManager's default."""
         return self._paths
 
     def is_incremental_checkpoints_enabled(self) -> bool:
-        """Whether only changes are written."""
+        """Return whether incremental checkpoints were explicitly enabled on this backend."""
         return bool(self._incremental)
 
     def set_predefined_options(self, options: PredefinedOptions) -> None:
-        """Set the kind of disk."""
+        """Set the RocksDB option preset for a disk type.
+
+        The preset is stored for PyFlink compatibility and has no effect.
+
+        Args:
+            options: The preset.
+
+        Raises:
+            ArgumentTypeError: If `options` is not a `PredefinedOptions` member.
+        """
         if not isinstance(options, PredefinedOptions):
             raise ArgumentTypeError(f"not PredefinedOptions: {options!r}")
         self._predefined = options
 
     def get_predefined_options(self) -> PredefinedOptions:
-        """The kind of disk."""
+        """Return the RocksDB option preset, which is `PredefinedOptions.DEFAULT` unless set."""
         return self._predefined
 
     def set_options(self, options_factory_class_name: str) -> None:
-        """Set the options factory, a Java class: a job that has one is refused."""
+        """Set the RocksDB options factory (not supported).
+
+        An options factory is a Java class, so a job that sets one is rejected with a
+        `ProgramError`. Use the `state.backend.rocksdb.*` options instead.
+
+        Args:
+            options_factory_class_name: The name of the Java class.
+        """
         self._options = options_factory_class_name
 
     def get_options(self) -> str | None:
-        """The options factory that was set, or None."""
+        """Return the class name of the options factory, or `None` if it is not set."""
         return self._options
 
     def get_number_of_transfer_threads(self) -> int:
-        """How many threads move files to and from checkpoints."""
+        """Return the configured number of checkpoint file transfer threads (4 by default)."""
         return self._transfer_threads
 
     def set_number_of_transfer_threads(self, number_of_transfering_threads: int) -> None:
-        """Set how many threads move files."""
+        """Set the number of threads for uploading and downloading checkpoint files.
+
+        The value is stored for PyFlink compatibility and has no effect.
+
+        Args:
+            number_of_transfering_threads: The number of threads.
+
+        Raises:
+            ArgumentValueError: If the number is not positive.
+        """
         if number_of_transfering_threads <= 0:
             raise ArgumentValueError("the number of transfer threads must be above 0")
         self._transfer_threads = number_of_transfering_threads
@@ -135,7 +171,21 @@ class EmbeddedRocksDBStateBackend(StateBackend):
 
 
 class MemoryStateBackend(StateBackend):
-    """State in memory, checkpoints at the JobManager (the old name of two things in one)."""
+    """A legacy backend that stores state in memory and checkpoints on the JobManager.
+
+    This class combines `HashMapStateBackend` with `JobManagerCheckpointStorage`.
+
+    Args:
+        checkpoint_path: The directory for checkpoint metadata, if any.
+        savepoint_path: Accepted for PyFlink compatibility and ignored.
+        max_state_size: The maximum state size per task, in bytes. Checkpoints of larger state fail.
+            Defaults to 5 MiB.
+        using_asynchronous_snapshots: Accepted for PyFlink compatibility. Affects only the result of
+            `is_using_asynchronous_snapshots`.
+
+    Raises:
+        ArgumentValueError: If `max_state_size` is not positive.
+    """
 
     DEFAULT_MAX_STATE_SIZE = JobManagerCheckpointStorage.DEFAULT_MAX_STATE_SIZE
 
@@ -151,11 +201,11 @@ class MemoryStateBackend(StateBackend):
         self._asynchronous = using_asynchronous_snapshots is not False
 
     def get_max_state_size(self) -> int:
-        """The most bytes of state that a task may have."""
+        """Return the maximum state size per task, in bytes."""
         return self._storage.get_max_state_size()
 
     def is_using_asynchronous_snapshots(self) -> bool:
-        """Whether snapshots are written while records go on."""
+        """Return whether asynchronous snapshots were requested (`True` by default)."""
         return self._asynchronous
 
     def _configure(self, configuration: Configuration) -> None:
@@ -167,7 +217,24 @@ class MemoryStateBackend(StateBackend):
 
 
 class FsStateBackend(StateBackend):
-    """State in memory, checkpoints on a file system (the old name of two things in one)."""
+    """A legacy backend that stores state in memory and checkpoints on a file system.
+
+    This class combines `HashMapStateBackend` with `FileSystemCheckpointStorage`.
+
+    Args:
+        checkpoint_directory_uri: The path or URL of the checkpoint directory. Required.
+        default_savepoint_directory_uri: The path or URL of the default savepoint directory.
+        file_state_size_threshold: Flink's size limit for storing state inline in the metadata file,
+            in bytes. Defaults to 20 KiB and must be between 0 and 1 MiB. Has no effect on the job.
+        write_buffer_size: Flink's write buffer size, in bytes. Defaults to 4096 and is raised to at
+            least `file_state_size_threshold`. Has no effect on the job.
+        using_asynchronous_snapshots: Accepted for PyFlink compatibility. Affects only the result of
+            `is_using_asynchronous_snapshots`.
+
+    Raises:
+        ArgumentValueError: If `checkpoint_directory_uri` is `None` or empty, or
+            `file_state_size_threshold` is out of range.
+    """
 
     def __init__(
         self,
@@ -190,19 +257,19 @@ class FsStateBackend(StateBackend):
         self._asynchronous = using_asynchronous_snapshots is not False
 
     def get_checkpoint_path(self) -> str:
-        """The directory of checkpoints."""
+        """Return the checkpoint directory."""
         return self._storage.get_checkpoint_path()
 
     def get_min_file_size_threshold(self) -> int:
-        """States below so many bytes go into the metadata file."""
+        """Return the configured limit for storing state in the metadata file, in bytes."""
         return self._storage.get_min_file_size_threshold()
 
     def is_using_asynchronous_snapshots(self) -> bool:
-        """Whether snapshots are written while records go on."""
+        """Return whether asynchronous snapshots were requested (`True` by default)."""
         return self._asynchronous
 
     def get_write_buffer_size(self) -> int:
-        """The size of a write buffer, in bytes."""
+        """Return the configured write buffer size, in bytes."""
         return self._storage.get_write_buffer_size()
 
     def _configure(self, configuration: Configuration) -> None:
@@ -217,7 +284,23 @@ class FsStateBackend(StateBackend):
 
 
 class RocksDBStateBackend(EmbeddedRocksDBStateBackend):
-    """State in RocksDB, checkpoints on a file system (the old name of two things in one)."""
+    """A legacy backend that stores state in RocksDB and checkpoints on a file system.
+
+    This class combines `EmbeddedRocksDBStateBackend` with a checkpoint storage.
+
+    Args:
+        checkpoint_data_uri: The path or URL of the checkpoint directory. Ignored if
+            `checkpoint_stream_backend` is set.
+        enable_incremental_checkpointing: Whether a checkpoint writes only the changes since the
+            previous checkpoint. If `None`, the `execution.checkpointing.incremental` option
+            applies.
+        checkpoint_stream_backend: A backend whose checkpoint storage is used, such as an
+            `FsStateBackend`.
+
+    Raises:
+        ArgumentValueError: If both `checkpoint_data_uri` and `checkpoint_stream_backend` are
+            `None`.
+    """
 
     def __init__(
         self,
@@ -234,15 +317,24 @@ class RocksDBStateBackend(EmbeddedRocksDBStateBackend):
             raise ArgumentValueError("the parameter 'checkpoint_data_uri' is required: it is None")
 
     def get_checkpoint_backend(self) -> StateBackend:
-        """Where checkpoints go."""
+        """Return the backend that provides the checkpoint storage."""
         return self._checkpoint_backend
 
     def get_number_of_transfering_threads(self) -> int:
-        """How many threads move files to and from checkpoints."""
+        """Return the configured number of checkpoint file transfer threads (4 by default)."""
         return self.get_number_of_transfer_threads()
 
     def set_number_of_transfering_threads(self, number_of_transfering_threads: int) -> None:
-        """Set how many threads move files."""
+        """Set the number of threads for uploading and downloading checkpoint files.
+
+        This is an alias of `set_number_of_transfer_threads`, and the value has no effect.
+
+        Args:
+            number_of_transfering_threads: The number of threads.
+
+        Raises:
+            ArgumentValueError: If the number is not positive.
+        """
         self.set_number_of_transfer_threads(number_of_transfering_threads)
 
     def _configure(self, configuration: Configuration) -> None:
@@ -254,7 +346,14 @@ class RocksDBStateBackend(EmbeddedRocksDBStateBackend):
 
 
 class CustomStateBackend(StateBackend):
-    """Refused: in PyFlink it wraps a Java class."""
+    """PyFlink's wrapper for a Java state backend, which is not supported.
+
+    Args:
+        backend: Ignored.
+
+    Raises:
+        ProgramError: Always, because flowyarn has no JVM.
+    """
 
     def __init__(self, backend: object = None) -> None:
         raise ProgramError(
@@ -264,5 +363,5 @@ class CustomStateBackend(StateBackend):
 
 
 def _from_j_state_backend(j_state_backend: object) -> NoReturn:
-    """Refused. Programs written for PyFlink import this."""
+    """Reject a Java state backend. Defined because PyFlink programs import this name."""
     raise no_jvm("a state backend written in Java")

@@ -1,4 +1,7 @@
-"""How long state is kept: `StateTtlConfig`. Users import it from `flowyarn.datastream.state`."""
+"""State time-to-live (TTL) settings.
+
+Import `StateTtlConfig` from `flowyarn.datastream.state`.
+"""
 
 from __future__ import annotations
 
@@ -10,7 +13,7 @@ from flowyarn.common.time import Duration, Time
 
 
 class TtlUpdateType(Enum):
-    """What makes an entry live longer."""
+    """The kinds of state access that refresh an entry's TTL."""
 
     Disabled = 0
     OnCreateAndWrite = 1
@@ -18,20 +21,20 @@ class TtlUpdateType(Enum):
 
 
 class TtlStateVisibility(Enum):
-    """Whether an expired entry that is still there may be seen."""
+    """Whether reads may return expired entries that have not been cleaned up yet."""
 
     ReturnExpiredIfNotCleanedUp = 0
     NeverReturnExpired = 1
 
 
 class TtlTime(Enum):
-    """By which time entries expire."""
+    """The time domain in which the TTL is measured."""
 
     ProcessingTime = 0
 
 
 class TtlStrategies(Enum):
-    """When expired entries are deleted for good."""
+    """The strategies for deleting expired entries."""
 
     FULL_STATE_SCAN_SNAPSHOT = 0
     INCREMENTAL_CLEANUP = 1
@@ -39,31 +42,31 @@ class TtlStrategies(Enum):
 
 
 class TtlCleanupStrategy(ABC):  # noqa: B024 - a marker, as in PyFlink
-    """Base of the settings of one strategy."""
+    """Base class for the settings of a cleanup strategy."""
 
 
 class TtlEmptyCleanup(TtlCleanupStrategy):
-    """A strategy without settings."""
+    """A cleanup strategy that has no settings."""
 
 
 class TtlIncrementalCleanup(TtlCleanupStrategy):
-    """Looks at some entries at each access."""
+    """Settings for incremental cleanup, which checks a few entries on each state access."""
 
     def __init__(self, cleanup_size: int, run_cleanup_for_every_record: bool) -> None:
         self._cleanup_size = cleanup_size
         self._run_cleanup_for_every_record = run_cleanup_for_every_record
 
     def get_cleanup_size(self) -> int:
-        """How many entries are looked at each time."""
+        """Return the configured number of entries to check per cleanup run."""
         return self._cleanup_size
 
     def run_cleanup_for_every_record(self) -> bool:
-        """Whether that also happens for records that do not touch the state."""
+        """Return whether cleanup is also requested for records that do not access the state."""
         return self._run_cleanup_for_every_record
 
 
 class TtlRocksdbCleanup(TtlCleanupStrategy):
-    """Drops expired entries when RocksDB compacts its files."""
+    """Settings for deleting expired entries during RocksDB compaction."""
 
     def __init__(
         self, query_time_after_num_entries: int, periodic_compaction_time: Duration | None = None
@@ -72,16 +75,16 @@ class TtlRocksdbCleanup(TtlCleanupStrategy):
         self._periodic_compaction_time = periodic_compaction_time or Duration.of_days(30)
 
     def get_query_time_after_num_entries(self) -> int:
-        """After how many entries the clock is read again."""
+        """Return the configured number of entries to process between clock reads."""
         return self._query_time_after_num_entries
 
     def get_periodic_compaction_time(self) -> Duration:
-        """After what time a file is compacted even if nothing else asks for it."""
+        """Return the configured file age that forces a compaction (30 days by default)."""
         return self._periodic_compaction_time
 
 
 class TtlCleanupStrategies:
-    """Which strategies are on."""
+    """The cleanup strategies enabled in a `StateTtlConfig`."""
 
     Strategies = TtlStrategies
     CleanupStrategy = TtlCleanupStrategy
@@ -97,27 +100,35 @@ class TtlCleanupStrategies:
         self._is_cleanup_in_background = is_cleanup_in_background
 
     def is_cleanup_in_background(self) -> bool:
-        """Whether the backend's own default strategy is on."""
+        """Return whether the state backend's default background cleanup is enabled."""
         return self._is_cleanup_in_background
 
     def in_full_snapshot(self) -> bool:
-        """Whether expired entries are left out of full snapshots."""
+        """Return whether removal of expired entries from full snapshots was requested."""
         return TtlStrategies.FULL_STATE_SCAN_SNAPSHOT in self._strategies
 
     def get_incremental_cleanup_strategy(self) -> Any:
-        """The incremental strategy; the default one where cleanup is in the background; or None."""
+        """Return the incremental cleanup settings.
+
+        If they were not set, return the defaults if background cleanup is enabled, otherwise
+        `None`.
+        """
         default = TtlIncrementalCleanup(5, False) if self._is_cleanup_in_background else None
         return self._strategies.get(TtlStrategies.INCREMENTAL_CLEANUP, default)
 
     def get_rocksdb_compact_filter_cleanup_strategy(self) -> Any:
-        """The RocksDB strategy; the default one where cleanup is in the background; or None."""
+        """Return the RocksDB compaction filter settings.
+
+        If they were not set, return the defaults if background cleanup is enabled, otherwise
+        `None`.
+        """
         background = self._is_cleanup_in_background
         default = TtlRocksdbCleanup(1000) if background else None
         return self._strategies.get(TtlStrategies.ROCKSDB_COMPACTION_FILTER, default)
 
 
 class TtlBuilder:
-    """Collects settings; see `StateTtlConfig.new_builder`."""
+    """Builder for `StateTtlConfig`, created with `StateTtlConfig.new_builder`."""
 
     def __init__(self, ttl: Time) -> None:
         self._ttl = ttl
@@ -128,42 +139,42 @@ class TtlBuilder:
         self._strategies: dict[TtlStrategies, TtlCleanupStrategy] = {}
 
     def set_update_type(self, update_type: TtlUpdateType) -> TtlBuilder:
-        """What makes an entry live longer."""
+        """Set which kinds of state access refresh an entry's TTL."""
         self._update_type = update_type
         return self
 
     def update_ttl_on_create_and_write(self) -> TtlBuilder:
-        """Writing makes an entry live longer (default)."""
+        """Refresh an entry's TTL when it is created or written (the default)."""
         return self.set_update_type(TtlUpdateType.OnCreateAndWrite)
 
     def update_ttl_on_read_and_write(self) -> TtlBuilder:
-        """Reading makes an entry live longer too."""
+        """Refresh an entry's TTL when it is created, written or read."""
         return self.set_update_type(TtlUpdateType.OnReadAndWrite)
 
     def set_state_visibility(self, state_visibility: TtlStateVisibility) -> TtlBuilder:
-        """Whether an expired entry that is still there may be seen."""
+        """Set whether reads may return expired entries that have not been cleaned up yet."""
         self._state_visibility = state_visibility
         return self
 
     def return_expired_if_not_cleaned_up(self) -> TtlBuilder:
-        """An expired entry that is still there may be seen."""
+        """Allow reads to return expired entries that have not been cleaned up yet."""
         return self.set_state_visibility(TtlStateVisibility.ReturnExpiredIfNotCleanedUp)
 
     def never_return_expired(self) -> TtlBuilder:
-        """An expired entry is never seen (default)."""
+        """Never return expired entries (the default)."""
         return self.set_state_visibility(TtlStateVisibility.NeverReturnExpired)
 
     def set_ttl_time_characteristic(self, ttl_time_characteristic: TtlTime) -> TtlBuilder:
-        """By which time entries expire."""
+        """Set the time domain in which the TTL is measured."""
         self._characteristic = ttl_time_characteristic
         return self
 
     def use_processing_time(self) -> TtlBuilder:
-        """Entries expire by processing time: there is no other."""
+        """Measure the TTL in processing time, the only supported time domain."""
         return self.set_ttl_time_characteristic(TtlTime.ProcessingTime)
 
     def cleanup_full_snapshot(self) -> TtlBuilder:
-        """Leave expired entries out of full snapshots."""
+        """Request that expired entries be excluded from full snapshots."""
         self._strategies[TtlStrategies.FULL_STATE_SCAN_SNAPSHOT] = (
             TtlCleanupStrategies.EMPTY_STRATEGY
         )
@@ -172,7 +183,7 @@ class TtlBuilder:
     def cleanup_incrementally(
         self, cleanup_size: int, run_cleanup_for_every_record: bool
     ) -> TtlBuilder:
-        """Look at `cleanup_size` entries at each access of the state."""
+        """Request incremental cleanup of `cleanup_size` entries per state access."""
         self._strategies[TtlStrategies.INCREMENTAL_CLEANUP] = TtlIncrementalCleanup(
             cleanup_size, run_cleanup_for_every_record
         )
@@ -181,24 +192,24 @@ class TtlBuilder:
     def cleanup_in_rocksdb_compact_filter(
         self, query_time_after_num_entries: int, periodic_compaction_time: Duration | None = None
     ) -> TtlBuilder:
-        """Drop expired entries when RocksDB compacts its files."""
+        """Request that expired entries be deleted during RocksDB compaction."""
         self._strategies[TtlStrategies.ROCKSDB_COMPACTION_FILTER] = TtlRocksdbCleanup(
             query_time_after_num_entries, periodic_compaction_time
         )
         return self
 
     def disable_cleanup_in_background(self) -> TtlBuilder:
-        """No strategy but those named."""
+        """Disable the default background cleanup, leaving only explicitly set strategies."""
         self._is_cleanup_in_background = False
         return self
 
     def set_ttl(self, ttl: Time) -> TtlBuilder:
-        """How long an entry lives."""
+        """Set the time-to-live of an entry."""
         self._ttl = ttl
         return self
 
     def build(self) -> StateTtlConfig:
-        """The configuration."""
+        """Return a `StateTtlConfig` with the builder's settings."""
         return StateTtlConfig(
             self._update_type,
             self._state_visibility,
@@ -209,7 +220,18 @@ class TtlBuilder:
 
 
 class StateTtlConfig:
-    """How long a state's entries live, and when expired ones are deleted."""
+    """Time-to-live (TTL) settings that control when state entries expire.
+
+    Create an instance with `new_builder` and pass it to `StateDescriptor.enable_time_to_live`.
+
+    Args:
+        update_type: The kinds of state access that refresh an entry's TTL.
+        state_visibility: Whether reads may return expired entries that have not been cleaned up
+            yet.
+        ttl_time_characteristic: The time domain of the TTL. Only processing time is supported.
+        ttl: The time after its last refresh at which an entry expires.
+        cleanup_strategies: The requested strategies for deleting expired entries.
+    """
 
     UpdateType = TtlUpdateType
     StateVisibility = TtlStateVisibility
@@ -233,31 +255,37 @@ class StateTtlConfig:
 
     @staticmethod
     def new_builder(ttl: Time) -> TtlBuilder:
-        """Start with how long an entry lives."""
+        """Return a builder for a `StateTtlConfig`.
+
+        By default, only writes refresh the TTL, and expired entries are never returned.
+
+        Args:
+            ttl: The time after its last refresh at which an entry expires.
+        """
         return TtlBuilder(ttl)
 
     def get_update_type(self) -> TtlUpdateType:
-        """What makes an entry live longer."""
+        """Return the update type, which determines the accesses that refresh the TTL."""
         return self._update_type
 
     def get_state_visibility(self) -> TtlStateVisibility:
-        """Whether an expired entry that is still there may be seen."""
+        """Return the setting that determines whether reads may return expired entries."""
         return self._state_visibility
 
     def get_ttl(self) -> Time:
-        """How long an entry lives."""
+        """Return the time-to-live of an entry."""
         return self._ttl
 
     def get_ttl_time_characteristic(self) -> TtlTime:
-        """By which time entries expire."""
+        """Return the time domain in which the TTL is measured."""
         return self._ttl_time_characteristic
 
     def is_enabled(self) -> bool:
-        """Whether entries expire at all."""
+        """Return whether entries expire, which is true unless the update type is `Disabled`."""
         return self._update_type is not TtlUpdateType.Disabled
 
     def get_cleanup_strategies(self) -> TtlCleanupStrategies:
-        """When expired entries are deleted for good."""
+        """Return the requested strategies for deleting expired entries."""
         return self._cleanup_strategies
 
     def __repr__(self) -> str:

@@ -1,7 +1,7 @@
-"""DataStream: the records that a step makes, and everything that can be done with them.
+"""The `DataStream` class and its transformations.
 
-Users import it from `flowyarn.datastream` or `flowyarn.datastream.data_stream`. A method records a
-transformation and returns a new stream; nothing runs before `execute`.
+Users import `DataStream` from `flowyarn.datastream` or `flowyarn.datastream.data_stream`. Each
+method records a transformation and returns a new stream. Nothing runs until `execute` is called.
 """
 
 from __future__ import annotations
@@ -61,7 +61,7 @@ if TYPE_CHECKING:
     from flowyarn.io.base import Sink
 
 
-if TYPE_CHECKING:  # the plain type `DataStream` means a stream of any records
+if TYPE_CHECKING:  # an unparameterized `DataStream` means `DataStream[Any]`
     T = typing_extensions.TypeVar("T", default=Any)
 else:
     T = TypeVar("T")
@@ -69,13 +69,19 @@ R = TypeVar("R")
 
 
 class DataStream(StreamSettings, Generic[T]):
-    """A stream of records. Made by an environment's sources and by other streams' methods.
+    """A stream of records, created by a source or by transforming another stream.
 
-    Type checkers know the records' type (`T`) as long as only functions made them: where a type of
-    flowyarn's is declared, records may be converted to it.
+    Type checkers can infer the record type `T` only from the functions that produce the records. If
+    an operator declares an output type, its records may be converted to that type, so `T` becomes
+    `Any`.
+
+    Args:
+        env: The environment that the stream belongs to, or an existing stream to wrap.
+        transformation: The transformation that produces the records. Required if `env` is an
+            environment, and ignored if it is a stream.
     """
 
-    #: The key that records are partitioned by, and its declared type; only a KeyedStream has them.
+    #: The partitioning key and its declared type. Only set on a KeyedStream.
     _key: KeySpec | None = None
     _key_type: TypeInformation | None = None
 
@@ -92,48 +98,91 @@ class DataStream(StreamSettings, Generic[T]):
         self._env = env
         self._transformation = transformation
 
-    # ------------------------------------------------------------------- what it is
+    # ----------------------------------------------------------------------------------- accessors
 
     def get_name(self) -> str:
-        """The name of the step."""
+        """Return the name of the operator that produces this stream."""
         return self._transformation.name
 
     def get_type(self) -> TypeInformation:
-        """The type of the records; pickled objects where nothing is known."""
+        """Return the record type, or `Types.PICKLED_BYTE_ARRAY()` if it is unknown."""
         from flowyarn.common.typeinfo import Types
 
         return self._transformation.output_type or Types.PICKLED_BYTE_ARRAY()
 
     def get_execution_environment(self) -> StreamExecutionEnvironment:
-        """The environment that the stream belongs to."""
+        """Return the environment that this stream belongs to."""
         return self._env
 
     def get_execution_config(self) -> ExecutionConfig:
-        """The environment's ExecutionConfig."""
+        """Return the `ExecutionConfig` of this stream's environment."""
         return self._env.get_config()
 
-    # ------------------------------------------------------------------- how it runs
+    # --------------------------------------------------------------------------- operator settings
 
     def force_non_parallel(self) -> DataStream:
-        """Run the step with parallelism 1 and refuse any other."""
+        """Fix the operator's parallelism and maximum parallelism at 1.
+
+        Later attempts to set either to another value are rejected.
+
+        Returns:
+            This stream.
+
+        Raises:
+            ProgramError: If this stream is a partitioning, a union or a side output.
+
+        Example:
+            >>> numbers = env.from_collection([1, 2, 3])
+            >>> doubled = numbers.map(lambda n: n * 2).force_non_parallel()
+            >>> list(doubled.execute_and_collect())
+            [2, 4, 6]
+        """
         step = self._settable("force non-parallel")
         step.parallelism = step.max_parallelism = 1
         step.fixed_parallelism = True
         return self
 
     def set_buffer_timeout(self, timeout_millis: int) -> DataStream:
-        """Send records on at the latest after so many ms; -1: only full batches; 0: at once."""
+        """Set how long the operator may buffer output records before sending them.
+
+        Args:
+            timeout_millis: The timeout in milliseconds. Use 0 to send records immediately, or -1 to
+                send only full batches.
+
+        Returns:
+            This stream.
+
+        Raises:
+            ArgumentValueError: If `timeout_millis` is less than -1.
+            ProgramError: If this stream is a partitioning, a union or a side output.
+        """
         if timeout_millis < -1:
             raise ArgumentValueError(f"timeout of buffer must be at least -1, not {timeout_millis}")
         self._settable("buffer timeout").buffer_timeout_ms = timeout_millis
         return self
 
     def start_new_chain(self) -> DataStream:
-        """Begin a new task with this step; later ones may still be chained to it."""
+        """Start a new operator chain at this operator.
+
+        The operator is not chained to its predecessor. Downstream operators can still be chained to
+        it.
+
+        Returns:
+            This stream.
+
+        Raises:
+            ProgramError: If this stream is a partitioning, a union or a side output.
+
+        Example:
+            >>> numbers = env.from_collection([1, 2, 3])
+            >>> doubled = numbers.map(lambda n: n * 2).start_new_chain()
+            >>> list(doubled.execute_and_collect())
+            [2, 4, 6]
+        """
         self._settable("chaining").chaining = ChainingStrategy.HEAD
         return self
 
-    # ------------------------------------------------------------------- record by record
+    # ----------------------------------------------------------------------------- transformations
 
     @overload
     def map(self, func: MapFunction, output_type: Any = None) -> DataStream: ...
@@ -145,7 +194,25 @@ class DataStream(StreamSettings, Generic[T]):
     def map(self, func: Callable[[T], Any], output_type: Any) -> DataStream: ...
 
     def map(self, func: Callable[[T], Any] | MapFunction, output_type: Any = None) -> DataStream:
-        """Make one record of each."""
+        """Transform each record into exactly one output record.
+
+        Args:
+            func: A callable or `MapFunction` that takes a record and returns the output record.
+            output_type: The `TypeInformation` of the output, or a list of field types for `Row`
+                records. By default, the type is inferred from `func` if possible.
+
+        Returns:
+            A stream of the transformed records.
+
+        Raises:
+            ArgumentTypeError: If `func` is neither a callable nor a `MapFunction`, if it is a
+                generator or coroutine function, or if `output_type` is invalid.
+
+        Example:
+            >>> numbers = env.from_collection([1, 2, 3])
+            >>> list(numbers.map(lambda n: n * 2).execute_and_collect())
+            [2, 4, 6]
+        """
         check_function(func, MapFunction)
         output = output_type_of(func, "map", output_type)
         return self._operator("Map", specs.MapSpec(function=func), output)
@@ -162,18 +229,75 @@ class DataStream(StreamSettings, Generic[T]):
     def flat_map(
         self, func: Callable[[T], Any] | FlatMapFunction, output_type: Any = None
     ) -> DataStream:
-        """Make any number of records of each."""
+        """Transform each record into zero or more output records.
+
+        Args:
+            func: A callable or `FlatMapFunction` that takes a record and yields the output records
+                or returns them as an iterable. Returning `None` emits nothing.
+            output_type: The `TypeInformation` of the output, or a list of field types for `Row`
+                records. By default, the type is inferred from `func` if possible.
+
+        Returns:
+            A stream of all output records.
+
+        Raises:
+            ArgumentTypeError: If `func` is neither a callable nor a `FlatMapFunction`, or if
+                `output_type` is invalid.
+
+        Example:
+            >>> lines = env.from_collection(["to be", "or not"])
+            >>> list(lines.flat_map(lambda line: line.split()).execute_and_collect())
+            ['to', 'be', 'or', 'not']
+        """
         check_function(func, FlatMapFunction)
         output = output_type_of(func, "flat_map", output_type, many=True)
         return self._operator("FlatMap", specs.FlatMapSpec(function=func), output)
 
     def filter(self, func: Callable[[T], Any] | FilterFunction) -> DataStream[T]:
-        """Keep the records for which the function is true."""
+        """Keep only the records that satisfy a predicate.
+
+        Args:
+            func: A callable or `FilterFunction` that returns true to keep a record.
+
+        Returns:
+            A stream of the matching records, with the same type as this stream.
+
+        Raises:
+            ArgumentTypeError: If `func` is neither a callable nor a `FilterFunction`.
+
+        Example:
+            >>> numbers = env.from_collection([1, 2, 3, 4])
+            >>> list(numbers.filter(lambda n: n % 2 == 0).execute_and_collect())
+            [2, 4]
+        """
         check_function(func, FilterFunction)
         return self._operator("Filter", specs.FilterSpec(function=func), self._same_type())
 
     def process(self, func: ProcessFunction, output_type: Any = None) -> DataStream:
-        """Handle each record with a ProcessFunction: timestamps and side outputs."""
+        """Apply a `ProcessFunction` to each record.
+
+        A process function can read the record's timestamp and emit to side outputs.
+
+        Args:
+            func: The `ProcessFunction` to apply. Plain callables are not accepted.
+            output_type: The `TypeInformation` of the output, or a list of field types for `Row`
+                records. By default, the type is inferred from `func` if possible.
+
+        Returns:
+            A stream of the records that `func` emits to its main output.
+
+        Raises:
+            ArgumentTypeError: If `func` is not a `ProcessFunction`, or if `output_type` is invalid.
+                A `KeyedProcessFunction` requires `key_by` first.
+
+        Example:
+            >>> from flowyarn.datastream.functions import ProcessFunction
+            >>> class Square(ProcessFunction):
+            ...     def process_element(self, value, ctx):
+            ...         yield value * value
+            >>> list(env.from_collection([1, 2, 3]).process(Square()).execute_and_collect())
+            [1, 4, 9]
+        """
         if isinstance(func, KeyedProcessFunction):
             raise ArgumentTypeError(
                 "a KeyedProcessFunction needs a keyed stream",
@@ -184,11 +308,27 @@ class DataStream(StreamSettings, Generic[T]):
         return self._operator("PROCESS", specs.ProcessSpec(function=func), output)
 
     def map_batches(self, func: Callable[..., Any], output_type: Any = None) -> DataStream:
-        """Make Arrow record batches of Arrow record batches: whole columns at a time.
+        """Apply a vectorized function to the stream's records as Arrow record batches.
 
         Args:
-            func: takes a pyarrow.RecordBatch; gives a RecordBatch, a Table or an iterable of them.
-            output_type: the type of the rows it makes; None: as the Arrow schema says.
+            func: A callable that takes a `pyarrow.RecordBatch` and returns a `RecordBatch`, a
+                `pyarrow.Table` or an iterable of them.
+            output_type: The type of the output rows. By default, the type follows the Arrow schema
+                of the result.
+
+        Returns:
+            A stream of the rows in the returned batches.
+
+        Raises:
+            ArgumentTypeError: If `func` is not callable or `output_type` is invalid.
+
+        Example:
+            >>> from flowyarn.common import Row, Types
+            >>> row_type = Types.ROW_NAMED(["id", "price"], [Types.INT(), Types.INT()])
+            >>> orders = env.from_collection([Row(1, 10), Row(2, 20)], row_type)
+            >>> prices = orders.map_batches(lambda batch: batch.select(["price"]))
+            >>> [row[0] for row in prices.execute_and_collect()]
+            [10, 20]
         """
         if not callable(func):
             raise ArgumentTypeError(f"map_batches takes a callable, not {func!r}")
@@ -196,10 +336,24 @@ class DataStream(StreamSettings, Generic[T]):
         return self._operator("Map Batches", specs.MapBatchesSpec(function=func), output)
 
     def project(self, *field_indexes: int) -> DataStream:
-        """Keep some fields of a tuple, in this order.
+        """Select fields of tuple records by position.
+
+        Args:
+            *field_indexes: The zero-based field positions, in output order.
+
+        Returns:
+            A stream of tuples that contain the selected fields.
 
         Raises:
-            ProgramError: the stream's records are not known to be tuples.
+            ProgramError: If the stream does not have a tuple type.
+            ArgumentValueError: If `field_indexes` is empty or a position is out of range.
+
+        Example:
+            >>> from flowyarn.common import Types
+            >>> tuple_type = Types.TUPLE([Types.STRING(), Types.INT(), Types.INT()])
+            >>> tuples = env.from_collection([("a", 1, 10), ("b", 2, 20)], tuple_type)
+            >>> list(tuples.project(2, 0).execute_and_collect())
+            [(10, 'a'), (20, 'b')]
         """
         from flowyarn.common.typeinfo import TupleTypeInfo, Types
 
@@ -224,10 +378,23 @@ class DataStream(StreamSettings, Generic[T]):
         return self._operator("Projection", specs.ProjectSpec(fields=field_indexes), output)
 
     def split(self, selector: Callable[[Any], Any]) -> SplitStream:
-        """Name each record's way: `split(f).select("high")` has those for which f gave "high".
+        """Route records to named outputs, which are read with `SplitStream.select`.
 
         Args:
-            selector: gives a name, or an iterable of names, for a record.
+            selector: A callable that takes a record and returns an output name or an iterable of
+                output names.
+
+        Returns:
+            A `SplitStream` from which outputs are selected by name.
+
+        Raises:
+            ArgumentTypeError: If `selector` is not callable.
+
+        Example:
+            >>> numbers = env.from_collection([1, 20, 3, 40])
+            >>> outputs = numbers.split(lambda n: "high" if n >= 10 else "low")
+            >>> list(outputs.select("high").execute_and_collect())
+            [20, 40]
         """
         if not callable(selector):
             raise ArgumentTypeError(f"split takes a callable, not {selector!r}")
@@ -239,7 +406,31 @@ class DataStream(StreamSettings, Generic[T]):
     def assign_timestamps_and_watermarks(
         self, watermark_strategy: WatermarkStrategy
     ) -> DataStream[T]:
-        """Give each record its event time, and make watermarks of these."""
+        """Assign event timestamps to the records and generate watermarks from them.
+
+        Args:
+            watermark_strategy: The strategy that extracts timestamps and generates watermarks.
+
+        Returns:
+            A stream of the same records, with timestamps and watermarks.
+
+        Raises:
+            ProgramError: If the strategy uses watermark alignment, which is only supported in
+                `StreamExecutionEnvironment.from_source`.
+
+        Example:
+            >>> from flowyarn.common import WatermarkStrategy
+            >>> from flowyarn.common.watermark_strategy import TimestampAssigner
+            >>> class SecondField(TimestampAssigner):
+            ...     def extract_timestamp(self, value, record_timestamp):
+            ...         return value[1]
+            >>> strategy = WatermarkStrategy.for_monotonous_timestamps()
+            >>> strategy = strategy.with_timestamp_assigner(SecondField())
+            >>> events = env.from_collection([("a", 1000), ("b", 2000)])
+            >>> events = events.assign_timestamps_and_watermarks(strategy)
+            >>> list(events.execute_and_collect())
+            [('a', 1000), ('b', 2000)]
+        """
         if watermark_strategy.alignment is not None:
             raise ProgramError(
                 "watermark alignment was asked for behind a source, where nothing can be held back",
@@ -248,10 +439,27 @@ class DataStream(StreamSettings, Generic[T]):
         spec = specs.TimestampsAndWatermarksSpec(strategy=watermark_strategy)
         return self._operator("Timestamps/Watermarks", spec, self._same_type())
 
-    # ------------------------------------------------------------------- several streams
+    # ---------------------------------------------------------------------------- multiple streams
 
     def union(self, *streams: DataStream) -> DataStream:
-        """The records of this stream and of others of the same type, in any order."""
+        """Merge this stream with other streams of the same type.
+
+        Args:
+            *streams: The streams to merge with this stream.
+
+        Returns:
+            A stream of all input records, in no particular order. Its type is unknown if the input
+            types differ.
+
+        Raises:
+            ProgramError: If a stream belongs to a different environment.
+
+        Example:
+            >>> odd = env.from_collection([1, 3])
+            >>> even = env.from_collection([2, 4])
+            >>> sorted(odd.union(even).execute_and_collect())
+            [1, 2, 3, 4]
+        """
         if not streams:
             return DataStream(self._env, self._transformation)
         inputs = [self._plain()._transformation]
@@ -259,10 +467,10 @@ class DataStream(StreamSettings, Generic[T]):
             if stream._env is not self._env:
                 raise ProgramError("streams of two environments cannot be united")
             inputs.append(stream._plain()._transformation)
-        types = {id(one.output_type): one.output_type for one in inputs}
+        types = {id(item.output_type): item.output_type for item in inputs}
         first = inputs[0].output_type
-        same = first if all(first == one for one in types.values()) else None
-        union = UnionTransformation(name="Union", inputs=tuple(inputs), output_type=same)
+        common_type = first if all(first == item for item in types.values()) else None
+        union = UnionTransformation(name="Union", inputs=tuple(inputs), output_type=common_type)
         return DataStream(self._env, union)
 
     @overload
@@ -274,7 +482,32 @@ class DataStream(StreamSettings, Generic[T]):
     def connect(
         self, ds: DataStream | BroadcastStream
     ) -> ConnectedStreams | BroadcastConnectedStream:
-        """This stream beside another one, of any type, handled by one function."""
+        """Connect this stream with another stream so that one function can process both.
+
+        The two streams can have different types.
+
+        Args:
+            ds: The second input, either a `DataStream` or a `BroadcastStream`.
+
+        Returns:
+            A `BroadcastConnectedStream` if `ds` is a `BroadcastStream`, otherwise
+            `ConnectedStreams`.
+
+        Raises:
+            ArgumentTypeError: If `ds` is neither a `DataStream` nor a `BroadcastStream`.
+
+        Example:
+            >>> from flowyarn.datastream.functions import CoMapFunction
+            >>> class ToString(CoMapFunction):
+            ...     def map1(self, value):
+            ...         return str(value)
+            ...     def map2(self, value):
+            ...         return value.upper()
+            >>> numbers = env.from_collection([1, 2])
+            >>> letters = env.from_collection(["a", "b"])
+            >>> sorted(numbers.connect(letters).map(ToString()).execute_and_collect())
+            ['1', '2', 'A', 'B']
+        """
         from flowyarn.datastream.connected_streams import (
             BroadcastConnectedStream,
             BroadcastStream,
@@ -288,25 +521,85 @@ class DataStream(StreamSettings, Generic[T]):
         return ConnectedStreams(self, ds)
 
     def join(self, other: DataStream) -> JoinedStreams:
-        """Pairs of records of this stream and another that share key and window.
+        """Start a window join, which pairs records that have the same key and window.
 
-        `a.join(b).where(key_a).equal_to(key_b).window(assigner).apply(function)`
+        Args:
+            other: The second input of the join.
+
+        Returns:
+            A builder to complete with `where`, `equal_to`, `window` and `apply`.
+
+        Raises:
+            ArgumentTypeError: If `other` is not a `DataStream`.
+
+        Example:
+            >>> from flowyarn.common import Time, WatermarkStrategy
+            >>> from flowyarn.datastream.window import TumblingEventTimeWindows
+            >>> strategy = WatermarkStrategy.for_monotonous_timestamps()
+            >>> strategy = strategy.with_timestamp_assigner(lambda event, _: event[1])
+            >>> views = env.from_collection([("a", 100), ("b", 200)])
+            >>> clicks = env.from_collection([("a", 300)])
+            >>> pairs = (
+            ...     views.assign_timestamps_and_watermarks(strategy)
+            ...     .join(clicks.assign_timestamps_and_watermarks(strategy))
+            ...     .where(lambda view: view[0])
+            ...     .equal_to(lambda click: click[0])
+            ...     .window(TumblingEventTimeWindows.of(Time.seconds(1)))
+            ...     .apply(lambda view, click: (view[0], click[1] - view[1]))
+            ... )
+            >>> list(pairs.execute_and_collect())
+            [('a', 200)]
         """
         from flowyarn.datastream.joined_streams import JoinedStreams
 
         return JoinedStreams(self, _checked_stream(other))
 
     def co_group(self, other: DataStream) -> CoGroupedStreams:
-        """All records of this stream and another that share key and window, as two groups.
+        """Start a co-group, which groups the records of two streams by key and window.
 
-        `a.co_group(b).where(key_a).equal_to(key_b).window(assigner).apply(function)`
+        For each key and window, the function receives two groups of records, one from each stream.
+
+        Args:
+            other: The second input of the co-group.
+
+        Returns:
+            A builder to complete with `where`, `equal_to`, `window` and `apply`.
+
+        Raises:
+            ArgumentTypeError: If `other` is not a `DataStream`.
+
+        Example:
+            >>> from flowyarn.common import Time, WatermarkStrategy
+            >>> from flowyarn.datastream.window import TumblingEventTimeWindows
+            >>> strategy = WatermarkStrategy.for_monotonous_timestamps()
+            >>> strategy = strategy.with_timestamp_assigner(lambda event, _: event[1])
+            >>> views = env.from_collection([("a", 100), ("a", 200), ("b", 250)])
+            >>> clicks = env.from_collection([("a", 300)])
+            >>> counts = (
+            ...     views.assign_timestamps_and_watermarks(strategy)
+            ...     .co_group(clicks.assign_timestamps_and_watermarks(strategy))
+            ...     .where(lambda view: view[0])
+            ...     .equal_to(lambda click: click[0])
+            ...     .window(TumblingEventTimeWindows.of(Time.seconds(1)))
+            ...     .apply(lambda left, right: [(len(left), len(right))])
+            ... )
+            >>> sorted(counts.execute_and_collect())
+            [(1, 0), (2, 1)]
         """
         from flowyarn.datastream.joined_streams import CoGroupedStreams
 
         return CoGroupedStreams(self, _checked_stream(other))
 
     def get_side_output(self, output_tag: OutputTag) -> DataStream:
-        """What this step's function emitted under a tag."""
+        """Return the stream of records that this operator emits to a side output.
+
+        Args:
+            output_tag: The tag that identifies the side output.
+
+        Raises:
+            ArgumentTypeError: If `output_tag` is not an `OutputTag`.
+            ProgramError: If this stream is a partitioning, a union or a side output.
+        """
         if not isinstance(output_tag, OutputTag):
             raise ArgumentTypeError(f"get_side_output takes an OutputTag, not {output_tag!r}")
         return DataStream(
@@ -329,13 +622,29 @@ class DataStream(StreamSettings, Generic[T]):
         *more: int | str,
         key_type_info: TypeInformation | None = None,
     ) -> KeyedStream[T]:
-        """Bring records of one key together: what follows sees one key's records in one place.
+        """Partition the stream by key, so that records with the same key reach the same subtask.
 
         Args:
-            key_selector: a callable or KeySelector, a field's position or name, or a list of them.
-            key_type: the type of the key; after a field also the next field.
-            more: further fields.
-            key_type_info: the name that `key_type` had in PyFlink 1.12.
+            key_selector: A callable or `KeySelector` that extracts the key, a field position or
+                name, or a list of field positions or names.
+            key_type: The type of the key. If `key_selector` is a field, this can instead be the
+                position or name of a second key field.
+            *more: The positions or names of additional key fields.
+            key_type_info: An alias for `key_type`, for compatibility with PyFlink 1.12.
+
+        Returns:
+            The keyed stream.
+
+        Raises:
+            ArgumentTypeError: If `key_selector` or the key type is invalid.
+            ProgramError: If a `KeySelector` overrides `open`, which would never be called.
+
+        Example:
+            >>> sales = env.from_collection([("a", 1), ("b", 5), ("a", 2)])
+            >>> by_item = sales.key_by(lambda sale: sale[0])
+            >>> totals = by_item.reduce(lambda x, y: (x[0], x[1] + y[1]))
+            >>> sorted(totals.execute_and_collect())
+            [('a', 1), ('a', 3), ('b', 5)]
         """
         from flowyarn.datastream.keyed_stream import KeyedStream
 
@@ -350,7 +659,26 @@ class DataStream(StreamSettings, Generic[T]):
         partitioner: Callable[..., Any] | Partitioner,
         key_selector: Callable[..., Any] | KeySelector | int | str,
     ) -> DataStream:
-        """Send each record where `partitioner(key, number of partitions)` says."""
+        """Partition the stream with a user-defined partitioner.
+
+        Args:
+            partitioner: A `Partitioner` or a callable that takes the key and the number of
+                partitions and returns the index of the target partition.
+            key_selector: A callable or `KeySelector` that extracts the key, or a field position or
+                name.
+
+        Returns:
+            The partitioned stream, which is not keyed.
+
+        Raises:
+            ArgumentTypeError: If `partitioner` or `key_selector` has an unsupported type.
+
+        Example:
+            >>> numbers = env.from_collection([1, 2, 3])
+            >>> routed = numbers.partition_custom(lambda key, n: key % n, lambda x: x)
+            >>> sorted(routed.execute_and_collect())
+            [1, 2, 3]
+        """
         if isinstance(partitioner, Partitioner):
             partition: Any = partitioner.partition
         elif callable(partitioner):
@@ -363,23 +691,73 @@ class DataStream(StreamSettings, Generic[T]):
         return self._partition(PartitionerKind.CUSTOM, key_spec(key_selector), partition)
 
     def shuffle(self) -> DataStream:
-        """Send each record to any instance of the next step, at random."""
+        """Send each record to a random subtask of the next operator.
+
+        Returns:
+            The partitioned stream.
+
+        Example:
+            >>> numbers = env.from_collection([1, 2, 3])
+            >>> doubled = numbers.shuffle().map(lambda n: n * 2).set_parallelism(2)
+            >>> sorted(doubled.execute_and_collect())
+            [2, 4, 6]
+        """
         return self._partition(PartitionerKind.SHUFFLE)
 
     def rebalance(self) -> DataStream:
-        """Deal records out over the next step's instances, in turn."""
+        """Distribute records round-robin across all subtasks of the next operator.
+
+        Returns:
+            The partitioned stream.
+
+        Example:
+            >>> numbers = env.from_collection([1, 2, 3])
+            >>> doubled = numbers.rebalance().map(lambda n: n * 2).set_parallelism(2)
+            >>> sorted(doubled.execute_and_collect())
+            [2, 4, 6]
+        """
         return self._partition(PartitionerKind.REBALANCE)
 
     def rescale(self) -> DataStream:
-        """Deal records out in turn, over a part of the next step's instances only."""
+        """Distribute each subtask's records round-robin across a subset of downstream subtasks.
+
+        Returns:
+            The partitioned stream.
+
+        Example:
+            >>> numbers = env.from_collection([1, 2, 3])
+            >>> doubled = numbers.rescale().map(lambda n: n * 2).set_parallelism(2)
+            >>> sorted(doubled.execute_and_collect())
+            [2, 4, 6]
+        """
         return self._partition(PartitionerKind.RESCALE)
 
     def forward(self) -> DataStream:
-        """Send records to the next step's instance of the same number."""
+        """Send each subtask's records to the downstream subtask with the same index.
+
+        Both operators must have the same parallelism.
+
+        Returns:
+            The partitioned stream.
+
+        Example:
+            >>> numbers = env.from_collection([1, 2, 3])
+            >>> list(numbers.forward().map(lambda n: n * 2).execute_and_collect())
+            [2, 4, 6]
+        """
         return self._partition(PartitionerKind.FORWARD)
 
     def global_(self) -> DataStream:
-        """Send every record to the first instance of the next step."""
+        """Send all records to the first subtask of the next operator.
+
+        Returns:
+            The partitioned stream.
+
+        Example:
+            >>> numbers = env.from_collection([1, 2, 3])
+            >>> list(numbers.global_().map(lambda n: n * 2).execute_and_collect())
+            [2, 4, 6]
+        """
         return self._partition(PartitionerKind.GLOBAL)
 
     @overload
@@ -397,10 +775,27 @@ class DataStream(StreamSettings, Generic[T]):
         broadcast_state_descriptor: MapStateDescriptor | None = None,
         *other_broadcast_state_descriptors: MapStateDescriptor,
     ) -> DataStream | BroadcastStream:
-        """Send every record to all instances of the next step.
+        """Send every record to all subtasks of the next operator.
 
-        With descriptors: as a BroadcastStream, to be connected with another stream whose function
-        keeps these records in broadcast state.
+        To store the records in broadcast state, pass state descriptors and `connect` another stream
+        with the result.
+
+        Args:
+            broadcast_state_descriptor: The descriptor of the broadcast state, or `None` to
+                broadcast without state.
+            *other_broadcast_state_descriptors: The descriptors of additional broadcast states.
+
+        Returns:
+            A `BroadcastStream` if a descriptor is passed, otherwise a `DataStream`.
+
+        Raises:
+            ArgumentTypeError: If a descriptor is not a `MapStateDescriptor`.
+
+        Example:
+            >>> numbers = env.from_collection([1, 2])
+            >>> copies = numbers.broadcast().map(lambda n: n * 10).set_parallelism(2)
+            >>> sorted(copies.execute_and_collect())
+            [10, 10, 20, 20]
         """
         stream = self._partition(PartitionerKind.BROADCAST)
         if broadcast_state_descriptor is None:
@@ -420,27 +815,99 @@ class DataStream(StreamSettings, Generic[T]):
     # ------------------------------------------------------------------- windows
 
     def window_all(self, window_assigner: WindowAssigner[Any, Any]) -> AllWindowedStream:
-        """Windows over the whole stream, handled by one instance."""
+        """Group all records into non-keyed windows, which a single subtask evaluates.
+
+        Args:
+            window_assigner: The assigner that maps each record to its windows.
+
+        Returns:
+            The windowed stream.
+
+        Example:
+            >>> from flowyarn.datastream.window import CountTumblingWindowAssigner
+            >>> numbers = env.from_collection([1, 2, 3, 4])
+            >>> windows = numbers.window_all(CountTumblingWindowAssigner.of(2))
+            >>> list(windows.reduce(lambda a, b: a + b).execute_and_collect())
+            [3, 7]
+        """
         from flowyarn.datastream.windowed_stream import AllWindowedStream
 
         return AllWindowedStream(self, window_assigner)
 
     def time_window_all(self, size: Any, slide: Any = None) -> AllWindowedStream:
-        """Tumbling windows of a length, or sliding ones, over the whole stream (event time)."""
+        """Group all records into non-keyed tumbling or sliding time windows.
+
+        The windows use event time unless the environment's time characteristic is
+        `TimeCharacteristic.ProcessingTime`.
+
+        Args:
+            size: The window length, as a `Time`, `Duration`, `timedelta` or number of milliseconds.
+            slide: The interval between window starts, in the same forms as `size`, or `None` for
+                tumbling windows.
+
+        Returns:
+            The windowed stream.
+
+        Raises:
+            ArgumentTypeError: If `size` or `slide` is not a duration.
+
+        Example:
+            >>> from flowyarn.common import Time, WatermarkStrategy
+            >>> strategy = WatermarkStrategy.for_monotonous_timestamps()
+            >>> strategy = strategy.with_timestamp_assigner(lambda millis, _: millis)
+            >>> times = env.from_collection([100, 900, 1500])
+            >>> times = times.assign_timestamps_and_watermarks(strategy)
+            >>> windows = times.time_window_all(Time.seconds(1))
+            >>> list(windows.reduce(lambda a, b: max(a, b)).execute_and_collect())
+            [900, 1500]
+        """
         from flowyarn.datastream.windowed_stream import time_window_assigner
 
         return self.window_all(time_window_assigner(self._env, size, slide))
 
     def count_window_all(self, size: int, slide: int = 0) -> AllWindowedStream:
-        """Windows of so many records, over the whole stream; see `KeyedStream.count_window`."""
+        """Group all records into non-keyed tumbling or sliding count windows.
+
+        See `KeyedStream.count_window` for the keyed equivalent.
+
+        Args:
+            size: The number of records in a window.
+            slide: The number of records between window evaluations, or 0 for tumbling windows.
+
+        Returns:
+            The windowed stream.
+
+        Example:
+            >>> windows = env.from_collection([1, 2, 3, 4]).count_window_all(2)
+            >>> list(windows.reduce(lambda a, b: a + b).execute_and_collect())
+            [3, 7]
+        """
         from flowyarn.datastream.windowed_stream import count_window
 
         return count_window(self.window_all, size, slide)
 
-    # ------------------------------------------------------------------- ends
+    # --------------------------------------------------------------------------------------- sinks
 
     def add_sink(self, sink_func: SinkFunction | Callable[[Any], Any] | Sink) -> DataStreamSink:
-        """End the stream in a SinkFunction, a callable that takes a record, or a Sink."""
+        """Write the stream to a sink function.
+
+        Args:
+            sink_func: A `SinkFunction`, or a callable that takes a record. A `Sink` is also
+                accepted and is passed to `sink_to`.
+
+        Returns:
+            A `DataStreamSink` for configuring the sink operator.
+
+        Raises:
+            ArgumentTypeError: If `sink_func` is not a `SinkFunction`, a callable or a `Sink`.
+
+        Example:
+            >>> import logging
+            >>> def log_record(record):
+            ...     logging.getLogger("orders").debug("received %s", record)
+            >>> sink = env.from_collection([1, 2, 3]).add_sink(log_record)
+            >>> result = env.execute()
+        """
         from flowyarn.io.base import Sink
 
         if isinstance(sink_func, Sink):
@@ -449,7 +916,22 @@ class DataStream(StreamSettings, Generic[T]):
         return self._sink("Unnamed", specs.LegacySinkSpec(function=sink_func))
 
     def sink_to(self, sink: Sink) -> DataStreamSink:
-        """End the stream in a Sink."""
+        """Write the stream to a `Sink`.
+
+        Args:
+            sink: The sink that receives the records.
+
+        Returns:
+            A `DataStreamSink` for configuring the sink operator.
+
+        Raises:
+            ArgumentTypeError: If `sink` is not a `Sink`. Use `add_sink` for a `SinkFunction`.
+
+        Example:
+            >>> from flowyarn.io.discard import DiscardingSink
+            >>> sink = env.from_collection([1, 2, 3]).sink_to(DiscardingSink())
+            >>> result = env.execute()
+        """
         from flowyarn.io.base import Sink
         from flowyarn.io.discard import DiscardingSink
 
@@ -465,20 +947,67 @@ class DataStream(StreamSettings, Generic[T]):
         return self._sink("Writer", specs.SinkSpec(sink=sink))
 
     def print(self, sink_identifier: str | None = None) -> DataStreamSink:
-        """Write each record to standard output, as `N> record` where N is the instance."""
+        """Write each record to the standard output of the process that runs the sink.
+
+        If the parallelism is greater than 1, each line has the form `N> record`, where `N` is the
+        subtask number, starting at 1.
+
+        Args:
+            sink_identifier: An optional label for each line. The prefix becomes `label> `, or
+                `label:N> ` if the parallelism is greater than 1.
+
+        Returns:
+            A `DataStreamSink` for configuring the sink operator.
+
+        Example:
+            >>> sink = env.from_collection([1, 2]).print("numbers")
+            >>> result = env.execute()
+            numbers> 1
+            numbers> 2
+        """
         spec = specs.PrintSpec(sink_identifier=sink_identifier or "")
         return self._sink("Print to Std. Out", spec)
 
     def print_to_err(self, sink_identifier: str | None = None) -> DataStreamSink:
-        """Write each record to standard error, as `N> record` where N is the instance."""
+        """Write each record to the standard error of the process that runs the sink.
+
+        Lines have the same format as in `print`.
+
+        Args:
+            sink_identifier: An optional label that is added to the prefix of each line.
+
+        Returns:
+            A `DataStreamSink` for configuring the sink operator.
+
+        Example:
+            >>> sink = env.from_collection(["disk full"]).print_to_err("alerts")
+            >>> result = env.execute()  # writes "alerts> disk full" to standard error
+        """
         spec = specs.PrintSpec(sink_identifier=sink_identifier or "", to_error=True)
         return self._sink("Print to Std. Err", spec)
 
     def write_as_text(self, path: str, overwrite: bool = False) -> DataStreamSink:
-        """Write each record's text as a line.
+        """Write each record to a text file as one line.
 
-        One instance writes the file `path`, several write files 1, 2 ... in a directory of that
-        name.
+        With parallelism 1, `path` is a file. With a higher parallelism, `path` is a directory with
+        one file per subtask, named `1`, `2` and so on.
+
+        Args:
+            path: The output file or directory.
+            overwrite: Whether to replace existing output. If false, the job fails when an output
+                file already exists.
+
+        Returns:
+            A `DataStreamSink` for configuring the sink operator.
+
+        Example:
+            >>> import pathlib, tempfile
+            >>> with tempfile.TemporaryDirectory() as directory:
+            ...     path = pathlib.Path(directory, "words.txt")
+            ...     sink = env.from_collection(["a", "b"]).write_as_text(str(path))
+            ...     result = env.execute()
+            ...     path.read_text().splitlines()
+            ['a', 'b']
         """
         from flowyarn.io.text_sinks import TextFileSink
 
@@ -491,7 +1020,31 @@ class DataStream(StreamSettings, Generic[T]):
         row_delimiter: str = "\n",
         field_delimiter: str = ",",
     ) -> DataStreamSink:
-        """Write each tuple or Row as a line of fields."""
+        """Write each tuple or `Row` to a file as one line of delimited fields.
+
+        Fields are never quoted, and `None` is written as an empty field. The file layout is the
+        same as in `write_as_text`.
+
+        Args:
+            path: The output file, or the output directory if the parallelism is greater than 1.
+            overwrite: Whether to replace existing output. If false, the job fails when an output
+                file already exists.
+            row_delimiter: The string that ends each row.
+            field_delimiter: The string that separates fields.
+
+        Returns:
+            A `DataStreamSink` for configuring the sink operator.
+
+        Example:
+            >>> import pathlib, tempfile
+            >>> counts = env.from_collection([("a", 1), ("b", 2)])
+            >>> with tempfile.TemporaryDirectory() as directory:
+            ...     path = pathlib.Path(directory, "counts.csv")
+            ...     sink = counts.write_as_csv(str(path))
+            ...     result = env.execute()
+            ...     path.read_text().splitlines()
+            ['a,1', 'b,2']
+        """
         from flowyarn.io.text_sinks import CsvFileSink
 
         sink = CsvFileSink(path, overwrite, row_delimiter, field_delimiter)
@@ -511,26 +1064,63 @@ class DataStream(StreamSettings, Generic[T]):
     def execute_and_collect(
         self, job_execution_name: str | None = None, limit: int | None = None
     ) -> CloseableIterator | list[Any]:
-        """Run the job and hand its records back: as they come, or the first `limit` as a list.
+        """Execute the job and return this stream's records to the client.
 
-        Without a limit, close the iterator (or use it in a `with`): that cancels the job.
+        Args:
+            job_execution_name: The job name. Defaults to "DataStream Collect".
+            limit: The maximum number of records to collect before canceling the job, or `None` to
+                iterate over all records.
+
+        Returns:
+            A list of the first `limit` records if `limit` is set. Otherwise, a `CloseableIterator`
+            that yields records as they arrive. Close the iterator, or use it in a `with` statement,
+            to cancel the job if it is still running.
+
+        Raises:
+            ArgumentValueError: If `limit` is less than 1.
+            JobFailedError: If the job fails. Without `limit`, this is raised during iteration.
+
+        Example:
+            >>> with env.from_collection([1, 2, 3]).execute_and_collect() as records:
+            ...     list(records)
+            [1, 2, 3]
+            >>> env.from_collection([1, 2, 3]).execute_and_collect(limit=2)
+            [1, 2]
         """
         from flowyarn.datastream.closeable_iterator import execute_and_collect
 
         return execute_and_collect(self._collected(), job_execution_name, limit)
 
     def _collected(self) -> DataStream:
-        """The stream whose records `execute_and_collect` gives."""
+        """Return the stream that `execute_and_collect` reads from."""
         return self._plain()
 
     def cache(self) -> CachedDataStream:
-        """Keep the records of this stream for later jobs of the same environment (bounded ones)."""
+        """Raise an error, because caching a stream is not supported.
+
+        In Flink, this method caches a bounded stream for later jobs of the same environment. In
+        flowyarn, write the records to files and read them in the later job instead.
+
+        Returns:
+            Never returns normally.
+
+        Raises:
+            ProgramError: Always.
+
+        Example:
+            >>> from flowyarn.errors import ProgramError
+            >>> try:
+            ...     env.from_collection([1, 2, 3]).cache()
+            ... except ProgramError:
+            ...     print("not supported")
+            not supported
+        """
         raise ProgramError(
             "cache() is not supported: nothing keeps a stream's records between two jobs",
             hint="write them once (write_as_text, FileSink) and read them in the later job",
         )
 
-    # ------------------------------------------------------------------- inside
+    # ----------------------------------------------------------------------------------- internals
 
     def _operator(
         self,
@@ -539,7 +1129,7 @@ class DataStream(StreamSettings, Generic[T]):
         output: OutputType = UNKNOWN,
         **more: Any,
     ) -> DataStream:
-        """A step that takes this stream's records."""
+        """Add an operator that reads this stream, and return its output stream."""
         check_functions(spec)
         step = OperatorTransformation(
             name=name,
@@ -555,7 +1145,7 @@ class DataStream(StreamSettings, Generic[T]):
     def _with_second(
         self, second: DataStream, name: str, spec: specs.OperatorSpec, output: OutputType
     ) -> DataStream:
-        """A step that takes the records of this stream and of another, keyed or not."""
+        """Add a two-input operator that reads this stream and `second`, keyed or not."""
         check_functions(spec)
         step = OperatorTransformation(
             name=name,
@@ -585,7 +1175,7 @@ class DataStream(StreamSettings, Generic[T]):
         return DataStream(self._env, partition)
 
     def _plain(self) -> DataStream:
-        """The stream without its key."""
+        """Return this stream as a non-keyed stream."""
         return self
 
     def _same_type(self) -> OutputType:
@@ -593,18 +1183,23 @@ class DataStream(StreamSettings, Generic[T]):
 
 
 class DataStreamSource(DataStream[T]):
-    """The stream that a source makes."""
+    """The output stream of a source."""
 
 
 class CachedDataStream(DataStream):
-    """A stream whose records are kept for later jobs (see `DataStream.cache`)."""
+    """A cached stream, defined only for API compatibility (see `DataStream.cache`)."""
 
     def invalidate(self) -> None:
-        """Forget the kept records."""
+        """Do nothing, because caching is not supported. In Flink, this drops the cached records."""
 
 
 class DataStreamSink(StreamSettings):
-    """The end of a stream; it can be named and placed."""
+    """A handle for configuring a sink operator, such as its name and parallelism.
+
+    Args:
+        env: The environment that the sink belongs to.
+        transformation: The transformation that represents the sink.
+    """
 
     def __init__(self, env: StreamExecutionEnvironment, transformation: Transformation) -> None:
         self._env = env
@@ -612,10 +1207,10 @@ class DataStreamSink(StreamSettings):
 
 
 def _checked_stream(other: Any) -> DataStream:
-    """The second stream of a join.
+    """Return `other`, the second input of a join or co-group, after checking its type.
 
     Raises:
-        ArgumentTypeError: it is none.
+        ArgumentTypeError: If `other` is not a `DataStream`.
     """
     if not isinstance(other, DataStream):
         raise ArgumentTypeError(f"a stream is joined with a stream, not with {other!r}")

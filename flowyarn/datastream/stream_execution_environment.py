@@ -1,4 +1,4 @@
-"""StreamExecutionEnvironment: where a program begins and where its job is started."""
+"""`StreamExecutionEnvironment`, the entry point for building and executing DataStream jobs."""
 
 from __future__ import annotations
 
@@ -38,23 +38,29 @@ if not TYPE_CHECKING:
 
 log = logging.getLogger(__name__)
 
-#: The name of jobs to which the program gives none, as in Flink.
+#: The job name used if the program does not set a name, as in Flink.
 DEFAULT_JOB_NAME = "Flink Streaming Job"
 
 _default_local_parallelism: int | None = None
 
 
 class StreamExecutionEnvironment(EnvironmentSettings, EnvironmentSources):
-    """Makes streams of sources, collects what is said of them, and executes it as a job.
+    """The context in which a DataStream program creates sources and executes jobs.
 
-    Get one with `get_execution_environment()`: it runs the job embedded in a program that is
-    started by itself, and on the cluster when `flow run` started the program.
+    The environment records the transformations applied to its streams and executes them as a job.
+    Create it with `get_execution_environment()`. Jobs run embedded if the program was started
+    directly, and on the cluster if it was started with `flow run`.
+
+    Args:
+        configuration: The configuration options for the environment and its jobs.
+        context: The settings from the client that started the program. Defaults to an empty
+            context.
     """
 
     def __init__(self, configuration: Configuration, context: ContextEnvironment | None = None):
         super().__init__(configuration)
         self._context = context or ContextEnvironment()
-        #: Options of the command line; warnings about them have been given already.
+        #: Command-line options. Warnings about them have already been logged.
         self._client_options: dict[str, str] = {}
         self._warnings: set[str] = set()
         self._steps: list[Transformation] = []
@@ -65,16 +71,16 @@ class StreamExecutionEnvironment(EnvironmentSettings, EnvironmentSources):
         if self._context.python_executable:
             self.set_python_executable(self._context.python_executable)
 
-    # ------------------------------------------------------------------- making one
+    # ----------------------------------------------------------------------------- factory methods
 
     @staticmethod
     def get_execution_environment(
         configuration: Configuration | None = None,
     ) -> StreamExecutionEnvironment:
-        """The environment that the program is meant to run in, by context.
+        """Return a new environment that matches how the program was started.
 
         Args:
-            configuration: options of the program's own, above the client's and the file's.
+            configuration: Options that override the client's options and the configuration file.
         """
         context = get_context()
         merged = _client_configuration(context)
@@ -86,11 +92,12 @@ class StreamExecutionEnvironment(EnvironmentSettings, EnvironmentSources):
     def create_local_environment(
         parallelism: int | None = None, configuration: Configuration | None = None
     ) -> StreamExecutionEnvironment:
-        """An environment that runs jobs inside this process, whoever started the program.
+        """Return a new environment that runs jobs in this process, however it was started.
 
         Args:
-            parallelism: of steps that say nothing; None: as configured, else 1.
-            configuration: options of the program's own.
+            parallelism: The default parallelism of operators. If `None`, `parallelism.default` is
+                used if it is configured, and otherwise the default local parallelism (initially 1).
+            configuration: Options that override the configuration file.
         """
         merged = _client_configuration(ContextEnvironment())
         merged.set_string("execution.target", "local")
@@ -109,15 +116,16 @@ class StreamExecutionEnvironment(EnvironmentSettings, EnvironmentSources):
         parallelism: int | None = None,
         configuration: Configuration | None = None,
     ) -> StreamExecutionEnvironment:
-        """An environment that runs jobs on a cluster.
+        """Return a new environment that submits jobs to a remote cluster.
 
         Args:
-            host: where its JobManager is.
-            port: of REST (8081) or of rpc (6123).
-            bundles: Python files, directories, zips or wheels that the tasks need; jars are warned
-                of.
-            parallelism: of steps that say nothing.
-            configuration: options of the program's own.
+            host: The host name of the JobManager.
+            port: The JobManager's REST port (usually 8081) or RPC port (usually 6123).
+            *bundles: Python files, directories, zip files or wheels that the tasks need. JAR files
+                cause a warning.
+            parallelism: The default parallelism of operators, or `None` to use the configured
+                value.
+            configuration: Options that override the configuration file.
         """
         merged = _client_configuration(ContextEnvironment())
         merged.set_string("execution.target", "remote")
@@ -133,24 +141,41 @@ class StreamExecutionEnvironment(EnvironmentSettings, EnvironmentSources):
 
     @staticmethod
     def get_default_local_parallelism() -> int:
-        """The parallelism of local environments where nothing says another."""
+        """Return the default parallelism of local environments, which is initially 1."""
         return _default_local_parallelism or 1
 
     @staticmethod
     def set_default_local_parallelism(parallelism: int) -> None:
-        """Set the parallelism of local environments made from now on."""
+        """Set the default parallelism for later calls to `create_local_environment`.
+
+        Args:
+            parallelism: The parallelism, at least 1.
+
+        Raises:
+            ArgumentTypeError: If `parallelism` is not an integer.
+            ArgumentValueError: If `parallelism` is less than 1.
+        """
         global _default_local_parallelism
         _default_local_parallelism = check_parallelism(parallelism)
 
-    # ------------------------------------------------------------------- executing
+    # ----------------------------------------------------------------------------------- execution
 
     def execute(self, job_name: str | None = None) -> JobExecutionResult:
-        """Run the job and wait for its end (detached: until it is accepted).
+        """Execute the job and wait for it to finish.
+
+        In detached mode, this method only waits until the job is accepted.
+
+        Args:
+            job_name: The job name. Defaults to `pipeline.name`, or to "Flink Streaming Job" if that
+                option is not set.
+
+        Returns:
+            The result of the job. In detached mode, the result contains only the job ID.
 
         Raises:
-            ProgramError: there is nothing to execute.
-            JobFailedError: the job failed; it carries the user's own traceback.
-            JobCancelledError: the job was cancelled.
+            ProgramError: If no operators are defined.
+            JobFailedError: If the job fails. The error includes the traceback from the user's code.
+            JobCancelledError: If the job is canceled.
         """
         from flowyarn.common.job_execution_result import JobExecutionResult
 
@@ -162,37 +187,49 @@ class StreamExecutionEnvironment(EnvironmentSettings, EnvironmentSources):
         return result
 
     def execute_async(self, job_name: str | None = DEFAULT_JOB_NAME) -> JobClient:
-        """Start the job and return a client for it.
+        """Submit the job without waiting for it to finish.
 
-        An embedded job ends with its process: a program that is started by itself waits for it with
-        `client.get_job_execution_result().result()`. (`flow run` does so for the program.)
+        An embedded job stops when its process exits. A program that is started directly must
+        therefore wait with `client.get_job_execution_result().result()`. `flow run` waits
+        automatically.
+
+        Args:
+            job_name: The job name. If `None`, `pipeline.name` is used if it is set.
+
+        Returns:
+            A `JobClient` for the submitted job.
 
         Raises:
-            ProgramError: there is nothing to execute.
+            ProgramError: If no operators are defined.
         """
         return self._submit(job_name, attached=False)
 
     def get_execution_plan(self) -> str:
-        """The job's plan as JSON, as Flink writes it. Nothing is executed or forgotten.
+        """Return the job's execution plan as a JSON string in Flink's format.
+
+        The job is not executed, and the recorded transformations are retained.
 
         Raises:
-            ProgramError: there is nothing to execute.
+            ProgramError: If no operators are defined.
         """
         return self._executor().plan(self._pipeline(None))
 
     def close(self) -> None:
-        """Forget the steps that were recorded."""
+        """Discard all recorded transformations."""
         self._steps.clear()
 
-    # ------------------------------------------------------------------- inside
+    # ----------------------------------------------------------------------------------- internals
 
     @cached_property
     def _j_stream_execution_environment(self) -> JavaNames:
-        """What programs reach for that want more than PyFlink has."""
+        """A substitute for PyFlink's Java environment, for programs that access it directly."""
         return JavaNames(self)
 
     def _waits(self) -> bool:
-        """Whether `execute()` waits for the job's end: for an embedded one always."""
+        """Return whether `execute()` waits for the job to finish.
+
+        Embedded jobs ignore the `ATTACHED` option.
+        """
         is_embedded = self._configuration.get_string("execution.target", "local") == "local"
         if is_embedded or not self._configuration.contains_key(ATTACHED.key):
             return self._context.attached
@@ -208,8 +245,8 @@ class StreamExecutionEnvironment(EnvironmentSettings, EnvironmentSources):
                     "no stream of this job ends in a sink (print(), sink_to() ...): "
                     "what its last functions give is dropped"
                 )
-            # The recorded steps are dropped even when the submission fails, as in Flink: another
-            # `execute()` begins anew.
+            # As in Flink, clear the transformations even if the submission fails, so that the next
+            # `execute()` starts with an empty job.
             self._steps.clear()
             client = self._executor().submit(pipeline, attached=attached)
         except FlowyarnError as error:
@@ -250,7 +287,9 @@ class StreamExecutionEnvironment(EnvironmentSettings, EnvironmentSources):
         )
 
     def _add(self, step: OperatorTransformation) -> None:
-        """Take a step into the next job. Sources come in by the steps that read them."""
+        """Add an operator to the next job. Sources are included through the operators that read
+        them.
+        """
         self._steps.append(step)
 
     def _steps_made(self) -> list[Transformation]:
@@ -260,7 +299,7 @@ class StreamExecutionEnvironment(EnvironmentSettings, EnvironmentSources):
 _INCREMENTAL = "execution.checkpointing.incremental"
 
 _ONE_PLAN = "a query has one plan, and its operators nothing to tune"
-#: Prefixes of options for Flink's operators of queries that have no influence on results.
+#: Prefixes of Flink's tuning options for table operators. They do not affect query results.
 _PLANNERS = (
     "async-lookup.",
     "disabled-operators",
@@ -277,14 +316,14 @@ _PLANNERS = (
     "window-agg.buffer-size-limit",
 )
 
-#: Settings of features that are missing or not needed here: a warning says so, and they are
-#: ignored.
+#: Maps option prefixes of missing or unnecessary features to the reason for ignoring them. The
+#: reason is logged as a warning.
 _NOT_YET = {
     "execution.checkpointing.": "checkpoints have no such options yet",
     "state.backend.type": "state lives in memory (hashmap)",
     "state.": "state backends have no such options here",
     "table.optimizer.": _ONE_PLAN,
-    **dict.fromkeys([f"table.exec.{one}" for one in _PLANNERS], _ONE_PLAN),
+    **dict.fromkeys([f"table.exec.{prefix}" for prefix in _PLANNERS], _ONE_PLAN),
     "table.generated-code.": _ONE_PLAN,
     "table.dynamic-table-options.enabled": "OPTIONS behind a table are always understood",
     "sql-client.": "rows are printed as they come",
@@ -295,49 +334,58 @@ _NOT_YET = {
 def effective_options(
     configuration: Configuration, client_options: Mapping[str, str]
 ) -> tuple[dict[str, str], list[str]]:
-    """The options that go with a job, without those that would do nothing, and what to warn of.
+    """Return the options to submit with a job, and the warnings to log.
+
+    Options that would have no effect are removed.
 
     Args:
-        configuration: of the environment.
-        client_options: those in it that were checked, and warned of, before the program began.
+        configuration: The environment's configuration.
+        client_options: The options that were already validated before the program started. Their
+            warnings are not repeated.
 
     Raises:
-        ConfigurationError: an option is wrong or not supported.
+        ConfigurationError: If an option is invalid or not supported.
     """
     from flowyarn.config.check import check
 
     options = configuration.to_dict()
     options.pop(TIME_CHARACTERISTIC, None)
-    left_out: dict[str, list[str]] = {}
+    ignored_by_reason: dict[str, list[str]] = {}
     for key, value in list(options.items()):
         reason = left_out_because(key, value)
         if reason is None:
             continue
-        left_out.setdefault(reason, []).append(f"{key}: {value}")
+        ignored_by_reason.setdefault(reason, []).append(f"{key}: {value}")
         del options[key]
-    own = {key: value for key, value in options.items() if client_options.get(key) != value}
-    checked, warnings = check(own, "the program's configuration")
-    without = [
+    program_options = {
+        key: value for key, value in options.items() if client_options.get(key) != value
+    }
+    checked, warnings = check(program_options, "the program's configuration")
+    ignored_warnings = [
         f"{reason}; the job runs without {', '.join(sorted(keys))}"
-        for reason, keys in left_out.items()
+        for reason, keys in ignored_by_reason.items()
     ]
-    kept = {key: value for key, value in options.items() if key not in own}
-    both = kept | checked
+    validated_earlier = {key: value for key, value in options.items() if key not in program_options}
+    merged = validated_earlier | checked
     if (
-        both.get(_INCREMENTAL, "").lower() == "true"
-        and both.get("state.backend.type", "hashmap") == "hashmap"
+        merged.get(_INCREMENTAL, "").lower() == "true"
+        and merged.get("state.backend.type", "hashmap") == "hashmap"
     ):
-        without.append(f"{_INCREMENTAL} is for the state backend rocksdb: hashmap writes all state")
-    return both, without + warnings
+        ignored_warnings.append(
+            f"{_INCREMENTAL} is for the state backend rocksdb: hashmap writes all state"
+        )
+    return merged, ignored_warnings + warnings
 
 
 def left_out_because(key: str, value: str) -> str | None:
-    """Why a program's job runs without an option that it sets; None: it needs it."""
+    """Return the reason why a program's option is ignored, or `None` if it is not ignored."""
     from flowyarn.config.check import find
 
     option = find(key)
     name = option.key if option else key
-    reason = next((why for begin, why in _NOT_YET.items() if name.startswith(begin)), None)
+    reason = next(
+        (message for prefix, message in _NOT_YET.items() if name.startswith(prefix)), None
+    )
     return None if option and _may_be(option, value) else reason
 
 
@@ -351,9 +399,9 @@ def _may_be(option: ConfigOption[Any], value: str) -> bool:
 
 
 def leaves(steps: list[Transformation]) -> list[Transformation]:
-    """Those of `steps` that none of the others reads, in the order in which they were made."""
-    read = {one.id for step in walk(list(steps)) for one in step.inputs}
-    return [step for step in steps if step.id not in read]
+    """Return the transformations in `steps` that have no consumer, in creation order."""
+    consumed_ids = {upstream.id for step in walk(list(steps)) for upstream in step.inputs}
+    return [step for step in steps if step.id not in consumed_ids]
 
 
 def _environment(
@@ -361,7 +409,7 @@ def _environment(
     own: Configuration | None,
     context: ContextEnvironment | None = None,
 ) -> StreamExecutionEnvironment:
-    """An environment with the client's options, and the program's own above them."""
+    """Create an environment from the client's options, overridden by the program's options."""
     options = client.to_dict()
     if own is not None:
         client.add_all(own)
@@ -371,8 +419,8 @@ def _environment(
 
 
 def _client_configuration(context: ContextEnvironment) -> Configuration:
-    """What stands below the program: the file's options, and the client's over them."""
-    # From here on, uncaught errors of ours are shown as a message, not as a traceback.
+    """Return the options from the configuration file, overridden by the client's options."""
+    # From now on, print uncaught flowyarn errors as a message instead of a traceback.
     show_errors_of_ours()
     if context.configuration_complete:
         merged = Configuration()

@@ -1,4 +1,4 @@
-"""What can be said about a step after it was made: its name, its place, its parallelism."""
+"""Operator settings such as name, UID, parallelism, chaining and slot sharing group."""
 
 from __future__ import annotations
 
@@ -20,17 +20,18 @@ if TYPE_CHECKING:
 
 log = logging.getLogger(__name__)
 
-#: The largest number of key groups, as in Flink: their ids have 16 bits.
+#: The maximum number of key groups. As in Flink, key group IDs have 16 bits.
 MAX_PARALLELISM_BOUND = 1 << 15
 
 _UID_HASH = re.compile(r"[0-9A-Fa-f]{32}")
 
 
 def check_parallelism(parallelism: int) -> int:
-    """The value itself, where it is a possible parallelism.
+    """Validate and return a parallelism.
 
     Raises:
-        ArgumentTypeError, ArgumentValueError: it is not.
+        ArgumentTypeError: If `parallelism` is not an integer.
+        ArgumentValueError: If `parallelism` is less than 1.
     """
     if not isinstance(parallelism, int) or isinstance(parallelism, bool):
         raise ArgumentTypeError(f"parallelism must be an int, not {parallelism!r}")
@@ -40,10 +41,11 @@ def check_parallelism(parallelism: int) -> int:
 
 
 def check_max_parallelism(max_parallelism: int) -> int:
-    """The value itself, where it is a possible max parallelism.
+    """Validate and return a maximum parallelism.
 
     Raises:
-        ArgumentTypeError, ArgumentValueError: it is not.
+        ArgumentTypeError: If `max_parallelism` is not an integer.
+        ArgumentValueError: If `max_parallelism` is not between 1 and `MAX_PARALLELISM_BOUND`.
     """
     if not isinstance(max_parallelism, int) or isinstance(max_parallelism, bool):
         raise ArgumentTypeError(f"max parallelism must be an int, not {max_parallelism!r}")
@@ -56,13 +58,15 @@ def check_max_parallelism(max_parallelism: int) -> int:
 
 
 class StreamSettings:
-    """The settings that a stream and a sink share. Each returns the stream itself."""
+    """Operator settings shared by streams and sinks. Each method returns `self` for chaining."""
 
     _env: StreamExecutionEnvironment
     _transformation: Transformation
 
     def _settable(self, what: str) -> OperatorTransformation:
-        """The step, where it is one that runs; a partitioning or union has nothing to set."""
+        """Return the operator to configure, or raise `ProgramError` if this stream is not an
+        operator.
+        """
         if not isinstance(self._transformation, OperatorTransformation):
             step_name = self._transformation.name.lower()
             raise ProgramError(
@@ -73,19 +77,43 @@ class StreamSettings:
         return self._transformation
 
     def name(self, name: str) -> Self:
-        """Name the step, for plans, metrics and logs."""
+        """Set the operator name that appears in execution plans, metrics and logs.
+
+        Args:
+            name: The operator name.
+
+        Raises:
+            ProgramError: If this stream is a partitioning, a union or a side output.
+        """
         self._settable("name").name = name
         return self
 
     def uid(self, uid: str) -> Self:
-        """Give the step an id that its state is found by, in later versions of the program."""
+        """Set a stable ID that maps saved state to this operator across program versions.
+
+        Args:
+            uid: The ID, a non-empty string.
+
+        Raises:
+            ArgumentTypeError: If `uid` is not a non-empty string.
+            ProgramError: If this stream is a partitioning, a union or a side output.
+        """
         if not isinstance(uid, str) or not uid:
             raise ArgumentTypeError(f"a uid is a text that is not empty, not {uid!r}")
         self._settable("uid").uid = uid
         return self
 
     def set_uid_hash(self, uid_hash: str) -> Self:
-        """Give the step the operator id itself: 32 hex digits, as found in logs or REST."""
+        """Set the operator ID directly instead of deriving it from a UID.
+
+        Args:
+            uid_hash: The operator ID as 32 hexadecimal digits, as it appears in the logs or the
+                REST API.
+
+        Raises:
+            ArgumentValueError: If `uid_hash` is not 32 hexadecimal digits.
+            ProgramError: If this stream is a partitioning, a union or a side output.
+        """
         if not _UID_HASH.fullmatch(uid_hash):
             raise ArgumentValueError(
                 f"a uid hash is 32 hex digits, not {uid_hash!r}",
@@ -95,7 +123,17 @@ class StreamSettings:
         return self
 
     def set_parallelism(self, parallelism: int) -> Self:
-        """Run the step in so many parallel instances, whatever the environment says."""
+        """Set the operator's parallelism, overriding the environment's default.
+
+        Args:
+            parallelism: The number of parallel subtasks, at least 1.
+
+        Raises:
+            ArgumentTypeError: If `parallelism` is not an integer.
+            ArgumentValueError: If `parallelism` is less than 1, or greater than 1 for a
+                non-parallel operator.
+            ProgramError: If this stream is a partitioning, a union or a side output.
+        """
         step = self._settable("parallelism")
         if step.fixed_parallelism and check_parallelism(parallelism) != 1:
             raise ArgumentValueError(
@@ -106,7 +144,17 @@ class StreamSettings:
         return self
 
     def set_max_parallelism(self, max_parallelism: int) -> Self:
-        """Set to how many instances the step can ever be rescaled: its number of key groups."""
+        """Set the operator's maximum parallelism, which is the upper limit for rescaling.
+
+        Args:
+            max_parallelism: The number of key groups, from 1 to 32768.
+
+        Raises:
+            ArgumentTypeError: If `max_parallelism` is not an integer.
+            ArgumentValueError: If `max_parallelism` is out of range, or greater than 1 for a
+                non-parallel operator.
+            ProgramError: If this stream is a partitioning, a union or a side output.
+        """
         step = self._settable("max parallelism")
         check_max_parallelism(max_parallelism)
         if step.fixed_parallelism and max_parallelism != 1:
@@ -118,17 +166,38 @@ class StreamSettings:
         return self
 
     def set_description(self, description: str) -> Self:
-        """Describe the step more fully than its name does."""
+        """Set a description of the operator that is more detailed than its name.
+
+        Args:
+            description: The description.
+
+        Raises:
+            ProgramError: If this stream is a partitioning, a union or a side output.
+        """
         self._settable("description").description = description
         return self
 
     def disable_chaining(self) -> Self:
-        """Never run the step in one task with its neighbours."""
+        """Prevent the operator from being chained to upstream or downstream operators.
+
+        Raises:
+            ProgramError: If this stream is a partitioning, a union or a side output.
+        """
         self._settable("chaining").chaining = ChainingStrategy.NEVER
         return self
 
     def slot_sharing_group(self, slot_sharing_group: str | SlotSharingGroup) -> Self:
-        """Let the step share slots only with steps of the same group."""
+        """Set the operator's slot sharing group.
+
+        Only operators in the same group can share a slot.
+
+        Args:
+            slot_sharing_group: The group name, or a `SlotSharingGroup`, which is also registered
+                with the environment.
+
+        Raises:
+            ProgramError: If this stream is a partitioning, a union or a side output.
+        """
         step = self._settable("slot sharing group")
         if isinstance(slot_sharing_group, SlotSharingGroup):
             self._env.register_slot_sharing_group(slot_sharing_group)

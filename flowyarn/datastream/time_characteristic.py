@@ -1,4 +1,4 @@
-"""By which time a job's windows and timers go, where nothing else says so."""
+"""The time characteristic, which selects a job's default notion of time."""
 
 from __future__ import annotations
 
@@ -8,7 +8,11 @@ __all__ = ["TimeCharacteristic"]
 
 
 class TimeCharacteristic(Enum):
-    """The time that `time_window` and its like use; other operators say it themselves."""
+    """The notion of time that `time_window` and similar methods use.
+
+    Other operators specify their time domain explicitly. `IngestionTime` is treated like
+    `EventTime`.
+    """
 
     ProcessingTime = 0
     IngestionTime = 1

@@ -1,4 +1,4 @@
-"""Which of the two times a timer belongs to."""
+"""The time domains of timers: event time and processing time."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ __all__ = ["TimeDomain"]
 
 
 class TimeDomain(Enum):
-    """Says whether a timer fired in event time or in processing time."""
+    """The time domain in which a timer fires, either event time or processing time."""
 
     EVENT_TIME = 0
     PROCESSING_TIME = 1

@@ -1,4 +1,4 @@
-"""Reading time and asking to be called at a later one."""
+"""The interface for reading the current time and registering timers."""
 
 from __future__ import annotations
 
@@ -8,38 +8,59 @@ __all__ = ["TimerService"]
 
 
 class TimerService(ABC):
-    """What a process function asks about time. All times are ms since the epoch.
+    """Access to the current time and to timers from a process function.
 
-    A timer belongs to the current key: there is at most one of a key and a time in each domain,
-    however often it is registered.
+    All timestamps are in milliseconds since the epoch. Timers are scoped to the current key. Each
+    time domain has at most one timer per key and timestamp, even if the timer is registered
+    repeatedly.
 
     Attributes:
-        over: time has ended, as in BATCH mode behind the last record of a key: the timers that are
-            there fire, and none that is set now. (PyFlink has no such attribute.)
+        over: Whether time has ended, for example after the last record of a key in BATCH mode.
+            Existing timers still fire, but newly registered timers do not. PyFlink does not have
+            this attribute.
     """
 
     over = False
 
     @abstractmethod
     def current_processing_time(self) -> int:
-        """What the processing-time clock says now."""
+        """Return the current processing time, in milliseconds since the epoch."""
 
     @abstractmethod
     def current_watermark(self) -> int:
-        """The event-time watermark; the smallest long while none has arrived."""
+        """Return the current event-time watermark, in milliseconds since the epoch.
+
+        Before the first watermark arrives, the value is the minimum 64-bit integer.
+        """
 
     @abstractmethod
     def register_processing_time_timer(self, timestamp: int) -> None:
-        """Ask for an `on_timer` call once processing time reaches `timestamp`."""
+        """Register a timer that calls `on_timer` when processing time reaches `timestamp`.
+
+        Args:
+            timestamp: The firing time, in milliseconds since the epoch.
+        """
 
     @abstractmethod
     def register_event_time_timer(self, timestamp: int) -> None:
-        """Ask for an `on_timer` call once the watermark reaches `timestamp`."""
+        """Register a timer that calls `on_timer` when the watermark reaches `timestamp`.
+
+        Args:
+            timestamp: The firing time, in milliseconds since the epoch.
+        """
 
     @abstractmethod
     def delete_processing_time_timer(self, timestamp: int) -> None:
-        """Take back a processing-time timer; nothing happens when there is none."""
+        """Delete a processing-time timer of the current key, if the timer exists.
+
+        Args:
+            timestamp: The timer's firing time, in milliseconds since the epoch.
+        """
 
     @abstractmethod
     def delete_event_time_timer(self, timestamp: int) -> None:
-        """Take back an event-time timer; nothing happens when there is none."""
+        """Delete an event-time timer of the current key, if the timer exists.
+
+        Args:
+            timestamp: The timer's firing time, in milliseconds since the epoch.
+        """

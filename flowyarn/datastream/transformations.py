@@ -1,11 +1,11 @@
-"""What a program has said, as a graph: one node a step, each pointing at its inputs.
+"""The transformation graph of a program, in which each node refers to its inputs.
 
-`DataStream` methods make transformations and nothing else; `flowyarn_engine.graph` turns them into
-a StreamGraph. A transformation says *what* is applied (its operator spec) and how the user wants
-it placed (parallelism, uid, chaining ...); None always means "not said".
+`DataStream` methods only create transformations, which `flowyarn_engine.graph` converts to a
+StreamGraph. A transformation holds an operator spec and the user's deployment settings, such as
+parallelism, uid and chaining. None always means that a setting is unspecified.
 
-Partitioning, union and side outputs are *virtual*: they have a transformation here and become
-edges of the StreamGraph, not nodes.
+Partitioning, union and side outputs are virtual transformations. They become edges of the
+StreamGraph instead of nodes.
 """
 
 from __future__ import annotations
@@ -26,16 +26,16 @@ if TYPE_CHECKING:
 
 
 class ChainingStrategy(Enum):
-    """Whether an operator may run in one task with the one before it (names as in Flink)."""
+    """The policy for chaining an operator to adjacent operators, with Flink's names."""
 
     ALWAYS = "ALWAYS"
-    HEAD = "HEAD"  # the operator may begin a chain, but is not chained to the one before it
+    HEAD = "HEAD"  # may start a chain, but is not chained to its predecessor
     NEVER = "NEVER"
     HEAD_WITH_SOURCES = "HEAD_WITH_SOURCES"
 
 
 class PartitionerKind(Enum):
-    """How records of one edge find their subtask; the value is Flink's ship_strategy."""
+    """The partitioning strategy of an edge. The values are Flink's `ship_strategy` names."""
 
     FORWARD = "FORWARD"
     REBALANCE = "REBALANCE"
@@ -48,41 +48,42 @@ class PartitionerKind(Enum):
 
 
 class FieldKey(Struct, frozen=True):
-    """A key made of fields, by position or name: computed on columns where a batch has them.
+    """A key that consists of fields, selected by position or name.
 
-    One field gives that field's value as key, several a tuple of them.
+    Key extraction is vectorized for columnar batches. The key is the field's value for a single
+    field, and a tuple of values for several fields.
     """
 
     fields: tuple[int | str, ...]
 
 
 class FieldSelector(Struct, frozen=True):
-    """A key selector of the user's that takes one field and does nothing else.
+    """A user-defined key selector that only reads a single field.
 
-    No task has to call it, as long as records have the field.
+    Tasks do not need to call the selector as long as the records have the field.
 
     Attributes:
-        get_key: the user's function, as `lambda record: record[1]`.
-        field: what it takes.
+        get_key: The user function, such as `lambda record: record[1]`.
+        field: The position or name of the field that the function reads.
     """
 
     get_key: Callable[[Any], Any]
     field: int | str
 
 
-#: The way a key is computed: from fields, or by a Python function of a record.
+#: A key definition, either a selection of fields or a Python function of a record.
 KeySpec = FieldKey | FieldSelector | Callable[[Any], Any]
 
 
 def key_field(key: KeySpec | None) -> int | str | None:
-    """The one field that is the key; None where it is several, or computed."""
+    """Return the key's single field, or None for a composite, computed or absent key."""
     if isinstance(key, FieldSelector):
         return key.field
     return key.fields[0] if isinstance(key, FieldKey) and len(key.fields) == 1 else None
 
 
 def key_function(key: KeySpec) -> Callable[[Any], Any]:
-    """The function of one record that computes a key."""
+    """Return a function that extracts the key from a record."""
     if isinstance(key, FieldKey):
         return getter(key.fields)
     # PyFlink's KeySelector objects have the method `get_key`.
@@ -91,11 +92,11 @@ def key_function(key: KeySpec) -> Callable[[Any], Any]:
 
 
 class PartitionerSpec(Struct, frozen=True):
-    """A partitioner and what it needs.
+    """A partitioning strategy and its parameters.
 
     Attributes:
-        key: for HASH and CUSTOM: how a record's key is computed.
-        custom: for CUSTOM: (key, number of partitions) -> partition.
+        key: The key definition, for HASH and CUSTOM.
+        custom: For CUSTOM, a function that maps a key and the number of partitions to a partition.
     """
 
     kind: PartitionerKind
@@ -107,16 +108,19 @@ _ids = itertools.count(1)
 
 
 class Transformation(Struct, eq=False, kw_only=True):
-    """What every step has. Identity is the object's; `id` counts up within the process.
+    """Base class for the nodes of the transformation graph.
+
+    Transformations are compared by identity. The `id` comes from a per-process counter.
 
     Attributes:
-        name: shown in plans, metrics and logs.
-        inputs: the steps whose records this one takes, in order.
-        output_type: the declared type of its records, or None where nothing was declared.
-        declared: whether the *user* declared `output_type` (then records are converted to it), or
-            it was derived.
-        parallelism, max_parallelism: None where the job's default holds.
-        fixed_parallelism: a parallelism that must not be changed (non-parallel sources: 1).
+        name: The name shown in plans, metrics and logs.
+        inputs: The upstream transformations, in order.
+        output_type: The type of the output records, or None if it is unknown.
+        declared: True if the user declared `output_type`, in which case records are converted to
+            that type. False if the type was inferred.
+        parallelism, max_parallelism: None to use the job's default.
+        fixed_parallelism: Whether the parallelism must not be changed, as for non-parallel sources,
+            whose parallelism is 1.
     """
 
     name: str
@@ -136,13 +140,13 @@ class Transformation(Struct, eq=False, kw_only=True):
 
 
 class OperatorTransformation(Transformation, eq=False, kw_only=True):
-    """A step that runs: a source (no input), an operator or a sink.
+    """A transformation that runs as a source (without inputs), an operator or a sink.
 
     Attributes:
-        spec: what runs.
-        keys: how each input is keyed, parallel to `inputs`; None for an input that is not. A keyed
-            operator's state is partitioned by it (the HASH partitioner before it has the same key).
-        key_types: the type of each key, where known.
+        spec: The specification of the operator.
+        keys: The key of each input, in the order of `inputs`, or None for a non-keyed input. Keyed
+            state is partitioned by this key, which the upstream HASH partitioner also uses.
+        key_types: The type of each key, if known.
     """
 
     spec: OperatorSpec
@@ -152,23 +156,26 @@ class OperatorTransformation(Transformation, eq=False, kw_only=True):
 
 
 class PartitionTransformation(Transformation, eq=False, kw_only=True):
-    """Virtual: how the records of its one input are spread over the next step's subtasks."""
+    """A virtual transformation that distributes its input over the downstream subtasks."""
 
     partitioner: PartitionerSpec
 
 
 class UnionTransformation(Transformation, eq=False, kw_only=True):
-    """Virtual: the records of several inputs, in any order."""
+    """A virtual transformation that merges several inputs in no particular order."""
 
 
 class SideOutputTransformation(Transformation, eq=False, kw_only=True):
-    """Virtual: what its one input emits under a tag (`OutputTag.tag_id`, or a `split` name)."""
+    """A virtual transformation that selects a side output of its input.
+
+    The tag is an `OutputTag.tag_id` or a `split` name.
+    """
 
     tag: str
 
 
 def walk(sinks: list[Transformation]) -> list[Transformation]:
-    """Every transformation reachable from `sinks`, inputs before those that use them."""
+    """Return all transformations reachable from `sinks`, in topological order."""
     seen: set[int] = set()
     ordered: list[Transformation] = []
     stack: list[tuple[Transformation, bool]] = [(sink, False) for sink in reversed(sinks)]
@@ -179,32 +186,33 @@ def walk(sinks: list[Transformation]) -> list[Transformation]:
         elif node.id not in seen:
             seen.add(node.id)
             stack.append((node, True))
-            stack.extend((one, False) for one in reversed(node.inputs))
+            stack.extend((upstream, False) for upstream in reversed(node.inputs))
     return ordered
 
 
 def parallelism_behind(step: Transformation) -> int | None:
-    """The parallelism that the next step needs for records to stay in their subtask.
+    """Return the downstream parallelism that keeps records in their current subtask.
 
-    None: the job's default; any will do where they are sent elsewhere anyway. Where the parts of a
-    union have different parallelism, none keeps all of them in place.
+    None means the job's default. None is also returned if the records are repartitioned anyway, or
+    if the inputs of a union differ in parallelism, so that no value suits them all.
     """
     if isinstance(step, PartitionTransformation):
         return None
     if isinstance(step, UnionTransformation):
-        of_parts = {parallelism_behind(part) for part in step.inputs}
-        return of_parts.pop() if len(of_parts) == 1 else None
+        parallelisms = {parallelism_behind(part) for part in step.inputs}
+        return parallelisms.pop() if len(parallelisms) == 1 else None
     if isinstance(step, SideOutputTransformation):
         return parallelism_behind(step.inputs[0])
     return step.parallelism
 
 
 def is_bounded(sinks: list[Transformation], *, asks_functions: bool = False) -> bool:
-    """Whether all sources that lead to `sinks` end by themselves.
+    """Return whether all sources upstream of `sinks` are bounded.
 
     Args:
-        sinks: the steps.
-        asks_functions: a source function counts if it `ends_by_itself`, however late that is.
+        sinks: The transformations from which to search upstream.
+        asks_functions: Whether to treat a source function as bounded if its `ends_by_itself`
+            returns true, regardless of how long the function runs.
     """
 
     def ends(source: OperatorSpec) -> bool:

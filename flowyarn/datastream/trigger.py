@@ -1,7 +1,7 @@
-"""When a window fires. Users import these from `flowyarn.datastream.window`.
+"""Window triggers. Import these classes from `flowyarn.datastream.window`.
 
-A trigger is configuration: what it remembers of a window it keeps in state that its context hands
-out, never in itself.
+A trigger object holds only configuration. Per-window data belongs in the state that the trigger
+context provides.
 """
 
 from __future__ import annotations
@@ -29,7 +29,15 @@ W = TypeVar("W", bound=Window)
 
 
 class TriggerResult(Enum):
-    """What becomes of a window: (its result is emitted, its records are deleted)."""
+    """The action that a trigger requests for a window.
+
+    `FIRE` emits the window's result, `PURGE` deletes its records, `FIRE_AND_PURGE` does both, and
+    `CONTINUE` does neither.
+
+    Args:
+        fires: Whether the window's result is emitted.
+        purges: Whether the window's records are deleted.
+    """
 
     CONTINUE = (False, False)
     FIRE_AND_PURGE = (True, True)
@@ -37,95 +45,139 @@ class TriggerResult(Enum):
     PURGE = (False, True)
 
     def __init__(self, fires: bool, purges: bool) -> None:
-        # A plain attribute, since the `value` of an enum takes several times as long.
+        # Plain attributes are several times faster to read than an enum's `value`.
         self._fires = fires
         self._purges = purges
 
     def is_fire(self) -> bool:
-        """Whether the window's result is emitted."""
+        """Return whether the window's result is emitted."""
         return self._fires
 
     def is_purge(self) -> bool:
-        """Whether the window's records are deleted."""
+        """Return whether the window's records are deleted."""
         return self._purges
 
 
 class Trigger(ABC, Generic[T, W]):
-    """Decides, at each record and timer, whether a window fires. All times are ms."""
+    """Base class for triggers, which decide on each record and timer whether a window fires.
+
+    All times are in milliseconds.
+    """
 
     class TriggerContext(ABC):
-        """Time, timers and state of the window at hand."""
+        """Access to the time, timers and state of the current window."""
 
         @abstractmethod
         def get_current_processing_time(self) -> int:
-            """What the processing-time clock says."""
+            """Return the current processing time, in milliseconds."""
 
         @abstractmethod
         def get_metric_group(self) -> MetricGroup:
-            """The operator's metric group."""
+            """Return the operator's metric group."""
 
         @abstractmethod
         def get_current_watermark(self) -> int:
-            """The watermark."""
+            """Return the current watermark, in milliseconds."""
 
         @abstractmethod
         def register_processing_time_timer(self, time: int) -> None:
-            """Ask for `on_processing_time` at a time."""
+            """Register a timer that calls `on_processing_time` at `time`."""
 
         @abstractmethod
         def register_event_time_timer(self, time: int) -> None:
-            """Ask for `on_event_time` when the watermark reaches a time."""
+            """Register a timer that calls `on_event_time` when the watermark reaches `time`."""
 
         @abstractmethod
         def delete_processing_time_timer(self, time: int) -> None:
-            """Take a timer back."""
+            """Delete the processing-time timer registered for `time`."""
 
         @abstractmethod
         def delete_event_time_timer(self, time: int) -> None:
-            """Take a timer back."""
+            """Delete the event-time timer registered for `time`."""
 
         @abstractmethod
         def get_partitioned_state(self, state_descriptor: StateDescriptor) -> Any:
-            """State of the current key and window."""
+            """Return the described state, scoped to the current key and window."""
 
     class OnMergeContext(TriggerContext):
-        """The same while windows are merged."""
+        """A trigger context that can also merge state, passed to `on_merge`."""
 
         @abstractmethod
         def merge_partitioned_state(self, state_descriptor: StateDescriptor) -> None:
-            """Merge the windows' state into that of the new window."""
+            """Merge the state of the merged windows into the state of the new window."""
 
     @abstractmethod
     def on_element(
         self, element: T, timestamp: int, window: W, ctx: Trigger.TriggerContext
     ) -> TriggerResult:
-        """A record came into the window."""
+        """Handle a record that was added to a window.
+
+        Args:
+            element: The record that was added.
+            timestamp: The record's timestamp, in milliseconds.
+            window: The window to which the record was added.
+            ctx: The context for accessing time, timers and state.
+
+        Returns:
+            The action to take on the window.
+        """
 
     @abstractmethod
     def on_processing_time(
         self, time: int, window: W, ctx: Trigger.TriggerContext
     ) -> TriggerResult:
-        """A processing-time timer is due."""
+        """Handle a processing-time timer that has fired.
+
+        Args:
+            time: The timer's timestamp, in milliseconds.
+            window: The window for which the timer was registered.
+            ctx: The context for accessing time, timers and state.
+
+        Returns:
+            The action to take on the window.
+        """
 
     @abstractmethod
     def on_event_time(self, time: int, window: W, ctx: Trigger.TriggerContext) -> TriggerResult:
-        """An event-time timer is due."""
+        """Handle an event-time timer that has fired.
+
+        Args:
+            time: The timer's timestamp, in milliseconds.
+            window: The window for which the timer was registered.
+            ctx: The context for accessing time, timers and state.
+
+        Returns:
+            The action to take on the window.
+        """
 
     def can_merge(self) -> bool:
-        """Whether it works with windows that merge; then `on_merge` must be right."""
+        """Return whether this trigger supports merging windows.
+
+        A trigger that returns true must implement `on_merge` correctly. The default is false.
+        """
         return False
 
     @abstractmethod
     def on_merge(self, window: W, ctx: Trigger.OnMergeContext) -> None:
-        """Windows were merged into this one."""
+        """Update timers and state after several windows were merged.
+
+        Args:
+            window: The window that results from the merge.
+            ctx: The context for accessing timers and merging state.
+        """
 
     @abstractmethod
     def clear(self, window: W, ctx: Trigger.TriggerContext) -> None:
-        """The window ends: delete its timers and state."""
+        """Delete the timers and state of a window that is being removed.
+
+        Args:
+            window: The window that is being removed.
+            ctx: The context for accessing timers and state.
+        """
 
 
 class _Quiet(Trigger[Any, Any]):
-    """A trigger that goes on at everything."""
+    """Base class for triggers whose callbacks do nothing by default."""
 
     def on_element(
         self, element: Any, timestamp: int, window: Any, ctx: Trigger.TriggerContext
@@ -141,24 +193,47 @@ class _Quiet(Trigger[Any, Any]):
         return TriggerResult.CONTINUE
 
     def on_merge(self, window: Any, ctx: Trigger.OnMergeContext) -> None:
-        """Nothing to do."""
+        """Do nothing when windows are merged.
+
+        Args:
+            window: The window that results from the merge.
+            ctx: The merge context.
+        """
 
     def clear(self, window: Any, ctx: Trigger.TriggerContext) -> None:
-        """Nothing to do."""
+        """Do nothing when a window is removed.
+
+        Args:
+            window: The window that is being removed.
+            ctx: The trigger context.
+        """
 
 
 class EventTimeTrigger(_Quiet):
-    """Fires when the watermark passes the window's end; again at each late record after it."""
+    """A trigger that fires when the watermark passes the end of the window.
+
+    The trigger fires again for each late record that is added to the window.
+    """
 
     @staticmethod
     def create() -> EventTimeTrigger:
-        """One."""
+        """Return a new event-time trigger."""
         return EventTimeTrigger()
 
     def on_element(
         self, element: Any, timestamp: int, window: TimeWindow, ctx: Trigger.TriggerContext
     ) -> TriggerResult:
-        """Fire if the window ended already; else wait for its end."""
+        """Fire if the window has already ended, or else register a timer for its end.
+
+        Args:
+            element: The record that was added.
+            timestamp: The record's timestamp, in milliseconds.
+            window: The window to which the record was added.
+            ctx: The context for accessing time, timers and state.
+
+        Returns:
+            The action to take on the window.
+        """
         if window.max_timestamp() <= ctx.get_current_watermark():
             return TriggerResult.FIRE
         ctx.register_event_time_timer(window.max_timestamp())
@@ -181,11 +256,11 @@ class EventTimeTrigger(_Quiet):
 
 
 class ProcessingTimeTrigger(_Quiet):
-    """Fires when processing time passes the window's end."""
+    """A trigger that fires when processing time passes the end of the window."""
 
     @staticmethod
     def create() -> ProcessingTimeTrigger:
-        """One."""
+        """Return a new processing-time trigger."""
         return ProcessingTimeTrigger()
 
     def on_element(
@@ -211,21 +286,24 @@ class ProcessingTimeTrigger(_Quiet):
 
 
 class Min(ReduceFunction):
-    """The smaller one of two."""
+    """A reduce function that returns the smaller of two values."""
 
     def reduce(self, value1: Any, value2: Any) -> Any:
         return min(value1, value2)
 
 
 class Sum(ReduceFunction):
-    """The sum of two."""
+    """A reduce function that adds two values."""
 
     def reduce(self, value1: Any, value2: Any) -> Any:
         return value1 + value2
 
 
 class _Continuous(_Quiet):
-    """Fires at every interval, of one of the two times; the next firing is kept in state."""
+    """Base class for triggers that fire periodically in event time or processing time.
+
+    The next firing time is stored in state.
+    """
 
     def __init__(self, interval: int) -> None:
         self.interval = interval
@@ -235,13 +313,17 @@ class _Continuous(_Quiet):
         return True
 
     def _start(self, time: int, window: TimeWindow, ctx: Trigger.TriggerContext) -> None:
-        """Wait for the end of the interval that `time` is in, unless that is awaited already."""
+        """Schedule a firing for the end of the interval containing `time`, unless one is
+        pending.
+        """
         state = ctx.get_partitioned_state(self.state_desc)
         if state.get() is None:
             self.register_next_fire_timestamp(time - time % self.interval, window, ctx, state)
 
     def _due(self, time: int, window: TimeWindow, ctx: Trigger.TriggerContext) -> TriggerResult:
-        """Fire if that firing was awaited, and wait for the next one; also at the window's end."""
+        """Fire at the end of the window, or at the scheduled time and then schedule the next
+        firing.
+        """
         if time == window.max_timestamp():
             return TriggerResult.FIRE
         state = ctx.get_partitioned_state(self.state_desc)
@@ -254,7 +336,14 @@ class _Continuous(_Quiet):
     def register_next_fire_timestamp(
         self, time: int, window: TimeWindow, ctx: Trigger.TriggerContext, fire_timestamp_state: Any
     ) -> None:
-        """Wait for the next firing after `time`: at the latest the window's end."""
+        """Schedule a firing one interval after `time`, or at the end of the window if earlier.
+
+        Args:
+            time: The start of the interval, in milliseconds.
+            window: The window to fire.
+            ctx: The context in which to register the timer.
+            fire_timestamp_state: The reducing state that stores the next firing time.
+        """
         when = min(time + self.interval, window.max_timestamp())
         fire_timestamp_state.add(when)
         self._register(when, ctx)
@@ -274,25 +363,45 @@ class _Continuous(_Quiet):
 
     @abstractmethod
     def _register(self, when: int, ctx: Trigger.TriggerContext) -> None:
-        """Ask for a timer."""
+        """Register a timer in this trigger's time domain."""
 
     @abstractmethod
     def _delete(self, when: int, ctx: Trigger.TriggerContext) -> None:
-        """Take a timer back."""
+        """Delete a timer in this trigger's time domain."""
 
 
 class ContinuousEventTimeTrigger(_Continuous):
-    """Fires at every interval of event time, and at the window's end."""
+    """A trigger that fires periodically in event time and at the end of the window.
+
+    Args:
+        interval: The time between firings, in milliseconds.
+    """
 
     @staticmethod
     def of(interval: Time) -> ContinuousEventTimeTrigger:
-        """One for an interval."""
+        """Return a trigger that fires periodically in event time.
+
+        Args:
+            interval: The time between firings.
+        """
         return ContinuousEventTimeTrigger(milliseconds(interval))
 
     def on_element(
         self, element: Any, timestamp: int, window: TimeWindow, ctx: Trigger.TriggerContext
     ) -> TriggerResult:
-        """Fire if the window ended already; else wait for its end and the interval's."""
+        """Fire if the window has already ended, or else register timers.
+
+        The timers fire at the end of the current interval and at the end of the window.
+
+        Args:
+            element: The record that was added.
+            timestamp: The record's timestamp, in milliseconds.
+            window: The window to which the record was added.
+            ctx: The context for accessing time, timers and state.
+
+        Returns:
+            The action to take on the window.
+        """
         if window.max_timestamp() <= ctx.get_current_watermark():
             return TriggerResult.FIRE
         ctx.register_event_time_timer(window.max_timestamp())
@@ -302,9 +411,18 @@ class ContinuousEventTimeTrigger(_Continuous):
     def on_event_time(
         self, time: int, window: TimeWindow, ctx: Trigger.TriggerContext
     ) -> TriggerResult:
-        """Fire at the window's end and at each interval's."""
+        """Fire at the end of each interval and at the end of the window.
+
+        Args:
+            time: The timer's timestamp, in milliseconds.
+            window: The window for which the timer was registered.
+            ctx: The context for accessing time, timers and state.
+
+        Returns:
+            The action to take on the window.
+        """
         if time < window.max_timestamp() == MAX_WATERMARK == ctx.get_current_watermark():
-            # The stream has ended: the window fires once, not once for each interval.
+            # The stream has ended. Fire the window once instead of once per interval.
             return TriggerResult.CONTINUE
         return self._due(time, window, ctx)
 
@@ -316,11 +434,19 @@ class ContinuousEventTimeTrigger(_Continuous):
 
 
 class ContinuousProcessingTimeTrigger(_Continuous):
-    """Fires at every interval of processing time."""
+    """A trigger that fires periodically in processing time.
+
+    Args:
+        interval: The time between firings, in milliseconds.
+    """
 
     @staticmethod
     def of(interval: Time) -> ContinuousProcessingTimeTrigger:
-        """One for an interval."""
+        """Return a trigger that fires periodically in processing time.
+
+        Args:
+            interval: The time between firings.
+        """
         return ContinuousProcessingTimeTrigger(milliseconds(interval))
 
     def on_element(
@@ -332,7 +458,16 @@ class ContinuousProcessingTimeTrigger(_Continuous):
     def on_processing_time(
         self, time: int, window: TimeWindow, ctx: Trigger.TriggerContext
     ) -> TriggerResult:
-        """Fire at each interval's end."""
+        """Fire at the end of each interval and at the end of the window.
+
+        Args:
+            time: The timer's timestamp, in milliseconds.
+            window: The window for which the timer was registered.
+            ctx: The context for accessing time, timers and state.
+
+        Returns:
+            The action to take on the window.
+        """
         return self._due(time, window, ctx)
 
     def _register(self, when: int, ctx: Trigger.TriggerContext) -> None:
@@ -343,7 +478,11 @@ class ContinuousProcessingTimeTrigger(_Continuous):
 
 
 class CountTrigger(_Quiet):
-    """Fires at every `window_size` records of a window."""
+    """A trigger that fires each time a window has received a fixed number of records.
+
+    Args:
+        window_size: The number of records per firing.
+    """
 
     def __init__(self, window_size: int) -> None:
         self._window_size = window_size
@@ -351,13 +490,27 @@ class CountTrigger(_Quiet):
 
     @staticmethod
     def of(window_size: int) -> CountTrigger:
-        """One for a number of records."""
+        """Return a trigger that fires after every `window_size` records of a window.
+
+        Args:
+            window_size: The number of records per firing.
+        """
         return CountTrigger(window_size)
 
     def on_element(
         self, element: Any, timestamp: int, window: CountWindow, ctx: Trigger.TriggerContext
     ) -> TriggerResult:
-        """Count, and fire when there are enough."""
+        """Count the record, and fire and reset the count when it reaches `window_size`.
+
+        Args:
+            element: The record that was added.
+            timestamp: The record's timestamp, in milliseconds.
+            window: The window to which the record was added.
+            ctx: The context for accessing time, timers and state.
+
+        Returns:
+            The action to take on the window.
+        """
         count = ctx.get_partitioned_state(self._count_state_descriptor)
         count.add(1)
         if count.get() < self._window_size:
@@ -376,7 +529,17 @@ class CountTrigger(_Quiet):
 
 
 class DeltaTrigger(_Quiet):
-    """Fires at a record that is far enough from the one that it fired at last (or the first)."""
+    """A trigger that fires when a record's distance from a reference exceeds a threshold.
+
+    The reference is the record that last fired the window, or initially the window's first record.
+
+    Args:
+        threshold: The distance above which the window fires.
+        delta_function: A function that takes the reference record and the new record and returns
+            their distance.
+        type_info: The type of the records, used to store the reference record in state. By default,
+            the record is pickled.
+    """
 
     def __init__(
         self,
@@ -396,13 +559,34 @@ class DeltaTrigger(_Quiet):
         delta_function: Callable[[Any, Any], float],
         type_info: TypeInformation | None = None,
     ) -> DeltaTrigger:
-        """One with a threshold, a function (last record, record) -> distance, the records' type."""
+        """Return a trigger that fires when the distance between records exceeds a threshold.
+
+        The distance is measured from a reference record, which is the record that last fired the
+        window, or initially the window's first record.
+
+        Args:
+            threshold: The distance above which the window fires.
+            delta_function: A function that takes the reference record and the new record and
+                returns their distance.
+            type_info: The type of the records, used to store the reference record in state. By
+                default, the record is pickled.
+        """
         return DeltaTrigger(threshold, delta_function, type_info)
 
     def on_element(
         self, element: Any, timestamp: int, window: Any, ctx: Trigger.TriggerContext
     ) -> TriggerResult:
-        """Fire if the distance is above the threshold."""
+        """Fire if the record's distance from the reference record exceeds the threshold.
+
+        Args:
+            element: The record that was added.
+            timestamp: The record's timestamp, in milliseconds.
+            window: The window to which the record was added.
+            ctx: The context for accessing time, timers and state.
+
+        Returns:
+            The action to take on the window.
+        """
         last = ctx.get_partitioned_state(self._state_descriptor)
         before = last.value()
         if before is not None and self._delta(before, element) <= self._threshold:
@@ -415,7 +599,7 @@ class DeltaTrigger(_Quiet):
 
 
 class NeverTrigger(_Quiet):
-    """Never fires: the default of global windows."""
+    """A trigger that never fires. This is the default trigger of global windows."""
 
     def on_element(
         self, element: Any, timestamp: int, window: GlobalWindow, ctx: Trigger.TriggerContext

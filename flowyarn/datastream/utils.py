@@ -1,4 +1,4 @@
-"""Small things that several modules of the DataStream API need."""
+"""Utilities shared by the modules of the DataStream API."""
 
 from __future__ import annotations
 
@@ -16,32 +16,32 @@ __all__ = ["ArgumentTypeError", "ArgumentValueError", "ResultTypeQueryable", "mi
 
 
 class ArgumentValueError(ProgramError, ValueError):
-    """An argument of an API call has a value that cannot be (a ValueError too)."""
+    """An argument of an API call has an invalid value. This is also a `ValueError`."""
 
 
 class ResultTypeQueryable(ABC):
-    """Implemented by functions and sources that know the type of what they produce."""
+    """Interface for functions and sources that declare their output type."""
 
     @abstractmethod
     def get_produced_type(self) -> TypeInformation:
-        """The type of the records that this function or source produces."""
+        """Return the type of the records that this function or source produces."""
 
 
 def create_hadoop_configuration(config: object) -> NoReturn:
-    """Refused. Programs written for PyFlink import this."""
+    """Raise `NoJvmError`. This function exists because PyFlink programs import it."""
     raise no_jvm("a configuration of Hadoop's classes")
 
 
 def create_java_properties(config: object) -> NoReturn:
-    """Refused. Programs written for PyFlink import this."""
+    """Raise `NoJvmError`. This function exists because PyFlink programs import it."""
     raise no_jvm("an object of Java's")
 
 
 def milliseconds(time: Any) -> int:
-    """A Time, Duration, timedelta or a number of ms, in ms.
+    """Convert a `Time`, `Duration`, `timedelta` or integer milliseconds to milliseconds.
 
     Raises:
-        ArgumentTypeError: it is none of these.
+        ArgumentTypeError: If `time` has any other type.
     """
     if isinstance(time, int) and not isinstance(time, bool):
         return time

@@ -1,7 +1,7 @@
-"""Built-in aggregates of field 0 where it is not known whether a record has fields at all.
+"""Built-in aggregates of field 0 for streams whose record type is unknown.
 
-`sum()` of a stream of numbers whose type nobody said means the numbers themselves; of tuples, their
-first field. Which one it is, is seen at the records.
+On such a stream, `sum()` adds the records themselves if they are numbers, and their first fields if
+they are tuples. The records are inspected at run time to decide which case applies.
 """
 
 from __future__ import annotations
@@ -14,7 +14,7 @@ from flowyarn.datastream.functions import ReduceFunction
 
 
 class FirstFieldOrValue(ReduceFunction):
-    """Combines two records as the aggregate `kind` of their first field, or of themselves."""
+    """A reduce function that aggregates the first field of records, or scalar records."""
 
     def __init__(self, kind: str, first: bool = True) -> None:
         self._kind = kind
@@ -34,7 +34,7 @@ class FirstFieldOrValue(ReduceFunction):
         return record
 
     def _better(self, old: Any, new: Any, if_old: Any, if_new: Any) -> Any:
-        """The sum; or which of two belongs to the smaller (or larger) value."""
+        """Return the sum, or `if_old` or `if_new` depending on which value is the min or max."""
         if self._kind == "sum":
             return old + new
         wins = new < old if self._kind.startswith("min") else new > old

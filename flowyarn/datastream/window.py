@@ -1,4 +1,4 @@
-"""Windows, what assigns records to them, what makes them fire, and what is left out then."""
+"""Windows, window assigners, triggers and evictors."""
 
 from typing import TYPE_CHECKING
 

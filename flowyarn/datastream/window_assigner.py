@@ -1,4 +1,4 @@
-"""Which windows a record belongs to. Users import these from `flowyarn.datastream.window`."""
+"""Window assigners. Import these classes from `flowyarn.datastream.window`."""
 
 from __future__ import annotations
 
@@ -41,69 +41,99 @@ W2 = TypeVar("W2", bound=Window)
 
 
 class WindowAssigner(ABC, Generic[T, W]):
-    """Assigns each record to any number of windows. All times are ms."""
+    """Base class for window assigners, which assign each record to zero or more windows.
+
+    All times are in milliseconds.
+    """
 
     class WindowAssignerContext(ABC):
-        """What an assigner may ask."""
+        """Access to the processing time and keyed state during window assignment."""
 
         @abstractmethod
         def get_current_processing_time(self) -> int:
-            """What the processing-time clock says."""
+            """Return the current processing time, in milliseconds."""
 
         @abstractmethod
         def get_runtime_context(self) -> RuntimeContext:
-            """State of the current key."""
+            """Return the runtime context, which provides the state of the current key."""
 
     @abstractmethod
     def assign_windows(
         self, element: T, timestamp: int, context: WindowAssigner.WindowAssignerContext
     ) -> Collection[W]:
-        """The windows of a record; `timestamp` is NO_TIMESTAMP for one that has none."""
+        """Return the windows that a record belongs to.
+
+        Args:
+            element: The record to assign.
+            timestamp: The record's timestamp in milliseconds, or `NO_TIMESTAMP` if it has none.
+            context: The context for accessing the processing time and state.
+        """
 
     @abstractmethod
     def get_default_trigger(self, env: Any) -> Trigger[T, W]:
-        """The trigger where the program names none."""
+        """Return the trigger to use if the program does not set a trigger.
+
+        Args:
+            env: The execution environment.
+        """
 
     @abstractmethod
     def get_window_serializer(self) -> Any:
-        """How its windows are written."""
+        """Return the serializer for this assigner's windows."""
 
     @abstractmethod
     def is_event_time(self) -> bool:
-        """Whether its windows end by event time."""
+        """Return whether the windows are based on event time."""
 
 
 class MergingWindowAssigner(WindowAssigner[T, W]):
-    """An assigner whose windows may grow together (sessions)."""
+    """Base class for assigners whose windows can merge, such as session windows."""
 
     class MergeCallback(ABC, Generic[W2]):
-        """Is told which windows become one."""
+        """A callback that is notified of the windows to merge."""
 
         @abstractmethod
         def merge(self, to_be_merged: Iterable[W2], merge_result: W2) -> None:
-            """These windows become that one."""
+            """Merge the windows in `to_be_merged` into the window `merge_result`."""
 
     @abstractmethod
     def merge_windows(
         self, windows: Iterable[W], callback: MergingWindowAssigner.MergeCallback[W]
     ) -> None:
-        """Find out which windows become one."""
+        """Determine which windows to merge, and report each merge to the callback.
+
+        Args:
+            windows: The candidate windows.
+            callback: The callback whose `merge` method is called for each group of windows to
+                merge.
+        """
 
 
 class SessionWindowTimeGapExtractor(ABC):
-    """Says for each record how long its session lasts without another one."""
+    """Base class for functions that compute a session gap for each record."""
 
     @abstractmethod
     def extract(self, element: Any) -> int:
-        """The gap, ms; more than 0."""
+        """Return the session gap for a record, in milliseconds. The gap must be positive.
+
+        Args:
+            element: The record that is being assigned to a session.
+        """
 
 
-#: Gives the session gap of a record: such an object, or a function like its `extract`.
+#: A session gap extractor, or a function with the signature of its `extract` method.
 GapExtractor = SessionWindowTimeGapExtractor | Callable[[Any], int]
 
 
 class CountTumblingWindowAssigner(WindowAssigner[Any, CountWindow]):
-    """Windows of a number of records of a key, one after the other."""
+    """An assigner of non-overlapping windows with a fixed number of records per key.
+
+    Args:
+        window_size: The number of records per window.
+
+    Raises:
+        ArgumentValueError: If `window_size` is not positive.
+    """
 
     def __init__(self, window_size: int) -> None:
         _check_counts(window_size)
@@ -112,7 +142,14 @@ class CountTumblingWindowAssigner(WindowAssigner[Any, CountWindow]):
 
     @staticmethod
     def of(window_size: int) -> CountTumblingWindowAssigner:
-        """One for a number of records."""
+        """Return an assigner of tumbling count windows.
+
+        Args:
+            window_size: The number of records per window.
+
+        Raises:
+            ArgumentValueError: If `window_size` is not positive.
+        """
         return CountTumblingWindowAssigner(window_size)
 
     def assign_windows(
@@ -124,14 +161,18 @@ class CountTumblingWindowAssigner(WindowAssigner[Any, CountWindow]):
         return [CountWindow(number // self._window_size)]
 
     def get_default_trigger(self, env: Any) -> Trigger[Any, CountWindow]:
-        """Fires when the window is full."""
+        """Return a trigger that fires when a window is full.
+
+        Args:
+            env: The execution environment.
+        """
         return CountTrigger(self._window_size)
 
     def get_window_serializer(self) -> CountWindowSerializer:
         return CountWindowSerializer()
 
     def is_event_time(self) -> bool:
-        """No."""
+        """Return false, because count windows do not use event time."""
         return False
 
     def __repr__(self) -> str:
@@ -139,7 +180,15 @@ class CountTumblingWindowAssigner(WindowAssigner[Any, CountWindow]):
 
 
 class CountSlidingWindowAssigner(WindowAssigner[Any, CountWindow]):
-    """Windows of a number of records of a key, a new one every `window_slide` records."""
+    """An assigner of sliding windows with a fixed number of records per key.
+
+    Args:
+        window_size: The number of records per window.
+        window_slide: The number of records between the starts of consecutive windows.
+
+    Raises:
+        ArgumentValueError: If `window_size` or `window_slide` is not positive.
+    """
 
     def __init__(self, window_size: int, window_slide: int) -> None:
         _check_counts(window_size, window_slide)
@@ -149,29 +198,47 @@ class CountSlidingWindowAssigner(WindowAssigner[Any, CountWindow]):
 
     @staticmethod
     def of(window_size: int, window_slide: int) -> CountSlidingWindowAssigner:
-        """One for a number of records, and another."""
+        """Return an assigner of sliding count windows.
+
+        Args:
+            window_size: The number of records per window.
+            window_slide: The number of records between the starts of consecutive windows.
+
+        Raises:
+            ArgumentValueError: If `window_size` or `window_slide` is not positive.
+        """
         return CountSlidingWindowAssigner(window_size, window_slide)
 
     def assign_windows(
         self, element: Any, timestamp: int, context: WindowAssigner.WindowAssignerContext
     ) -> Collection[CountWindow]:
-        """All windows that are being filled, the newest first."""
+        """Return all windows that contain the record's position in its key, newest first.
+
+        Args:
+            element: The record to assign.
+            timestamp: The record's timestamp, in milliseconds.
+            context: The context for accessing the processing time and state.
+        """
         count = context.get_runtime_context().get_state(self._count_descriptor)
         number = count.value() or 0
         count.update(number + 1)
         newest = number // self._window_slide
         oldest = max(0, -((self._window_size - 1 - number) // self._window_slide))
-        return [CountWindow(one) for one in range(newest, oldest - 1, -1)]
+        return [CountWindow(window_id) for window_id in range(newest, oldest - 1, -1)]
 
     def get_default_trigger(self, env: Any) -> Trigger[Any, CountWindow]:
-        """Fires when a window is full."""
+        """Return a trigger that fires when a window is full.
+
+        Args:
+            env: The execution environment.
+        """
         return CountTrigger(self._window_size)
 
     def get_window_serializer(self) -> CountWindowSerializer:
         return CountWindowSerializer()
 
     def is_event_time(self) -> bool:
-        """No."""
+        """Return false, because count windows do not use event time."""
         return False
 
     def __repr__(self) -> str:
@@ -179,19 +246,24 @@ class CountSlidingWindowAssigner(WindowAssigner[Any, CountWindow]):
 
 
 class GlobalWindows(WindowAssigner[Any, GlobalWindow]):
-    """One window for everything; without `default_trigger`, only a trigger of its own fires it."""
+    """An assigner that puts all records of a key into a single global window.
+
+    Args:
+        default_trigger: The trigger to use if the windowed stream does not set a trigger. If None,
+            the window never fires by default.
+    """
 
     def __init__(self, default_trigger: Trigger[Any, Any] | None = None) -> None:
         self._default_trigger = default_trigger or NeverTrigger()
 
     @staticmethod
     def create() -> GlobalWindows:
-        """One."""
+        """Return a global window assigner whose default trigger never fires."""
         return GlobalWindows()
 
     @staticmethod
     def create_with_end_of_stream_trigger() -> GlobalWindows:
-        """One whose window fires when the stream ends."""
+        """Return a global window assigner whose window fires at the end of the stream."""
         return GlobalWindows(EventTimeTrigger())
 
     def assign_windows(
@@ -200,14 +272,18 @@ class GlobalWindows(WindowAssigner[Any, GlobalWindow]):
         return [GlobalWindow.get()]
 
     def get_default_trigger(self, env: Any) -> Trigger[Any, GlobalWindow]:
-        """Never fires, or when the stream ends."""
+        """Return the trigger passed to the constructor, or else a trigger that never fires.
+
+        Args:
+            env: The execution environment.
+        """
         return self._default_trigger
 
     def get_window_serializer(self) -> GlobalWindowSerializer:
         return GlobalWindowSerializer()
 
     def is_event_time(self) -> bool:
-        """No."""
+        """Return false, because global windows do not use event time."""
         return False
 
     def __repr__(self) -> str:
@@ -215,18 +291,22 @@ class GlobalWindows(WindowAssigner[Any, GlobalWindow]):
 
 
 class _EventTime:
-    """Windows that go by the records' timestamps."""
+    """Mixin for assigners that use record timestamps."""
 
     def get_default_trigger(self, env: Any) -> Trigger[Any, TimeWindow]:
-        """Fires at the window's end."""
+        """Return a trigger that fires when the watermark passes the end of the window.
+
+        Args:
+            env: The execution environment.
+        """
         return EventTimeTrigger()
 
     def get_window_serializer(self) -> TimeWindowSerializer:
-        """For time windows."""
+        """Return a serializer for time windows."""
         return TimeWindowSerializer()
 
     def is_event_time(self) -> bool:
-        """Yes."""
+        """Return true, because the windows use event time."""
         return True
 
     def _time(
@@ -243,18 +323,22 @@ class _EventTime:
 
 
 class _ProcessingTime:
-    """Windows that go by the processing-time clock."""
+    """Mixin for assigners that use processing time."""
 
     def get_default_trigger(self, env: Any) -> Trigger[Any, TimeWindow]:
-        """Fires at the window's end."""
+        """Return a trigger that fires when processing time passes the end of the window.
+
+        Args:
+            env: The execution environment.
+        """
         return ProcessingTimeTrigger()
 
     def get_window_serializer(self) -> TimeWindowSerializer:
-        """For time windows."""
+        """Return a serializer for time windows."""
         return TimeWindowSerializer()
 
     def is_event_time(self) -> bool:
-        """No."""
+        """Return false, because the windows use processing time."""
         return False
 
     def _time(
@@ -264,24 +348,30 @@ class _ProcessingTime:
 
 
 class WindowStagger(Enum):
-    """Whether the windows of an operator's subtasks begin, and so fire, at the same times."""
+    """The strategy for staggering window start and firing times across subtasks."""
 
-    #: The windows of all subtasks begin at the same times.
+    #: Windows start at the same times in all subtasks.
     ALIGNED = 0
-    #: The windows of each subtask begin later by a random time.
+    #: Each subtask shifts its windows by a random offset.
     RANDOM = 1
-    #: The windows of a subtask are counted from the time of its first record.
+    #: Each subtask aligns its windows to the processing time of its first record.
     NATURAL = 2
 
     def get_stagger_offset(self, current_processing_time: int, size: int) -> int:
-        """By how much windows of `size` ms begin later, given when the first record came (ms)."""
+        """Return the offset by which a subtask shifts its windows, in milliseconds.
+
+        Args:
+            current_processing_time: The processing time at which the subtask's first record
+                arrived, in milliseconds.
+            size: The window size, in milliseconds.
+        """
         if self is WindowStagger.RANDOM:
             return random.randrange(size)
         return current_processing_time % size if self is WindowStagger.NATURAL else 0
 
 
 class _Tumbling(WindowAssigner[Any, TimeWindow]):
-    """Windows of one length, one after the other."""
+    """Base class for assigners of fixed-size, non-overlapping time windows."""
 
     _time: Callable[[Any, int, WindowAssigner.WindowAssignerContext], int]
 
@@ -296,12 +386,12 @@ class _Tumbling(WindowAssigner[Any, TimeWindow]):
         self._size = size
         self._offset = offset
         self._stagger = window_stagger
-        #: The random or natural part of the offset, known from the first record on.
+        #: The stagger offset, determined when the first record arrives.
         self._staggered: int | None = None
 
     @property
     def is_aligned(self) -> bool:
-        """Whether the windows of all subtasks begin at the same times."""
+        """Whether windows start at the same times in all subtasks."""
         return self._stagger is WindowStagger.ALIGNED
 
     def assign_windows(
@@ -320,7 +410,17 @@ class _Tumbling(WindowAssigner[Any, TimeWindow]):
 
 
 class TumblingEventTimeWindows(_EventTime, _Tumbling):
-    """Windows of one length of event time, one after the other."""
+    """An assigner of fixed-size, non-overlapping event-time windows.
+
+    Args:
+        size: The window size, in milliseconds.
+        offset: The offset of window starts from multiples of `size`, in milliseconds.
+        window_stagger: The strategy for staggering windows across subtasks. By default, windows are
+            aligned.
+
+    Raises:
+        ArgumentValueError: If `size` is not positive, or if `abs(offset)` is not less than `size`.
+    """
 
     @staticmethod
     def of(
@@ -328,12 +428,35 @@ class TumblingEventTimeWindows(_EventTime, _Tumbling):
         offset: Time | None = None,
         window_stagger: WindowStagger = WindowStagger.ALIGNED,
     ) -> TumblingEventTimeWindows:
-        """Windows of a length; they begin at multiples of it plus the offset, and the stagger."""
+        """Return an assigner of tumbling event-time windows.
+
+        Windows start at multiples of `size`, shifted by `offset` and the stagger offset.
+
+        Args:
+            size: The window size.
+            offset: The offset of the window starts, or None for no offset.
+            window_stagger: The strategy for staggering windows across subtasks. By default, windows
+                are aligned.
+
+        Raises:
+            ArgumentValueError: If `size` is not positive, or if `abs(offset)` is not less than
+                `size`.
+        """
         return TumblingEventTimeWindows(milliseconds(size), _ms(offset), window_stagger)
 
 
 class TumblingProcessingTimeWindows(_ProcessingTime, _Tumbling):
-    """Windows of one length of processing time, one after the other."""
+    """An assigner of fixed-size, non-overlapping processing-time windows.
+
+    Args:
+        size: The window size, in milliseconds.
+        offset: The offset of window starts from multiples of `size`, in milliseconds.
+        window_stagger: The strategy for staggering windows across subtasks. By default, windows are
+            aligned.
+
+    Raises:
+        ArgumentValueError: If `size` is not positive, or if `abs(offset)` is not less than `size`.
+    """
 
     @staticmethod
     def of(
@@ -341,12 +464,25 @@ class TumblingProcessingTimeWindows(_ProcessingTime, _Tumbling):
         offset: Time | None = None,
         window_stagger: WindowStagger = WindowStagger.ALIGNED,
     ) -> TumblingProcessingTimeWindows:
-        """Windows of a length; they begin at multiples of it plus the offset, and the stagger."""
+        """Return an assigner of tumbling processing-time windows.
+
+        Windows start at multiples of `size`, shifted by `offset` and the stagger offset.
+
+        Args:
+            size: The window size.
+            offset: The offset of the window starts, or None for no offset.
+            window_stagger: The strategy for staggering windows across subtasks. By default, windows
+                are aligned.
+
+        Raises:
+            ArgumentValueError: If `size` is not positive, or if `abs(offset)` is not less than
+                `size`.
+        """
         return TumblingProcessingTimeWindows(milliseconds(size), _ms(offset), window_stagger)
 
 
 class _Sliding(WindowAssigner[Any, TimeWindow]):
-    """Windows of one length, a new one every slide."""
+    """Base class for assigners of fixed-size time windows that start at a fixed interval."""
 
     _time: Callable[[Any, int, WindowAssigner.WindowAssignerContext], int]
 
@@ -363,7 +499,13 @@ class _Sliding(WindowAssigner[Any, TimeWindow]):
     def assign_windows(
         self, element: Any, timestamp: int, context: WindowAssigner.WindowAssignerContext
     ) -> Collection[TimeWindow]:
-        """All windows that hold the record's time, the newest first."""
+        """Return all windows that contain the record's time, newest first.
+
+        Args:
+            element: The record to assign.
+            timestamp: The record's timestamp, in milliseconds.
+            context: The context for accessing the processing time and state.
+        """
         time = self._time(element, timestamp, context)
         newest = time - (time - self._offset) % self._slide
         return [
@@ -376,26 +518,64 @@ class _Sliding(WindowAssigner[Any, TimeWindow]):
 
 
 class SlidingEventTimeWindows(_EventTime, _Sliding):
-    """Windows of one length of event time, a new one every slide."""
+    """An assigner of fixed-size event-time windows that start at a fixed interval.
+
+    Args:
+        size: The window size, in milliseconds.
+        slide: The time between the starts of consecutive windows, in milliseconds.
+        offset: The offset of window starts from multiples of `slide`, in milliseconds.
+
+    Raises:
+        ArgumentValueError: If `size` is not positive, or if `abs(offset)` is not less than `slide`.
+    """
 
     @staticmethod
     def of(size: Time, slide: Time, offset: Time | None = None) -> SlidingEventTimeWindows:
-        """Windows of a length, beginning at multiples of the slide plus the offset."""
+        """Return an assigner of sliding event-time windows.
+
+        Args:
+            size: The window size.
+            slide: The time between the starts of consecutive windows.
+            offset: The offset of window starts from multiples of `slide`, or None for no offset.
+
+        Raises:
+            ArgumentValueError: If `size` is not positive, or if `abs(offset)` is not less than
+                `slide`.
+        """
         return SlidingEventTimeWindows(milliseconds(size), milliseconds(slide), _ms(offset))
 
 
 class SlidingProcessingTimeWindows(_ProcessingTime, _Sliding):
-    """Windows of one length of processing time, a new one every slide."""
+    """An assigner of fixed-size processing-time windows that start at a fixed interval.
+
+    Args:
+        size: The window size, in milliseconds.
+        slide: The time between the starts of consecutive windows, in milliseconds.
+        offset: The offset of window starts from multiples of `slide`, in milliseconds.
+
+    Raises:
+        ArgumentValueError: If `size` is not positive, or if `abs(offset)` is not less than `slide`.
+    """
 
     @staticmethod
     def of(size: Time, slide: Time, offset: Time | None = None) -> SlidingProcessingTimeWindows:
-        """Windows of a length, beginning at multiples of the slide plus the offset."""
+        """Return an assigner of sliding processing-time windows.
+
+        Args:
+            size: The window size.
+            slide: The time between the starts of consecutive windows.
+            offset: The offset of window starts from multiples of `slide`, or None for no offset.
+
+        Raises:
+            ArgumentValueError: If `size` is not positive, or if `abs(offset)` is not less than
+                `slide`.
+        """
         size_ms, slide_ms = milliseconds(size), milliseconds(slide)
         return SlidingProcessingTimeWindows(size_ms, slide_ms, _ms(offset))
 
 
 class _Session(MergingWindowAssigner[Any, TimeWindow]):
-    """Windows that end when no record came for a gap."""
+    """Base class for assigners of session windows with a fixed gap."""
 
     _time: Callable[[Any, int, WindowAssigner.WindowAssignerContext], int]
 
@@ -417,7 +597,13 @@ class _Session(MergingWindowAssigner[Any, TimeWindow]):
     def assign_windows(
         self, element: Any, timestamp: int, context: WindowAssigner.WindowAssignerContext
     ) -> Collection[TimeWindow]:
-        """A window of the record's own, which is then merged."""
+        """Return a new window for the record, to be merged with overlapping sessions.
+
+        Args:
+            element: The record to assign.
+            timestamp: The record's timestamp, in milliseconds.
+            context: The context for accessing the processing time and state.
+        """
         time = self._time(element, timestamp, context)
         return [TimeWindow(time, time + self._session_gap)]
 
@@ -426,39 +612,77 @@ class _Session(MergingWindowAssigner[Any, TimeWindow]):
 
 
 class EventTimeSessionWindows(_EventTime, _Session):
-    """Windows that end when no record came for a gap of event time."""
+    """An assigner of session windows that end after a gap of inactivity in event time.
+
+    Args:
+        session_gap: The period of inactivity that ends a session, in milliseconds.
+
+    Raises:
+        ArgumentValueError: If `session_gap` is not positive.
+    """
 
     @staticmethod
     def with_gap(size: Time) -> EventTimeSessionWindows:
-        """Sessions with a gap."""
+        """Return an assigner of event-time session windows with a fixed gap.
+
+        Args:
+            size: The period of inactivity that ends a session.
+
+        Raises:
+            ArgumentValueError: If `size` is not positive.
+        """
         return EventTimeSessionWindows(milliseconds(size))
 
     @staticmethod
     def with_dynamic_gap(
         extractor: GapExtractor,
     ) -> DynamicEventTimeSessionWindows:
-        """Sessions with a gap that each record says."""
+        """Return an assigner of event-time session windows with a per-record gap.
+
+        Args:
+            extractor: A `SessionWindowTimeGapExtractor` or callable that returns a positive gap for
+                each record, in milliseconds.
+        """
         return DynamicEventTimeSessionWindows(extractor)
 
 
 class ProcessingTimeSessionWindows(_ProcessingTime, _Session):
-    """Windows that end when no record came for a gap of processing time."""
+    """An assigner of session windows that end after a gap of inactivity in processing time.
+
+    Args:
+        session_gap: The period of inactivity that ends a session, in milliseconds.
+
+    Raises:
+        ArgumentValueError: If `session_gap` is not positive.
+    """
 
     @staticmethod
     def with_gap(size: Time) -> ProcessingTimeSessionWindows:
-        """Sessions with a gap."""
+        """Return an assigner of processing-time session windows with a fixed gap.
+
+        Args:
+            size: The period of inactivity that ends a session.
+
+        Raises:
+            ArgumentValueError: If `size` is not positive.
+        """
         return ProcessingTimeSessionWindows(milliseconds(size))
 
     @staticmethod
     def with_dynamic_gap(
         extractor: GapExtractor,
     ) -> DynamicProcessingTimeSessionWindows:
-        """Sessions with a gap that each record says."""
+        """Return an assigner of processing-time session windows with a per-record gap.
+
+        Args:
+            extractor: A `SessionWindowTimeGapExtractor` or callable that returns a positive gap for
+                each record, in milliseconds.
+        """
         return DynamicProcessingTimeSessionWindows(extractor)
 
 
 class _DynamicSession(MergingWindowAssigner[Any, TimeWindow]):
-    """Sessions with a gap that each record says."""
+    """Base class for assigners of session windows with a per-record gap."""
 
     _time: Callable[[Any, int, WindowAssigner.WindowAssignerContext], int]
 
@@ -476,7 +700,16 @@ class _DynamicSession(MergingWindowAssigner[Any, TimeWindow]):
     def assign_windows(
         self, element: Any, timestamp: int, context: WindowAssigner.WindowAssignerContext
     ) -> Collection[TimeWindow]:
-        """A window of the record's own, which is then merged."""
+        """Return a new window for the record, to be merged with overlapping sessions.
+
+        Args:
+            element: The record to assign.
+            timestamp: The record's timestamp, in milliseconds.
+            context: The context for accessing the processing time and state.
+
+        Raises:
+            ArgumentValueError: If the gap extracted from the record is not positive.
+        """
         time = self._time(element, timestamp, context)
         gap = self._gap(element)
         if gap <= 0:
@@ -490,24 +723,44 @@ class _DynamicSession(MergingWindowAssigner[Any, TimeWindow]):
 
 
 class DynamicEventTimeSessionWindows(_EventTime, _DynamicSession):
-    """Sessions of event time with a gap that each record says."""
+    """An assigner of event-time session windows whose gap is computed for each record.
+
+    Args:
+        session_window_time_gap_extractor: A `SessionWindowTimeGapExtractor` or callable that
+            returns a positive gap for each record, in milliseconds.
+    """
 
     @staticmethod
     def with_dynamic_gap(
         extractor: GapExtractor,
     ) -> DynamicEventTimeSessionWindows:
-        """Sessions with that gap."""
+        """Return an assigner of event-time session windows with a per-record gap.
+
+        Args:
+            extractor: A `SessionWindowTimeGapExtractor` or callable that returns a positive gap for
+                each record, in milliseconds.
+        """
         return DynamicEventTimeSessionWindows(extractor)
 
 
 class DynamicProcessingTimeSessionWindows(_ProcessingTime, _DynamicSession):
-    """Sessions of processing time with a gap that each record says."""
+    """An assigner of processing-time session windows whose gap is computed for each record.
+
+    Args:
+        session_window_time_gap_extractor: A `SessionWindowTimeGapExtractor` or callable that
+            returns a positive gap for each record, in milliseconds.
+    """
 
     @staticmethod
     def with_dynamic_gap(
         extractor: GapExtractor,
     ) -> DynamicProcessingTimeSessionWindows:
-        """Sessions with that gap."""
+        """Return an assigner of processing-time session windows with a per-record gap.
+
+        Args:
+            extractor: A `SessionWindowTimeGapExtractor` or callable that returns a positive gap for
+                each record, in milliseconds.
+        """
         return DynamicProcessingTimeSessionWindows(extractor)
 
 

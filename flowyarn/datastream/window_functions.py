@@ -1,6 +1,6 @@
-"""Functions that see a whole window at once.
+"""Functions that process the entire contents of a window.
 
-Users import them from `flowyarn.datastream.functions`.
+Import these classes from `flowyarn.datastream.functions`.
 """
 
 from __future__ import annotations
@@ -22,94 +22,130 @@ W2 = TypeVar("W2")
 
 
 class WindowFunction(Function, Generic[IN, OUT, KEY, W]):
-    """Is given the records of one key and window when the window fires."""
+    """A function that processes the records of a key and window when the window fires."""
 
     @abstractmethod
     def apply(self, key: KEY, window: W, inputs: Iterable[IN]) -> Iterable[OUT]:
-        """The records to emit for this window."""
+        """Return the records to emit for a window.
+
+        Args:
+            key: The key of the window.
+            window: The window that fired.
+            inputs: The records in the window.
+        """
 
 
 class AllWindowFunction(Function, Generic[IN, OUT, W]):
-    """Is given the records of one window over a stream without key."""
+    """A function that processes the records of a window of a non-keyed stream."""
 
     @abstractmethod
     def apply(self, window: W, inputs: Iterable[IN]) -> Iterable[OUT]:
-        """The records to emit for this window."""
+        """Return the records to emit for a window.
+
+        Args:
+            window: The window that fired.
+            inputs: The records in the window.
+        """
 
 
 class ProcessWindowFunction(Function, Generic[IN, OUT, KEY, W]):
-    """A WindowFunction with access to time and state."""
+    """A window function for keyed streams that has access to time and state."""
 
     class Context(ABC, Generic[W2]):
-        """What is known while a window fires."""
+        """Access to the current window, time and state."""
 
         @abstractmethod
         def window(self) -> W2:
-            """The window."""
+            """Return the current window."""
 
         @abstractmethod
         def current_processing_time(self) -> int:
-            """What the processing-time clock says now, ms."""
+            """Return the current processing time, in milliseconds."""
 
         @abstractmethod
         def current_watermark(self) -> int:
-            """The watermark, ms."""
+            """Return the current watermark, in milliseconds."""
 
         @abstractmethod
         def window_state(self) -> KeyedStateStore:
-            """State of this key and window; `clear` must delete what was made there."""
+            """Return the state store scoped to the current key and window.
+
+            The function's `clear` method must delete any state created in this store.
+            """
 
         @abstractmethod
         def global_state(self) -> KeyedStateStore:
-            """State of this key over all its windows."""
+            """Return the state store shared by all windows of the current key."""
 
     @abstractmethod
     def process(
         self, key: KEY, context: ProcessWindowFunction.Context[Any], elements: Iterable[IN]
     ) -> Iterable[OUT]:
-        """The records to emit for this window."""
+        """Return the records to emit for a window.
+
+        Args:
+            key: The key of the window.
+            context: The context for accessing the window, time and state.
+            elements: The records in the window.
+        """
 
     def clear(self, context: ProcessWindowFunction.Context[Any]) -> None:
-        """Delete the window's own state: called when the window ends."""
+        """Delete the per-window state. This method is called when the window expires.
+
+        Args:
+            context: The context of the expiring window.
+        """
 
 
 class ProcessAllWindowFunction(Function, Generic[IN, OUT, W]):
-    """An AllWindowFunction with access to state."""
+    """A window function for non-keyed streams that has access to state."""
 
     class Context(ABC, Generic[W2]):
-        """What is known while a window fires."""
+        """Access to the current window and state."""
 
         @abstractmethod
         def window(self) -> W2:
-            """The window."""
+            """Return the current window."""
 
         @abstractmethod
         def window_state(self) -> KeyedStateStore:
-            """State of this window; `clear` must delete what was made there."""
+            """Return the state store scoped to the current window.
+
+            The function's `clear` method must delete any state created in this store.
+            """
 
         @abstractmethod
         def global_state(self) -> KeyedStateStore:
-            """State over all windows."""
+            """Return the state store shared by all windows."""
 
     @abstractmethod
     def process(
         self, context: ProcessAllWindowFunction.Context[Any], elements: Iterable[IN]
     ) -> Iterable[OUT]:
-        """The records to emit for this window."""
+        """Return the records to emit for a window.
+
+        Args:
+            context: The context for accessing the window and state.
+            elements: The records in the window.
+        """
 
     def clear(self, context: ProcessAllWindowFunction.Context[Any]) -> None:
-        """Delete the window's own state: called when the window ends."""
+        """Delete the per-window state. This method is called when the window expires.
+
+        Args:
+            context: The context of the expiring window.
+        """
 
 
 class PassThroughWindowFunction(WindowFunction[IN, IN, KEY, W]):
-    """Emits the records of a window as they are."""
+    """A window function that emits the records of a keyed window unchanged."""
 
     def apply(self, key: KEY, window: W, inputs: Iterable[IN]) -> Iterable[IN]:
         return inputs
 
 
 class PassThroughAllWindowFunction(AllWindowFunction[IN, IN, W]):
-    """Emits the records of a window as they are."""
+    """A window function that emits the records of a non-keyed window unchanged."""
 
     def apply(self, window: W, inputs: Iterable[IN]) -> Iterable[IN]:
         return inputs

@@ -1,4 +1,4 @@
-"""What a window is. Users import these from `flowyarn.datastream.window`."""
+"""Window types and their serializers. Import them from `flowyarn.datastream.window`."""
 
 from __future__ import annotations
 
@@ -15,16 +15,21 @@ if TYPE_CHECKING:
 
 
 class Window(ABC):
-    """A finite group of records."""
+    """Base class for windows, which group the records of a stream into finite buckets."""
 
     @abstractmethod
     def max_timestamp(self) -> int:
-        """The largest timestamp that still belongs to the window, ms."""
+        """Return the largest timestamp that belongs to this window, in milliseconds."""
 
 
 @total_ordering
 class TimeWindow(Window):
-    """The records from `start` up to, but not including, `end` (ms)."""
+    """A window that covers the half-open time interval `[start, end)`.
+
+    Args:
+        start: The start timestamp in milliseconds, inclusive.
+        end: The end timestamp in milliseconds, exclusive.
+    """
 
     __slots__ = ("end", "start")
 
@@ -33,27 +38,47 @@ class TimeWindow(Window):
         self.end = end
 
     def max_timestamp(self) -> int:
-        """The last millisecond before `end`, or of time."""
+        """Return `end - 1` in milliseconds, capped at the maximum watermark."""
         return self.end - 1 if self.end <= MAX_WATERMARK else MAX_WATERMARK
 
     def intersects(self, other: TimeWindow) -> bool:
-        """Whether the two overlap, or touch."""
+        """Return whether this window overlaps or is adjacent to another window.
+
+        Args:
+            other: The window to compare with.
+        """
         return self.start <= other.end and self.end >= other.start
 
     def cover(self, other: TimeWindow) -> TimeWindow:
-        """The smallest window that holds both."""
+        """Return the smallest window that covers both this window and another window.
+
+        Args:
+            other: The other window to cover.
+        """
         return TimeWindow(min(self.start, other.start), max(self.end, other.end))
 
     @staticmethod
     def get_window_start_with_offset(timestamp: int, offset: int, window_size: int) -> int:
-        """The start of the window of that size, aligned to `offset`, that holds a timestamp."""
+        """Return the start of the window that contains a timestamp, in milliseconds.
+
+        Args:
+            timestamp: The timestamp in milliseconds.
+            offset: The shift of the window boundaries from the epoch, in milliseconds.
+            window_size: The window size in milliseconds.
+        """
         return timestamp - (timestamp - offset) % window_size
 
     @staticmethod
     def merge_windows(
         windows: Iterable[TimeWindow], callback: MergingWindowAssigner.MergeCallback[TimeWindow]
     ) -> None:
-        """Tell the callback of every group of windows that overlap, with what they become."""
+        """Report each group of overlapping or adjacent windows to a merge callback.
+
+        Args:
+            windows: The candidate windows, in any order.
+            callback: The callback whose `merge` method receives each group of two or more windows,
+                along with the window that covers the group.
+        """
         merged: TimeWindow | None = None
         group: set[TimeWindow] = set()
         for window in sorted(windows):
@@ -81,7 +106,11 @@ class TimeWindow(Window):
 
 
 class CountWindow(Window):
-    """The records of a number range: the `id`-th window of its key."""
+    """A window that groups records by count rather than by time.
+
+    Args:
+        id: The sequence number of the window within its key.
+    """
 
     __slots__ = ("id",)
 
@@ -89,7 +118,7 @@ class CountWindow(Window):
         self.id = id
 
     def max_timestamp(self) -> int:
-        """The end of time: such a window does not end by it."""
+        """Return the maximum watermark, because a count window has no end time."""
         return MAX_WATERMARK
 
     def __eq__(self, other: object) -> bool:
@@ -103,13 +132,13 @@ class CountWindow(Window):
 
 
 class GlobalWindow(Window):
-    """The one window that holds everything."""
+    """The single window that contains all records and has no end time."""
 
     __slots__ = ()
 
     @staticmethod
     def get() -> GlobalWindow:
-        """The window."""
+        """Return the global window. All instances are equal."""
         return GlobalWindow()
 
     def max_timestamp(self) -> int:
@@ -126,37 +155,73 @@ class GlobalWindow(Window):
 
 
 class TimeWindowSerializer:
-    """A TimeWindow as 16 bytes."""
+    """A serializer that encodes a `TimeWindow` in 16 bytes."""
 
     def serialize(self, element: TimeWindow, stream: BinaryIO) -> None:
-        """Write it."""
+        """Write the start and end of a window as big-endian 64-bit integers.
+
+        Args:
+            element: The window to serialize.
+            stream: The binary stream to write to.
+        """
         stream.write(struct.pack(">qq", element.start, element.end))
 
     def deserialize(self, stream: BinaryIO) -> TimeWindow:
-        """Read one."""
+        """Read a window that was written by `serialize`.
+
+        Args:
+            stream: The binary stream to read 16 bytes from.
+
+        Returns:
+            The deserialized window.
+        """
         return TimeWindow(*struct.unpack(">qq", stream.read(16)))
 
 
 class CountWindowSerializer:
-    """A CountWindow as 8 bytes."""
+    """A serializer that encodes a `CountWindow` in 8 bytes."""
 
     def serialize(self, element: CountWindow, stream: BinaryIO) -> None:
-        """Write it."""
+        """Write the ID of a window as a big-endian 64-bit integer.
+
+        Args:
+            element: The window to serialize.
+            stream: The binary stream to write to.
+        """
         stream.write(struct.pack(">q", element.id))
 
     def deserialize(self, stream: BinaryIO) -> CountWindow:
-        """Read one."""
+        """Read a window that was written by `serialize`.
+
+        Args:
+            stream: The binary stream to read 8 bytes from.
+
+        Returns:
+            The deserialized window.
+        """
         return CountWindow(*struct.unpack(">q", stream.read(8)))
 
 
 class GlobalWindowSerializer:
-    """The GlobalWindow as one byte."""
+    """A serializer that encodes the `GlobalWindow` in a single byte."""
 
     def serialize(self, element: GlobalWindow, stream: BinaryIO) -> None:
-        """Write it."""
+        """Write a zero byte that represents the global window.
+
+        Args:
+            element: The global window.
+            stream: The binary stream to write to.
+        """
         stream.write(b"\x00")
 
     def deserialize(self, stream: BinaryIO) -> GlobalWindow:
-        """Read it."""
+        """Read the byte that was written by `serialize`.
+
+        Args:
+            stream: The binary stream to read from.
+
+        Returns:
+            The global window.
+        """
         stream.read(1)
         return GlobalWindow()

@@ -1,4 +1,4 @@
-"""Triggers around another one. Users import these from `flowyarn.datastream.window`."""
+"""Triggers that wrap another trigger. Import them from `flowyarn.datastream.window`."""
 
 from __future__ import annotations
 
@@ -13,42 +13,88 @@ if TYPE_CHECKING:
 
 
 class PurgingTrigger(Trigger[Any, Any]):
-    """Another trigger that also deletes a window's records whenever it fires."""
+    """A trigger that purges the window's contents whenever its nested trigger fires.
+
+    Args:
+        nested_trigger: The trigger that decides when the window fires.
+    """
 
     def __init__(self, nested_trigger: Trigger[Any, Any]) -> None:
         self.nested_trigger = nested_trigger
 
     @staticmethod
     def of(nested_trigger: Trigger[Any, Any]) -> PurgingTrigger:
-        """Make another trigger purge."""
+        """Return a trigger that purges the window whenever `nested_trigger` fires.
+
+        Args:
+            nested_trigger: The trigger to wrap.
+        """
         return PurgingTrigger(nested_trigger)
 
     def on_element(
         self, element: Any, timestamp: int, window: Any, ctx: Trigger.TriggerContext
     ) -> TriggerResult:
-        """As the other, purging."""
+        """Pass a record to the nested trigger.
+
+        Args:
+            element: The record that was added to the window.
+            timestamp: The timestamp of the record, in milliseconds.
+            window: The window that the record was added to.
+            ctx: The context for accessing timers and state.
+
+        Returns:
+            The nested trigger's result, with `FIRE` replaced by `FIRE_AND_PURGE`.
+        """
         return _purging(self.nested_trigger.on_element(element, timestamp, window, ctx))
 
     def on_event_time(self, time: int, window: Any, ctx: Trigger.TriggerContext) -> TriggerResult:
-        """As the other, purging."""
+        """Notify the nested trigger that an event-time timer has fired.
+
+        Args:
+            time: The timestamp of the timer, in milliseconds.
+            window: The window that the timer belongs to.
+            ctx: The context for accessing timers and state.
+
+        Returns:
+            The nested trigger's result, with `FIRE` replaced by `FIRE_AND_PURGE`.
+        """
         return _purging(self.nested_trigger.on_event_time(time, window, ctx))
 
     def on_processing_time(
         self, time: int, window: Any, ctx: Trigger.TriggerContext
     ) -> TriggerResult:
-        """As the other, purging."""
+        """Notify the nested trigger that a processing-time timer has fired.
+
+        Args:
+            time: The timestamp of the timer, in milliseconds.
+            window: The window that the timer belongs to.
+            ctx: The context for accessing timers and state.
+
+        Returns:
+            The nested trigger's result, with `FIRE` replaced by `FIRE_AND_PURGE`.
+        """
         return _purging(self.nested_trigger.on_processing_time(time, window, ctx))
 
     def can_merge(self) -> bool:
-        """As the other."""
+        """Return whether the nested trigger supports merging windows."""
         return self.nested_trigger.can_merge()
 
     def on_merge(self, window: Any, ctx: Trigger.OnMergeContext) -> None:
-        """As the other."""
+        """Notify the nested trigger that windows have been merged.
+
+        Args:
+            window: The window that results from the merge.
+            ctx: The context for accessing timers and merging state.
+        """
         self.nested_trigger.on_merge(window, ctx)
 
     def clear(self, window: Any, ctx: Trigger.TriggerContext) -> None:
-        """As the other."""
+        """Clear the nested trigger's state for a window.
+
+        Args:
+            window: The window whose trigger state is cleared.
+            ctx: The context for accessing timers and state.
+        """
         self.nested_trigger.clear(window, ctx)
 
 
@@ -57,13 +103,18 @@ def _purging(result: TriggerResult) -> TriggerResult:
 
 
 class ProcessingTimeoutTrigger(Trigger[Any, Any]):
-    """Another trigger that also fires when a window has waited too long for it.
+    """A trigger that adds a processing-time timeout to a nested trigger.
+
+    The window fires when the nested trigger fires or when the timeout expires. Merging windows,
+    such as session windows, are not supported.
 
     Args:
-        nested_trigger: the other one.
-        timeout_ms: how long a window waits after its first record, or after it has fired.
-        reset_timer_on_new_record: count from the last record instead.
-        should_clear_on_timeout: forget the other trigger's state when the time is up.
+        nested_trigger: The trigger to wrap.
+        timeout_ms: The timeout in milliseconds, measured from the window's first record or from the
+            first record after the window has fired.
+        reset_timer_on_new_record: Whether to restart the timeout on every record.
+        should_clear_on_timeout: Whether to clear the nested trigger's state when the timeout
+            expires.
     """
 
     def __init__(
@@ -86,7 +137,16 @@ class ProcessingTimeoutTrigger(Trigger[Any, Any]):
         reset_timer_on_new_record: bool = False,
         should_clear_on_timeout: bool = True,
     ) -> ProcessingTimeoutTrigger:
-        """Give another trigger a timeout."""
+        """Return a trigger that fires when `nested_trigger` fires or a timeout expires.
+
+        Args:
+            nested_trigger: The trigger to wrap.
+            timeout: The timeout in processing time, measured from the window's first record or from
+                the first record after the window has fired.
+            reset_timer_on_new_record: Whether to restart the timeout on every record.
+            should_clear_on_timeout: Whether to clear the nested trigger's state when the timeout
+                expires.
+        """
         return ProcessingTimeoutTrigger(
             nested_trigger,
             timeout.to_milliseconds(),
@@ -97,20 +157,34 @@ class ProcessingTimeoutTrigger(Trigger[Any, Any]):
     def on_element(
         self, element: Any, timestamp: int, window: Any, ctx: Trigger.TriggerContext
     ) -> TriggerResult:
-        """As the other; where it does not fire, a timer runs."""
+        """Pass a record to the nested trigger and update the timeout timer.
+
+        If the nested trigger fires, the timer and the nested trigger's state are cleared.
+        Otherwise, a timer is registered if there is none. With `reset_timer_on_new_record`, an
+        existing timer is restarted.
+
+        Args:
+            element: The record that was added to the window.
+            timestamp: The timestamp of the record, in milliseconds.
+            window: The window that the record was added to.
+            ctx: The context for accessing timers and state.
+
+        Returns:
+            The nested trigger's result.
+        """
         result = self.nested_trigger.on_element(element, timestamp, window, ctx)
         if result.is_fire():
             self.clear(window, ctx)
             return result
         state = ctx.get_partitioned_state(self._state_descriptor)
-        when = state.value()
-        if when is not None and self._reset:
-            ctx.delete_processing_time_timer(when)
-            when = None
-        if when is None:
-            when = ctx.get_current_processing_time() + self._timeout_ms
-            state.update(when)
-            ctx.register_processing_time_timer(when)
+        deadline_ms = state.value()
+        if deadline_ms is not None and self._reset:
+            ctx.delete_processing_time_timer(deadline_ms)
+            deadline_ms = None
+        if deadline_ms is None:
+            deadline_ms = ctx.get_current_processing_time() + self._timeout_ms
+            state.update(deadline_ms)
+            ctx.register_processing_time_timer(deadline_ms)
         return result
 
     def on_processing_time(
@@ -129,14 +203,27 @@ class ProcessingTimeoutTrigger(Trigger[Any, Any]):
         return TriggerResult.FIRE_AND_PURGE if nested.is_purge() else TriggerResult.FIRE
 
     def on_merge(self, window: Any, ctx: Trigger.OnMergeContext) -> None:
-        """Not asked for: it does not go with windows that merge."""
+        """Raise an error, because this trigger does not support merging windows.
+
+        Args:
+            window: The window that results from the merge.
+            ctx: The merge context.
+
+        Raises:
+            AssertionError: Always.
+        """
         raise AssertionError("a ProcessingTimeoutTrigger cannot merge")
 
     def clear(self, window: Any, ctx: Trigger.TriggerContext) -> None:
-        """Take back the timer, and clear the other trigger."""
+        """Delete the timeout timer and clear the nested trigger's state.
+
+        Args:
+            window: The window whose trigger state is cleared.
+            ctx: The context for accessing timers and state.
+        """
         state = ctx.get_partitioned_state(self._state_descriptor)
-        when = state.value()
-        if when is not None:
-            ctx.delete_processing_time_timer(when)
+        deadline_ms = state.value()
+        if deadline_ms is not None:
+            ctx.delete_processing_time_timer(deadline_ms)
             state.clear()
         self.nested_trigger.clear(window, ctx)

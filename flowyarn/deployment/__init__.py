@@ -1,1 +1,1 @@
-"""Where a job runs: executors and clusters."""
+"""Job executors and cluster deployment."""

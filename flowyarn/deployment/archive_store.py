@@ -1,4 +1,4 @@
-"""Archives on the cluster's file system, each under the sha256 of its bytes, uploaded once."""
+"""Archive storage on the cluster's file system, deduplicated by SHA-256 digest."""
 
 from __future__ import annotations
 
@@ -20,15 +20,15 @@ if TYPE_CHECKING:
 
 SUFFIX: Final = ".tar.gz"
 _BLOCK_BYTES: Final = 4 * 1024 * 1024
-#: How often progress is reported (s).
+#: Minimum interval between progress reports, in seconds.
 _REPORT_S: Final = 0.5
 
-#: Called with the progress of an upload; an exception raised here ends the upload.
+#: Callback for upload progress messages. Raising an exception aborts the upload.
 Report = Callable[[str], None]
 
 
 def now_and_then(report: Report) -> Report:
-    """A report that passes something on twice a second at most."""
+    """Wrap a progress callback so that it is called at most twice per second."""
     reported = time.monotonic()
 
     def tell(text: str) -> None:
@@ -41,14 +41,14 @@ def now_and_then(report: Report) -> Report:
 
 
 class ArchiveStore:
-    """The directory `envs/` of a user on the cluster; a FileStore.
+    """A `FileStore` backed by the user's `envs/` directory on the cluster.
 
-    Unused archives expire (`flowyarn.hadoop.archive_leases`), and are uploaded again on demand.
+    Unused archives expire (see `flowyarn.hadoop.archive_leases`) and are uploaded again on demand.
 
     Args:
-        filesystem: of the cluster.
-        base_url: the user's directory of flowyarn's there.
-        report: told how an upload goes.
+        filesystem: The cluster's file system.
+        base_url: The URL of the user's flowyarn directory on that file system.
+        report: The callback that receives upload progress messages.
     """
 
     def __init__(self, filesystem: AbstractFileSystem, base_url: str, report: Report) -> None:
@@ -58,42 +58,46 @@ class ArchiveStore:
         self._report = report
 
     def url(self, sha256: str, suffix: str = SUFFIX) -> str:
-        """See FileStore."""
+        """Return the URL of an archive, whether or not the archive exists."""
         return f"{self._directory}/{sha256}{suffix}"
 
     def has(self, sha256: str, suffix: str = SUFFIX) -> bool:
-        """See FileStore.
+        """Return whether an archive exists, and renew its lease if it does.
 
         Raises:
-            ClusterError: the file system cannot be asked.
+            ClusterError: If the file system cannot be queried.
         """
         url = self.url(sha256, suffix)
         try:
             self._filesystem.info(url)
         except FileNotFoundError:
             return False
-        with contextlib.suppress(OSError, FlowyarnError):  # another client is renewing it
+        with contextlib.suppress(OSError, FlowyarnError):  # another client is renewing the lease
             renew_lease(self._filesystem, url, SystemClock().now_ms())
         return True
 
     def remove_unused(self, before_ms: int) -> None:
-        """Delete the archives that were last used before this time."""
+        """Delete the archives that were last used before `before_ms`."""
         remove_unused(self._filesystem, self._directory, before_ms)
 
     def keep(self, sha256: str, suffix: str, path: Path, what: str) -> str:
-        """See FileStore. Others see the file when it is complete."""
+        """Upload a file unless it is already stored, and return its URL.
+
+        The file becomes visible to other clients only when the upload is complete.
+        """
         url = self.url(sha256, suffix)
         if not self.has(sha256, suffix):
             self._upload(path, url, what)
         return url
 
     def make_directory(self) -> None:
-        """Make the directory, for its owner only, as all that stands beside it: checkpoints, say.
+        """Create the archive directory if necessary and restrict access to its owner.
 
-        One that exists stays.
+        The base directory is also restricted, which protects its other contents, such as
+        checkpoints.
 
         Raises:
-            ClusterError: the file system cannot be reached, or takes no changes now.
+            ClusterError: If the file system is unreachable or currently read-only.
         """
         self._filesystem.makedirs(self._directory, exist_ok=True)
         for directory in (self._base, self._directory):
@@ -117,10 +121,10 @@ class ArchiveStore:
 
     def _copy(self, path: Path, target: str, what: str) -> None:
         total = os.path.getsize(path)
-        done = 0
-        tell = now_and_then(self._report)
+        copied_bytes = 0
+        report = now_and_then(self._report)
         with open(path, "rb") as source, self._filesystem.open(target, "wb") as sink:
             while block := source.read(_BLOCK_BYTES):
                 sink.write(block)
-                done += len(block)
-                tell(f"uploading {what}: {done >> 20} of {total >> 20} MB")
+                copied_bytes += len(block)
+                report(f"uploading {what}: {copied_bytes >> 20} of {total >> 20} MB")

@@ -1,4 +1,4 @@
-"""flow-conf.yaml of a cluster that a client brings up: the client's own, but for what is local."""
+"""Generation of a new cluster's flow-conf.yaml from the client's configuration."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ from collections.abc import Mapping
 
 from flowyarn.common.configuration import Configuration
 
-#: Options that describe this machine or this submission. The cluster does not get them.
+#: Options that are specific to this machine or submission and are not passed to the cluster.
 _LOCAL = frozenset(
     {
         "jobmanager.rpc.address",
@@ -42,11 +42,11 @@ _PLAIN = re.compile(r"[\w./+-]+(?:[ :][\w./+-]+)*")
 
 
 def cluster_configuration(configuration: Configuration, own: Mapping[str, str]) -> str:
-    """The file's text.
+    """Return the contents of the cluster's flow-conf.yaml.
 
     Args:
-        configuration: the client's.
-        own: what the cluster has in place of it, or beside it.
+        configuration: The client's configuration. Client-specific options are omitted.
+        own: Cluster options that override or extend the client's configuration.
     """
     values = {key: value for key, value in configuration.to_dict().items() if key not in _LOCAL}
     values |= own
@@ -54,5 +54,7 @@ def cluster_configuration(configuration: Configuration, own: Mapping[str, str]) 
 
 
 def _yaml(value: str) -> str:
-    """A text as YAML; plain where it can be, which is read faster."""
+    """Format a string as a YAML scalar. Unquoted scalars are preferred because they parse
+    faster.
+    """
     return value if _PLAIN.fullmatch(value) else json.dumps(value)

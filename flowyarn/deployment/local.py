@@ -1,4 +1,4 @@
-"""Embedded: the job runs in a cluster inside the program's own process."""
+"""Embedded execution, which runs a job on a cluster inside the program's process."""
 
 from __future__ import annotations
 
@@ -21,10 +21,10 @@ if TYPE_CHECKING:
 
 
 class LocalExecutor:
-    """Runs each job on a MiniCluster of its own; `execution.target: local`."""
+    """The executor for `execution.target: local`, which starts one MiniCluster per job."""
 
     def submit(self, pipeline: Pipeline, *, attached: bool) -> JobClient:
-        """See JobExecutor. At parallelism 1 an attached job runs on the caller's thread."""
+        """Submit a job. At parallelism 1, an attached job runs on the caller's thread."""
         from flowyarn_engine.entrypoint.minicluster import MiniCluster
 
         open_missing_streams()
@@ -44,7 +44,7 @@ class LocalExecutor:
         return followed
 
     def plan(self, pipeline: Pipeline) -> str:
-        """See JobExecutor."""
+        """Return the execution plan as JSON."""
         return build_stream_graph(pipeline).plan_json()
 
 

@@ -1,5 +1,7 @@
-"""A cluster that runs already, reached through its REST server (`execution.target`: `remote`, or
-`kubernetes-session`)."""
+"""Job submission to a running cluster through its REST API.
+
+Used when `execution.target` is `remote` or `kubernetes-session`.
+"""
 
 from __future__ import annotations
 
@@ -19,10 +21,10 @@ if TYPE_CHECKING:
 
 
 class RemoteExecutor:
-    """Submits jobs to the cluster that the configuration names."""
+    """An executor that submits jobs to the cluster specified in the configuration."""
 
     def submit(self, pipeline: Pipeline, *, attached: bool) -> JobClient:
-        """See JobExecutor."""
+        """Submit a job through the REST API and return its client."""
         from flowyarn.client.job_client import RestJobClient
 
         show_errors_of_ours()
@@ -35,17 +37,17 @@ class RemoteExecutor:
         client = RestJobClient(rest, path.rsplit("/", 1)[-1])
         if built.graph.cancel_on_client_exit:
             client.stay_in_touch(heartbeat_interval_s(pipeline))
-        # The job is followed before its id is shown: a person who sees the id may press Ctrl-C at
-        # once.
+        # Start monitoring the job before printing its ID, because the user may press Ctrl-C as soon
+        # as the ID appears.
         followed = listener.follow(client, attached=attached, embedded=False)
-        where = f"JobManager Web Interface: {rest.page}" if rest.is_direct else ""
-        listener.submitted(str(client.get_job_id()), *filter(None, (where, client.output)))
+        web_ui_line = f"JobManager Web Interface: {rest.page}" if rest.is_direct else ""
+        listener.submitted(str(client.get_job_id()), *filter(None, (web_ui_line, client.output)))
         return followed
 
     def file_store(self, configuration: Mapping[str, str]) -> FileStore | None:
-        """Where large files go that the cluster's machines can read; None: they go with the job."""
+        """Return the cluster-readable store for large files, or None to ship them with the job."""
         return None
 
     def plan(self, pipeline: Pipeline) -> str:
-        """See JobExecutor."""
+        """Return the execution plan as JSON."""
         return build_stream_graph(pipeline).plan_json()

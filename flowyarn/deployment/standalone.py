@@ -1,13 +1,13 @@
-"""A standalone cluster: its processes are started and stopped here, on this machine and others.
+"""Starting and stopping the daemons of a standalone cluster on local and remote hosts.
 
-Names, files and habits are those of Flink's scripts. These variables say where things are:
+Names, files and conventions follow Flink's scripts. These environment variables are used:
 
-    FLOW_CONF_DIR      the configuration, with the files `masters` and `workers`
-    FLOW_LOG_DIR       $FLOW_HOME/log, or ~/.flowyarn/log
-    FLOW_PID_DIR       see `system/run_directory.py`
-    FLOW_JOBS_DIR      ~/.flowyarn/jobs; empty: a JobManager that is started again knows no jobs
-    FLOW_IDENT_STRING  the user's name
-    FLOW_SSH_OPTS      options of ssh, by which other hosts are reached
+    FLOW_CONF_DIR      configuration directory, including the `masters` and `workers` files
+    FLOW_LOG_DIR       log directory (default: $FLOW_HOME/log or ~/.flowyarn/log)
+    FLOW_PID_DIR       PID file directory (see `system/run_directory.py`)
+    FLOW_JOBS_DIR      job store (default: ~/.flowyarn/jobs); if empty, jobs are not recovered
+    FLOW_IDENT_STRING  identifier in PID and log file names (default: the user name)
+    FLOW_SSH_OPTS      ssh options for connecting to other hosts
 """
 
 from __future__ import annotations
@@ -33,26 +33,27 @@ from flowyarn.errors import ClusterError
 from flowyarn.system.run_directory import installation_directory
 from flowyarn.system.user import user_name
 
-#: How long a process may take to start, and to stop before it is killed (s).
+#: Timeouts in seconds for a daemon to start, and to stop before it is killed.
 START_S: Final = 30.0
 STOP_S: Final = 15.0
-#: How often it is checked whether a process has started or stopped (s).
+#: Polling interval in seconds while waiting for a daemon to start or stop.
 _LOOK_S: Final = 0.05
-#: The number of log lines that are shown of a process that did not start.
+#: Maximum number of output lines to show when a daemon fails to start.
 _LINES_MAX: Final = 20
 
 Tell = Callable[[str], None]
 
 
 class Daemons:
-    """The processes of one kind on this machine.
+    """The daemons of one type on this machine.
 
     Args:
-        name: as commands call it: "jobmanager", "taskmanager", "historyserver" or "sqlgateway".
-        tell: is given a line for each thing that is done.
+        name: The daemon type as written on the command line: "jobmanager", "taskmanager",
+            "historyserver" or "sqlgateway".
+        tell: The callback that receives a status message for each action.
     """
 
-    #: Name of a process -> the prefix of its files, and its module.
+    #: Maps each daemon type to its file name prefix and entry point module.
     _KINDS: Final = {
         "jobmanager": ("standalonesession", "flowyarn_engine.entrypoint.job_manager"),
         "taskmanager": ("taskexecutor", "flowyarn_engine.entrypoint.task_manager"),
@@ -70,21 +71,23 @@ class Daemons:
         return installation_directory(make=False) / f"flowyarn-{_ident()}-{self.kind}.pid"
 
     def pids(self) -> list[int]:
-        """Those that run, the one started first in front.
+        """Return the PIDs of the running daemons, oldest first.
 
-        A file of somebody else's is not believed, nor a link.
+        The PID file is ignored if it is a symlink or belongs to another user.
         """
         try:
             status = self._pids_file.lstat()
             if not stat.S_ISREG(status.st_mode) or status.st_uid != os.getuid():
                 return []
-            found = [int(line) for line in self._pids_file.read_text().split() if line.isdecimal()]
+            recorded_pids = [
+                int(line) for line in self._pids_file.read_text().split() if line.isdecimal()
+            ]
         except FileNotFoundError:
             return []
-        return [pid for pid in found if self._runs(pid)]
+        return [pid for pid in recorded_pids if self._runs(pid)]
 
     def _runs(self, pid: int) -> bool:
-        """Whether it lives, and is ours: its number may have been given to another."""
+        """Return whether `pid` is a running daemon of this user and type. PIDs can be reused."""
         process = Path("/proc", str(pid))
         try:
             is_ours = process.stat().st_uid == os.getuid()
@@ -93,7 +96,7 @@ class Daemons:
             return False
 
     def _keep(self, pids: Sequence[int]) -> None:
-        """Write the file anew, in one step; a link in its place is replaced, not followed."""
+        """Rewrite the PID file atomically. A symlink is replaced rather than followed."""
         if not pids:
             self._pids_file.unlink(missing_ok=True)
             return
@@ -103,17 +106,21 @@ class Daemons:
         os.replace(partial, self._pids_file)
 
     def _command(self, properties: Mapping[str, str]) -> list[str]:
-        """(-P: Python would import what lies in the working directory, which may be /tmp.)"""
+        """Return the daemon's command line.
+
+        `-P` prevents imports from the working directory, which may be /tmp.
+        """
         command = [sys.executable, "-P", "-m", self._module]
         if (directory := find_config_dir(None)) is not None:
             command += ["--configDir", str(directory)]
         return [*command, *_as_options(properties)]
 
     def start(self, properties: Mapping[str, str]) -> None:
-        """Start one more, and wait until it is ready.
+        """Start another daemon and wait until it is ready.
 
         Raises:
-            ClusterError: it does not start; what it said goes to standard error.
+            ClusterError: If the daemon times out or exits during startup. If it exits, the error
+                includes the last lines of its output.
         """
         directory = installation_directory()
         directory.mkdir(
@@ -135,9 +142,9 @@ class Daemons:
             "FLOW_READY_FILE": str(ready),
             "FLOW_LOG_FILE": f"{base}.log",
         }
-        # The output of jobs may only be read by their owner.
+        # Job output must be readable only by its owner.
         handle = os.open(out, os.O_WRONLY | os.O_APPEND | os.O_CREAT, 0o600)
-        said = os.fstat(handle).st_size
+        output_offset = os.fstat(handle).st_size
         try:
             process = subprocess.Popen(
                 self._command(properties),
@@ -150,16 +157,16 @@ class Daemons:
         finally:
             os.close(handle)
         hint = f"its log is {base}.log"
-        until = time.monotonic() + START_S
+        deadline = time.monotonic() + START_S
         while not ready.exists():
             if process.poll() is not None:
                 with out.open("rb") as file:
-                    file.seek(said)
+                    file.seek(output_offset)
                     lines = file.read().decode(errors="replace").splitlines()
                 raise ClusterError(
                     f"{self.kind} did not start", detail="\n".join(lines[-_LINES_MAX:]), hint=hint
                 )
-            if time.monotonic() > until:
+            if time.monotonic() > deadline:
                 process.terminate()
                 raise ClusterError(f"{self.kind} did not come up within {START_S:g} s", hint=hint)
             time.sleep(_LOOK_S)
@@ -168,12 +175,14 @@ class Daemons:
         self._tell(f"Starting {self.kind} daemon on host {host}.")
 
     def run(self, properties: Mapping[str, str]) -> None:
-        """Become one, in place of this process: for service managers."""
+        """Replace the current process with the daemon, for use with service managers."""
         command = self._command(properties)
         os.execve(command[0], command, _environ())
 
     def stop(self, *, everyone: bool = False) -> None:
-        """Stop the one that was started last, or all, and wait until they are gone."""
+        """Stop the newest daemon, or all daemons if `everyone` is set, and wait for them to
+        exit.
+        """
         pids, host = self.pids(), socket.gethostname()
         if not pids:
             self._tell(
@@ -185,42 +194,45 @@ class Daemons:
             self._tell(f"Stopping {self.kind} daemon (pid: {pid}) on host {host}.")
             _signal(pid, signal.SIGTERM)
         for pid in stopped:
-            until = time.monotonic() + STOP_S
+            deadline = time.monotonic() + STOP_S
             while self._runs(pid):
-                if time.monotonic() > until:
+                if time.monotonic() > deadline:
                     _signal(pid, signal.SIGKILL)
                 time.sleep(_LOOK_S)
-            # The last message of the JobManager, for instance about jobs that were still running.
-            left = self._pids_file.with_name(f"flowyarn-{pid}-standalone.left")
-            if left.exists() and left.lstat().st_uid == os.getuid():
-                self._tell(left.read_text().rstrip())
-                left.unlink()
+            # Report the JobManager's shutdown message, for example about jobs that were still
+            # running.
+            message_file = self._pids_file.with_name(f"flowyarn-{pid}-standalone.left")
+            if message_file.exists() and message_file.lstat().st_uid == os.getuid():
+                self._tell(message_file.read_text().rstrip())
+                message_file.unlink()
 
 
 def start_cluster(properties: Mapping[str, str], tell: Tell = print) -> None:
-    """Start a JobManager on each host of `masters`, and a TaskManager on each of `workers`.
+    """Start a JobManager on each host in `masters` and a TaskManager on each host in `workers`.
 
-    A host that `workers` names twice gets two. Of several masters ZooKeeper has to choose one.
+    A host that is listed twice in `workers` runs two TaskManagers. Multiple masters require
+    ZooKeeper for leader election.
 
     Raises:
-        ClusterError: one does not start.
+        ClusterError: If a daemon fails to start.
     """
     tell("Starting cluster.")
     masters = list(_hosts("masters"))
     for master in masters:
         host, _, port = master.partition(":")
-        own = {}
+        overrides = {}
         if len(masters) > 1:  # several JobManagers need different addresses
-            own = {"jobmanager.rpc.address": host, **({"rest.port": port} if port else {})}
-        _on_host(host, "jobmanager", "start", {**own, **properties}, tell)
+            overrides = {"jobmanager.rpc.address": host, **({"rest.port": port} if port else {})}
+        _on_host(host, "jobmanager", "start", {**overrides, **properties}, tell)
     for worker in _hosts("workers"):
         _on_host(worker, "taskmanager", "start", properties, tell)
 
 
 def stop_cluster(tell: Tell = print) -> None:
-    """Stop what `start_cluster` started.
+    """Stop the daemons that `start_cluster` started.
 
-    The JobManagers first: so jobs are suspended, and do not lose their TaskManagers.
+    The JobManagers are stopped first, so that jobs are suspended before they lose their
+    TaskManagers.
     """
     for master in _hosts("masters"):
         _on_host(master.partition(":")[0], "jobmanager", "stop-all", {}, tell)
@@ -229,7 +241,7 @@ def stop_cluster(tell: Tell = print) -> None:
 
 
 def _hosts(name: str) -> Iterator[str]:
-    """The lines of a file beside the configuration; without it the cluster is on this machine."""
+    """Yield the hosts listed in a configuration file, or "localhost" if the file is missing."""
     directory = find_config_dir(None)
     if directory is None or not (directory / name).is_file():
         yield "localhost"
@@ -241,7 +253,10 @@ def _hosts(name: str) -> Iterator[str]:
 
 
 def _on_host(host: str, name: str, action: str, properties: Mapping[str, str], tell: Tell) -> None:
-    """Start or stop a process here, or there by ssh; flowyarn has the same place on all hosts."""
+    """Start or stop daemons on a host, using ssh if the host is remote.
+
+    flowyarn must be installed at the same path on all hosts.
+    """
     if host in ("localhost", "127.0.0.1", socket.gethostname()):
         daemons = Daemons(name, tell)
         if action == "start":
@@ -259,8 +274,8 @@ def _on_host(host: str, name: str, action: str, properties: Mapping[str, str], t
         variables.append(f"FLOW_CONF_DIR={directory}")
     command = ["env", *variables, *flow, "cluster", name, action, *_as_options(properties)]
     options = shlex.split(os.environ.get("FLOW_SSH_OPTS", ""))
-    done = subprocess.run(["ssh", "-n", *options, host, "--", shlex.join(command)], check=False)
-    if done.returncode:
+    result = subprocess.run(["ssh", "-n", *options, host, "--", shlex.join(command)], check=False)
+    if result.returncode:
         raise ClusterError(f"{name} on {host}: {action} failed", detail="ssh or flow says why")
 
 
@@ -273,22 +288,22 @@ def _ident() -> str:
 
 
 def _log_directory() -> Path:
-    if named := os.environ.get("FLOW_LOG_DIR"):
-        return Path(named)
+    if log_directory := os.environ.get("FLOW_LOG_DIR"):
+        return Path(log_directory)
     home = os.environ.get("FLOW_HOME")
     return Path(home, "log") if home else Path.home() / ".flowyarn" / "log"
 
 
 def _environ() -> dict[str, str]:
-    """The variables of all processes: where configuration and jobs are."""
-    found = dict(os.environ)
+    """Return the daemon environment, including the configuration and job directories."""
+    environ = dict(os.environ)
     if (directory := find_config_dir(None)) is not None:
-        found["FLOW_CONF_DIR"] = str(directory)
-    with suppress(RuntimeError):  # this user has no home, so nothing is stored
-        found.setdefault("FLOW_JOBS_DIR", str(Path.home() / ".flowyarn" / "jobs"))
-    return found
+        environ["FLOW_CONF_DIR"] = str(directory)
+    with suppress(RuntimeError):  # without a home directory, jobs are not persisted
+        environ.setdefault("FLOW_JOBS_DIR", str(Path.home() / ".flowyarn" / "jobs"))
+    return environ
 
 
 def _signal(pid: int, number: signal.Signals) -> None:
-    with suppress(ProcessLookupError):  # the process has ended by itself
+    with suppress(ProcessLookupError):  # the process has already exited
         os.kill(pid, number)

@@ -1,4 +1,4 @@
-"""What a command waits for, on the terminal."""
+"""Terminal status line that is shown while a command is waiting."""
 
 from __future__ import annotations
 
@@ -13,11 +13,13 @@ _NUMBER = re.compile(r"\d+")
 
 
 class StatusLine:
-    """One line that says what is waited for: redrawn on a terminal, else printed when it changes
-    in more than its numbers.
+    """A single-line status display.
+
+    On a terminal, the line is redrawn in place. Otherwise, a new line is printed whenever the
+    message changes, ignoring changes to numbers.
 
     Args:
-        stream: where to; None for standard error.
+        stream: The output stream, or None for standard error.
     """
 
     def __init__(self, stream: TextIO | None = None) -> None:
@@ -26,7 +28,7 @@ class StatusLine:
         self._last = ""
 
     def say(self, text: str) -> None:
-        """Show what is waited for now."""
+        """Display a status message."""
         text = printable(text)
         same = text == self._last if self._drawn else _words(text) == _words(self._last)
         if same:
@@ -35,13 +37,13 @@ class StatusLine:
         self._write(f"\r\x1b[K{text}" if self._drawn else f"{text}\n")
 
     def clear(self) -> None:
-        """Take the line off the terminal."""
+        """Erase the status line from the terminal."""
         if self._drawn and self._last:
             self._write("\r\x1b[K")
         self._last = ""
 
     def _write(self, text: str) -> None:
-        with suppress(OSError):  # if the terminal is gone, the program must still clean up
+        with suppress(OSError):  # cleanup must continue even if the terminal is closed
             self._stream.write(text)
             self._stream.flush()
 

@@ -1,1 +1,1 @@
-"""Python functions as expressions, which can be carried out on columns."""
+"""Translation of Python functions into expressions for vectorized evaluation."""

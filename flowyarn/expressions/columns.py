@@ -1,10 +1,10 @@
-"""Expressions carried out on columns: for every record the very value that Python would give.
+"""Vectorized evaluation of expressions, with exactly Python's result for every record.
 
-Wherever that is not sure, nothing is given. `NotVectorizable`: the columns are of types for which
-the expression has no such form. `RowFallbackRequired`: the types fit, but for some record of this
-batch Python would raise an error, or give a number of more than 64 bits, or round otherwise. Then
-the function itself has to be called, record by record; since an expression has no effects, nobody
-can tell that something was tried before.
+If that result cannot be guaranteed, evaluation raises an exception. `NotVectorizable` means that
+the expression has no vectorized form for the column types. `RowFallbackRequired` means that the
+types are supported, but for some record in the batch Python would raise an error, return a number
+of more than 64 bits, or round differently. In both cases the caller must call the original function
+for each record. Expressions have no side effects, so the failed attempt is not observable.
 """
 
 from __future__ import annotations
@@ -69,7 +69,7 @@ from flowyarn.expressions.values import (
 )
 
 _COMPARE: Final[dict[str, tuple[Callable[..., Any], Callable[..., Any], str]]] = {
-    # operator -> (function for numbers, function for texts, operator with the sides exchanged)
+    # operator -> (function for numbers, function for strings, operator with swapped operands)
     "<": (np.less, pc.less, ">"),
     "<=": (np.less_equal, pc.less_equal, ">="),
     ">": (np.greater, pc.greater, "<"),
@@ -89,12 +89,12 @@ _CALCULATE: Final[dict[str, Callable[..., Any]]] = {
 
 
 class Evaluation:
-    """Carries out expressions for some records.
+    """An evaluator of expressions for a batch of records.
 
     Args:
-        arguments: of the function: records, or values.
-        length: how many records there are; one at least.
-        outer: what a name outside of the function stands for.
+        arguments: The function's arguments, as records or values.
+        length: The number of records, at least 1.
+        outer: A function that resolves the names of free variables.
     """
 
     def __init__(
@@ -103,14 +103,16 @@ class Evaluation:
         self._count = len(arguments)
         self._length = length
         self._outer = outer
-        #: The values of arguments and local variables, as far as they are known.
+        #: The values of the arguments and of the local variables computed so far.
         self._known: dict[int | Named, Value] = dict(enumerate(arguments))
-        #: The evaluation of all records, if this one is about some of them, and the choice of
-        #: these.
+        #: The parent evaluation and the selection, if this evaluation covers a subset of its
+        #: records.
         self._whole: tuple[Evaluation, Array] | None = None
 
     def _for(self, which: Array, *items: Value) -> Evaluation:
-        """For some of the records (see `chosen`), with further arguments."""
+        """Return an evaluation for the selected records (see `chosen`), with additional
+        arguments.
+        """
         if which.dtype == bool and which.all():
             return self
         length = int(np.count_nonzero(which)) if which.dtype == bool else len(which)
@@ -121,7 +123,7 @@ class Evaluation:
         return part
 
     def _named(self, name: int | Named) -> Value:
-        """What an argument or a variable stands for; None if it has not been computed."""
+        """Return the value of an argument or variable, or None if it has not been computed."""
         if name not in self._known and self._whole is not None:
             whole, which = self._whole
             value = whole._named(name)
@@ -133,7 +135,7 @@ class Evaluation:
 
     @singledispatchmethod
     def value(self, node: Node) -> Value:
-        """What a part of an expression gives for the records."""
+        """Evaluate an expression node for all records."""
         raise AssertionError(f"{node} is no part of an expression")
 
     @value.register
@@ -146,10 +148,10 @@ class Evaluation:
 
     @value.register
     def _(self, node: FreeVariable) -> Value:
-        found = self._outer(node.name)
-        if not is_constant(found):
-            raise NotVectorizable(f"{node.name} is a {type(found).__name__}")
-        return found
+        result = self._outer(node.name)
+        if not is_constant(result):
+            raise NotVectorizable(f"{node.name} is a {type(result).__name__}")
+        return result
 
     @value.register
     def _(self, node: Field) -> Value:
@@ -168,17 +170,17 @@ class Evaluation:
 
     @value.register
     def _(self, node: Named) -> Value:
-        found = self._named(node)
-        if found is None:
-            found = self._known[node] = self.value(node.value)
-        return found
+        result = self._named(node)
+        if result is None:
+            result = self._known[node] = self.value(node.value)
+        return result
 
     @value.register
     def _(self, node: Steps) -> Value:
         return self.value(self.after_steps(node))
 
     def after_steps(self, node: Node) -> Node:
-        """What follows on local variables, which are computed."""
+        """Evaluate the leading local variable assignments and return the node that follows them."""
         while isinstance(node, Steps):
             for variable in node.variables:
                 self.value(variable)
@@ -203,7 +205,7 @@ class Evaluation:
         raise NotVectorizable("a Row that is not the result")
 
     def makes_rows(self, node: NewRow) -> bool:
-        """Whether the name by which a Row is made stands for it."""
+        """Return whether the constructor name in `node` refers to the `Row` class."""
         return self._outer(node.maker) is Row
 
     @value.register
@@ -253,7 +255,7 @@ class Evaluation:
         yes: Callable[[Evaluation], Value],
         no: Callable[[Evaluation], Value],
     ) -> Value:
-        """Each record's value by the one way or the other: no record is tried on both."""
+        """Evaluate `yes` or `no` for each record, depending on `truth`, but never both."""
         if type(truth) is bool:
             return yes(self) if truth else no(self)
         if truth.all():
@@ -277,7 +279,7 @@ class Evaluation:
         if kinds == ("int", "int"):
             return _of_integers(operator, left, right)
         if operator == "//":
-            raise NotVectorizable("// of floats")  # numpy gives another result for infinite numbers
+            raise NotVectorizable("// of floats")  # numpy's result differs for infinities
         return _CALCULATE[operator](_floats(left), _floats(right))
 
     @value.register
@@ -325,10 +327,10 @@ class Evaluation:
             raise NotVectorizable(f"{node.name}() of a {kind_of(text)}")
         return METHODS[node.name](text, *node.arguments)
 
-    # -------------------------------------------------------------------- any number of records
+    # ------------------------------------------------------------------------- one-to-many results
 
     def records(self, node: Node) -> Lists:
-        """The records that a function which gives any number of them gives for each one."""
+        """Evaluate a flat-map expression and return the output records for each input record."""
         node = self.after_steps(node)
         if isinstance(node, One):
             record = column_of(self.value(node.record), self._length)
@@ -339,10 +341,10 @@ class Evaluation:
                 truth = np.full(self._length, truth)
             if not truth.any():
                 return Lists(None, np.zeros(self._length + 1, np.int64))
-            some = self._for(truth).records(node.records)
+            selected = self._for(truth).records(node.records)
             lengths = np.zeros(self._length, np.int64)
-            lengths[truth] = some.lengths
-            return Lists(some.items, offsets_of(lengths))
+            lengths[truth] = selected.lengths
+            return Lists(selected.items, offsets_of(lengths))
         items = self.value(node.items if isinstance(node, Each | All) else node)
         if not isinstance(items, Lists):
             raise NotVectorizable(f"the items of a {kind_of(items)}")
@@ -355,7 +357,7 @@ class Evaluation:
     # ---------------------------------------------------------------------------------- truth
 
     def truth(self, node: Node) -> Any:
-        """For which records a part of an expression is true: an array, or one answer for all."""
+        """Return a node's truth values as a boolean array, or as a single bool for all records."""
         if isinstance(node, Unary) and node.operator == "not":
             truth = self.truth(node.operand)
             return not truth if type(truth) is bool else ~truth
@@ -389,27 +391,27 @@ class Evaluation:
         raise NotVectorizable(f"the truth of a {value_kind}")
 
     def _compare(self, operator: str, left: Value, right: Value) -> Any:
-        of_numbers, of_texts, exchanged = _COMPARE[operator]
+        compare_numbers, compare_strings, swapped_operator = _COMPARE[operator]
         kinds = kind_of(left), kind_of(right)
         if is_constant(left) and is_constant(right):
             left = full(left, self._length)
         if kinds == ("str", "str"):
             if is_constant(left):
-                return self._compare(exchanged, right, left)
-            return of_texts(left, right).to_numpy(zero_copy_only=False)
+                return self._compare(swapped_operator, right, left)
+            return compare_strings(left, right).to_numpy(zero_copy_only=False)
         if set(kinds) == {"int", "float"}:
-            # Python compares integers with floats exactly, numpy after rounding the integers.
+            # Python compares integers with floats exactly, but numpy rounds the integers first.
             integers = left if kinds[0] == "int" else right
             low, high = _reach(integers)
             if max(-low, high) > EXACT:
                 raise RowFallbackRequired("a comparison of large integers with floats")
         elif kinds not in (("int", "int"), ("float", "float"), ("bool", "bool")):
             raise NotVectorizable(f"{kinds[0]} {operator} {kinds[1]}")
-        return of_numbers(_numbers(left), _numbers(right))
+        return compare_numbers(_numbers(left), _numbers(right))
 
 
 def _reach(value: Value) -> tuple[int, int]:
-    """Between what integers are."""
+    """Return the lower and upper bounds of an integer column or constant."""
     if isinstance(value, Integers):
         return value.low, value.high
     assert isinstance(value, int)
@@ -417,7 +419,7 @@ def _reach(value: Value) -> tuple[int, int]:
 
 
 def _numbers(value: Value) -> Any:
-    """What numpy calculates with."""
+    """Return the value as an array or scalar for numpy operations."""
     if isinstance(value, Integers):
         return value.values
     if type(value) is int and not -LONG <= value < LONG:
@@ -426,38 +428,40 @@ def _numbers(value: Value) -> Any:
 
 
 def _floats(value: Value) -> Any:
-    """Numbers as floats: integers are rounded as Python does."""
+    """Convert numbers to floats, rounding integers as Python does."""
     numbers = _numbers(value)
     return numbers.astype(np.float64) if isinstance(numbers, np.ndarray) else float(numbers)
 
 
 def _of_integers(operator: str, left: Value, right: Value) -> Value:
-    """Arithmetic on integers, as long as 64 bits are enough."""
+    """Apply an arithmetic operator to integers, provided that the result fits in 64 bits."""
     (low, high), (other_low, other_high) = _reach(left), _reach(right)
-    furthest, other_furthest = max(-low, high), max(-other_low, other_high)
+    magnitude, other_magnitude = max(-low, high), max(-other_low, other_high)
     if operator == "/":
-        if max(furthest, other_furthest) > EXACT:
+        if max(magnitude, other_magnitude) > EXACT:
             raise RowFallbackRequired("a quotient of large integers")
         return np.true_divide(_numbers(left), _numbers(right))
     if operator == "+":
-        reach = low + other_low, high + other_high
+        bounds = low + other_low, high + other_high
     elif operator == "-":
-        reach = low - other_high, high - other_low
+        bounds = low - other_high, high - other_low
     elif operator == "*":
         corners = [a * b for a in (low, high) for b in (other_low, other_high)]
-        reach = min(corners), max(corners)
+        bounds = min(corners), max(corners)
     else:
-        # A quotient is no further from 0 than the dividend, and a remainder no further than the
+        # The magnitude of a quotient is bounded by the dividend, and that of a remainder by the
         # divisor.
-        far = furthest if operator == "//" else other_furthest
-        reach = -far, far
-    if reach[0] < -LONG or reach[1] >= LONG:
+        limit = magnitude if operator == "//" else other_magnitude
+        bounds = -limit, limit
+    if bounds[0] < -LONG or bounds[1] >= LONG:
         raise RowFallbackRequired("integers of more than 64 bits")
-    return Integers(_CALCULATE[operator](_numbers(left), _numbers(right)), *reach)
+    return Integers(_CALCULATE[operator](_numbers(left), _numbers(right)), *bounds)
 
 
 def outer_names(function: FunctionType) -> Callable[[str], Any]:
-    """What names outside of a function stand for now."""
+    """Return a resolver for the current values of the function's closure, global and builtin
+    names.
+    """
     closure = dict(zip(function.__code__.co_freevars, function.__closure__ or (), strict=False))
 
     def find(name: str) -> Any:
@@ -477,10 +481,11 @@ def outer_names(function: FunctionType) -> Callable[[str], Any]:
 def evaluate(
     expression: Expression, function: FunctionType, arguments: Sequence[Value], length: int
 ) -> Value:
-    """The function's results for some records: a column, a constant, or a tuple of such.
+    """Return the function's results for a batch, as a column, a constant or a tuple of these.
 
     Raises:
-        Unfit, Inexact: see the module's text.
+        NotVectorizable: If the expression has no vectorized form for the argument types.
+        RowFallbackRequired: If the result could differ from Python's for a record in this batch.
     """
     if expression.parameters != len(arguments):
         raise NotVectorizable(f"the function takes {expression.parameters} arguments")

@@ -1,8 +1,8 @@
-"""The expression that a function is, read from its source.
+"""Translation of a Python function's source code into an expression tree.
 
-No bytecode is interpreted. The file that a function says it comes from is compiled once more: if
-that gives the function's own code object (bytecode, constants, names and positions), then the
-syntax tree is that of the function, and not of a file that was edited since.
+Bytecode is never interpreted. Instead, the function's source file is recompiled. If the result
+contains an equal code object (bytecode, constants, names and positions), the syntax tree matches
+the function even if the file was edited after it was loaded.
 """
 
 from __future__ import annotations
@@ -59,10 +59,10 @@ _COMPARISONS: Final[dict[type[ast.cmpop], str]] = {
     ast.NotEq: "!=",
 }
 
-#: Builtin functions that an expression may call -> the number of their arguments.
+#: Built-in functions that an expression may call -> their number of arguments.
 CALLS: Final = {"abs": 1, "float": 1, "int": 1, "len": 1, "min": 2, "max": 2, "str": 1}
 
-#: Methods of texts that an expression may call -> the types of their arguments, which must be
+#: String methods that an expression may call -> the accepted argument types. The arguments must be
 #: constants.
 METHODS: Final[dict[str, tuple[tuple[type, ...], ...]]] = {
     "endswith": ((str,),),
@@ -81,17 +81,17 @@ _COMPREHENSIONS: Final = ast.ListComp | ast.GeneratorExp
 
 
 class UnsupportedFunction(Exception):
-    """The function is none that can be carried out on columns; the text says why."""
+    """The function cannot be vectorized. The message contains the reason."""
 
 
 def expression_of(function: Any) -> Expression:
-    """What a function of records computes.
+    """Translate a user function into an expression tree.
 
     Args:
-        function: a lambda, or a `def` that sets variables, decides, and returns or yields.
+        function: A lambda, or a `def` that assigns variables, branches, and returns or yields.
 
     Raises:
-        UnsupportedFunction: it does more than an expression can say, or its source is not there.
+        UnsupportedFunction: If the function uses unsupported syntax or its source is unavailable.
     """
     if type(function) is not FunctionType:
         raise UnsupportedFunction("it is no plain function")
@@ -128,22 +128,22 @@ def _statements_of(function: ast.Lambda | ast.FunctionDef) -> list[ast.stmt]:
 
 
 def _gives_many(statement: ast.stmt) -> bool:
-    """Whether a list, or a generator, is returned."""
+    """Return whether the statement can return a list or a generator expression."""
 
     def is_many(value: ast.expr | None) -> bool:
         if isinstance(value, ast.IfExp):
             return is_many(value.body) or is_many(value.orelse)
         return isinstance(value, ast.List | _COMPREHENSIONS)
 
-    return any(isinstance(one, ast.Return) and is_many(one.value) for one in ast.walk(statement))
+    return any(isinstance(node, ast.Return) and is_many(node.value) for node in ast.walk(statement))
 
 
 class _Scope(NamedTuple):
-    """What holds for the whole function.
+    """Properties that apply to the whole function.
 
     Attributes:
-        variables: names that are its own: they never stand for what is outside.
-        yields: it is a generator.
+        variables: The local names, which never refer to an enclosing scope.
+        yields: Whether the function is a generator.
     """
 
     variables: frozenset[str]
@@ -151,13 +151,14 @@ class _Scope(NamedTuple):
 
 
 class _Reader:
-    """Translates syntax to expressions.
+    """Translator from Python syntax trees to expression nodes.
 
     Args:
-        names: what the function's parameters and local variables stand for.
-        scope: of the function.
-        arguments: how many there are: parameters, and the items of the loops around.
-        before: in a loop: names that had a value before it. A change would outlast its round.
+        names: The nodes bound to the function's parameters and local variables.
+        scope: The properties of the whole function.
+        arguments: The number of parameters plus the number of enclosing loop variables.
+        before: The names bound before the current loop, or None outside a loop. They must not be
+            reassigned, because the new value would outlive the iteration.
     """
 
     def __init__(
@@ -176,7 +177,7 @@ class _Reader:
         return _Reader(dict(self._names), self._scope, self._arguments, self._before)
 
     def _loop(self, item: str) -> _Reader:
-        """Inside of a loop over items."""
+        """Return a translator for the body of a loop whose variable is `item`."""
         names = {**self._names, item: Argument(self._arguments)}
         before = frozenset(self._names) - {item}
         return _Reader(names, self._scope, self._arguments + 1, before)
@@ -184,7 +185,7 @@ class _Reader:
     # ----------------------------------------------------------------------------- statements
 
     def returned(self, body: list[ast.stmt]) -> Node:
-        """What statements return."""
+        """Translate statements that return a single value."""
         variables: list[Named] = []
         for index, statement in enumerate(body):
             if isinstance(statement, ast.Return) and statement.value is not None:
@@ -198,7 +199,7 @@ class _Reader:
         raise UnsupportedFunction("it may return nothing")
 
     def records(self, body: list[ast.stmt]) -> Node:
-        """What statements yield, or return in a list."""
+        """Translate statements that yield records or return them in a list."""
         variables: list[Named] = []
         for index, statement in enumerate(body):
             if isinstance(statement, ast.If | ast.For | ast.Return) or _is_yield(statement):
@@ -226,17 +227,17 @@ class _Reader:
         raise _in_the_way(statement, type(statement).__name__)
 
     def _leaves(self, statement: ast.stmt) -> bool:
-        """Whether a statement ends the function, or this round of a loop, without a record."""
+        """Return whether a statement ends the function or iteration without a record."""
         match statement:
             case ast.Continue():
                 return True
             case ast.Return(value=None | ast.Constant(value=None) | ast.List(elts=[])):
-                # Within a loop, `return` would skip the remaining rounds, not only this record.
+                # Inside a loop, `return` would also skip the remaining iterations.
                 return self._before is None
         return False
 
     def _collected(self, items: ast.expr) -> Node:
-        """The records in a list or what else can be gone through."""
+        """Translate a list or another iterable of output records."""
         match items:
             case (
                 ast.ListComp(elt=record, generators=loops)
@@ -262,7 +263,7 @@ class _Reader:
         return Each(self.read(loop.iter), records)
 
     def _assigned(self, statement: ast.stmt) -> list[Named]:
-        """Let names stand for what a statement gives them."""
+        """Bind the targets of an assignment and return the nodes to evaluate."""
         match statement:
             case (
                 ast.Assign(targets=[target], value=value)
@@ -289,7 +290,7 @@ class _Reader:
 
     @functools.singledispatchmethod
     def read(self, node: ast.AST) -> Node:
-        """The expression for a piece of syntax."""
+        """Translate a syntax node into an expression node."""
         raise _in_the_way(node, type(node).__name__)
 
     @read.register
@@ -353,11 +354,10 @@ class _Reader:
         return Comparison(sign, self.read(left), self.read(right))
 
     def _found(self, operator: ast.cmpop, left: ast.expr, right: ast.expr) -> Node:
-        """`a in b`."""
+        """Translate `a in b` or `a not in b`."""
         if isinstance(right, ast.Tuple | ast.List):
             if not all(isinstance(element, ast.Constant) for element in right.elts):
-                # `in` finds a NaN by identity, since NaN is unequal to itself. A comparison with
-                # each value would not.
+                # `in` matches NaN by identity, whereas comparing each element with `==` would not.
                 raise _in_the_way(right, f"a search in {ast.unparse(right)}")
             value = self.read(left)
             comparison: Node = Constant(False)
@@ -373,7 +373,9 @@ class _Reader:
     def _(self, node: ast.BoolOp) -> Node:
         operator = "and" if isinstance(node.op, ast.And) else "or"
         *before, last = map(self.read, node.values)
-        return functools.reduce(lambda rest, one: Logical(operator, one, rest), before[::-1], last)
+        return functools.reduce(
+            lambda rest, operand: Logical(operator, operand, rest), before[::-1], last
+        )
 
     @read.register
     def _(self, node: ast.IfExp) -> Node:
@@ -438,9 +440,9 @@ def _in_the_way(node: ast.AST, what: str) -> UnsupportedFunction:
 
 
 def _syntax_of(code: CodeType) -> ast.Lambda | ast.FunctionDef:
-    """The syntax that a code object was compiled from."""
+    """Return the syntax tree that a code object was compiled from."""
     codes, nodes = _compiled(code.co_filename)
-    # The code of the file must be the function's own: equal bytecode, constants, names and
+    # The recompiled file must contain a code object with equal bytecode, constants, names and
     # positions.
     if code not in codes:
         raise UnsupportedFunction("its source has changed, or is not there")
@@ -458,20 +460,20 @@ def _syntax_of(code: CodeType) -> ast.Lambda | ast.FunctionDef:
     ]
     if not spots or not candidates:
         raise UnsupportedFunction("its source was not found")
-    # The innermost function at that place.
+    # Choose the innermost function at that position.
     return max(candidates, key=lambda node: (node.lineno, node.col_offset))
 
 
 @functools.lru_cache(64)
 def _compiled(path: str) -> tuple[set[CodeType], list[ast.Lambda | ast.FunctionDef]]:
-    """The code objects of a file, and the syntax of its functions."""
+    """Compile a file and return its code objects and its functions' syntax trees."""
     text = "".join(linecache.getlines(path))
     try:
         tree = ast.parse(text, path)
         module = compile(tree, path, "exec", dont_inherit=True)
     except (SyntaxError, ValueError) as error:
         raise UnsupportedFunction("its source cannot be read") from error
-    nodes = [one for one in ast.walk(tree) if isinstance(one, ast.Lambda | ast.FunctionDef)]
+    nodes = [node for node in ast.walk(tree) if isinstance(node, ast.Lambda | ast.FunctionDef)]
     return set(_codes(module)), nodes
 
 

@@ -1,8 +1,8 @@
-"""Whether parts of a window may be aggregated apart and merged: what their functions say.
+"""Analysis of whether parts of a window can be aggregated separately and merged.
 
-`merge` of an AggregateFunction is called by few jobs, and nobody notices one that is wrong. So it
-is believed only where the functions are expressions that leave no doubt: sums and counts, least
-and greatest values, and the key itself.
+Few jobs call `AggregateFunction.merge`, so an incorrect implementation can remain unnoticed. It is
+therefore trusted only if the function's methods translate to known patterns: sums, counts,
+minimums, maximums and the key itself.
 """
 
 from __future__ import annotations
@@ -34,11 +34,13 @@ _NEWER: Final = Argument(2)
 
 
 def merges(function: Any, key_field: int | str | None) -> bool:
-    """Whether accumulators of parts, merged, are that of all records, but for how floats round.
+    """Return whether merging partial accumulators equals aggregating all records.
+
+    Differences in floating-point rounding are ignored.
 
     Args:
-        function: an AggregateFunction.
-        key_field: the field by which the stream is keyed, if it is one.
+        function: An `AggregateFunction`.
+        key_field: The field that the stream is keyed by, or None if the key is not a field.
     """
     try:
         created, added, merged = (
@@ -48,7 +50,7 @@ def merges(function: Any, key_field: int | str | None) -> bool:
         return False
     if _mentions(created, _SELF):
         return False
-    # `create_accumulator` is an expression without effects, so it can be called.
+    # `create_accumulator` has no side effects, so it is safe to call.
     start = function.create_accumulator()
     if not isinstance(start, tuple):
         return _fits(start, added, merged, None, key_field)
@@ -72,7 +74,7 @@ def _result_of(method: Any) -> Node:
 
 
 def _plain(node: Any) -> Any:
-    """A tree without local variables."""
+    """Return the tree with its local variables inlined."""
     if isinstance(node, Steps):
         return _plain(node.result)
     if isinstance(node, Named):
@@ -89,9 +91,13 @@ def _plain(node: Any) -> Any:
 def _fits(
     start: Any, added: Node, merged: Node, index: int | None, key_field: int | str | None
 ) -> bool:
-    """The same of one part of accumulators; `index` is None where they have one value only."""
+    """Return whether one accumulator field can be merged safely.
+
+    `index` is None if the accumulator is a single value rather than a tuple.
+    """
     before, older, newer = (
-        one if index is None else Field(one, index) for one in (_ACCUMULATOR, _OLDER, _NEWER)
+        accumulator if index is None else Field(accumulator, index)
+        for accumulator in (_ACCUMULATOR, _OLDER, _NEWER)
     )
     if isinstance(added, Binary) and added.operator == "+":
         new = added.right if added.left == before else added.left
@@ -117,7 +123,7 @@ def _fits(
 
 def _mentions(node: Any, argument: Argument) -> bool:
     if isinstance(node, tuple):
-        return any(_mentions(one, argument) for one in node)
+        return any(_mentions(child, argument) for child in node)
     if not isinstance(node, Node):
         return False
     parts = (getattr(node, name) for name in node.__struct_fields__)

@@ -1,4 +1,4 @@
-"""Functions and methods of texts, on columns: with Python's results, or none."""
+"""Vectorized string functions and methods that either match Python's results or raise."""
 
 from __future__ import annotations
 
@@ -24,8 +24,8 @@ if TYPE_CHECKING:
 
     Array = npt.NDArray[Any]
 
-#: Type -> the pattern of texts that Python and Arrow read as the same number. Python may accept
-#: more.
+#: Type name -> a pattern for strings that Python and Arrow parse as the same number, and the Arrow
+#: type. Python may accept additional strings.
 _PARSED: Final = {
     "int": (r"^-?[0-9]{1,18}$", pa.int64()),
     "float": (r"^-?[0-9]{1,40}(\.[0-9]{0,40})?([eE][-+]?[0-9]{1,2})?$", pa.float64()),
@@ -33,7 +33,7 @@ _PARSED: Final = {
 
 
 def parsed(texts: pa.Array, kind: str) -> Value:
-    """`int(text)` or `float(text)`."""
+    """Evaluate `int(string)` or `float(string)` on a column, depending on `kind`."""
     pattern, arrow_type = _PARSED[kind]
     if not pc.all(pc.match_substring_regex(texts, pattern)).as_py():
         raise RowFallbackRequired(f"{kind}() of a text that is no plain number")
@@ -41,7 +41,7 @@ def parsed(texts: pa.Array, kind: str) -> Value:
 
 
 def text_of(value: Value) -> pa.Array:
-    """`str(value)`."""
+    """Evaluate `str(value)` on a column."""
     value_kind = kind_of(value)
     if value_kind == "int":
         return pa.array(value.values).cast(pa.string())
@@ -61,8 +61,7 @@ def _split(texts: pa.Array, separator: str | None = None, most: int = -1) -> Lis
     is_word = pc.not_equal(words, "").to_numpy(zero_copy_only=False)
     if is_word.all():
         return Lists(words, offsets)
-    # If a text begins or ends with whitespace, Arrow returns an empty word there, which Python does
-    # not.
+    # Unlike Python, Arrow returns an empty word for leading or trailing whitespace.
     return Lists(words.filter(pa.array(is_word)), offsets_of(is_word)[offsets])
 
 

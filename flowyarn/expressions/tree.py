@@ -1,8 +1,8 @@
-"""What an expression is made of.
+"""Node types of expression trees.
 
-A tree says what a function computes of its arguments, in a small language: nothing in it has an
-effect, and each value depends on the arguments alone. So it may be carried out for many records at
-once, or again, and nobody can tell.
+A tree describes a function's result in a small language without side effects, in which each value
+depends only on the arguments. A tree can therefore be evaluated for many records at once, or
+repeatedly, with no observable difference.
 """
 
 from __future__ import annotations
@@ -13,29 +13,29 @@ from msgspec import Struct
 
 
 class Node(Struct, frozen=True):
-    """A part of an expression."""
+    """Base class of expression nodes."""
 
 
 class Constant(Node, frozen=True):
-    """A number, a text, a truth value."""
+    """A numeric, string or boolean constant."""
 
     value: Any
 
 
 class Argument(Node, frozen=True):
-    """An argument of the function, by its position."""
+    """A function argument, identified by its position."""
 
     index: int
 
 
 class FreeVariable(Node, frozen=True):
-    """What a name outside of the function stands for; looked up anew whenever it is needed."""
+    """A name defined outside the function, which is looked up again on each use."""
 
     name: str
 
 
 class Field(Node, frozen=True):
-    """`record[field]`, or `record.field`."""
+    """A field access: `record[field]` or `record.field`."""
 
     record: Node
     field: int | str
@@ -49,7 +49,7 @@ class Items(Node, frozen=True):
 
 
 class NewRow(Node, frozen=True):
-    """`Row(name=value, ...)`: for a result only. `maker` is the name that is to stand for Row."""
+    """`Row(name=value, ...)`, allowed only as a result. The name `maker` must resolve to `Row`."""
 
     maker: str
     names: tuple[str, ...]
@@ -64,7 +64,7 @@ class Unary(Node, frozen=True):
 
 
 class Binary(Node, frozen=True):
-    """Arithmetic on two values."""
+    """A binary arithmetic operation."""
 
     operator: str
     left: Node
@@ -72,7 +72,7 @@ class Binary(Node, frozen=True):
 
 
 class Comparison(Node, frozen=True):
-    """`a < b`: one comparison. A chain of them is several, joined by `and`."""
+    """A single comparison such as `a < b`. Chained comparisons are joined with `and`."""
 
     operator: str
     left: Node
@@ -80,7 +80,7 @@ class Comparison(Node, frozen=True):
 
 
 class Logical(Node, frozen=True):
-    """`a and b`, `a or b`: the value that decides, as in Python."""
+    """`a and b` or `a or b`. As in Python, the result is one of the operands."""
 
     operator: str
     left: Node
@@ -96,14 +96,14 @@ class IfElse(Node, frozen=True):
 
 
 class Call(Node, frozen=True):
-    """A call of a builtin function, by its name."""
+    """A call to the built-in function `name`."""
 
     name: str
     arguments: tuple[Node, ...]
 
 
 class Method(Node, frozen=True):
-    """A method of a text, with constants for arguments."""
+    """A call to a string method with constant arguments."""
 
     name: str
     text: Node
@@ -111,26 +111,26 @@ class Method(Node, frozen=True):
 
 
 class Unpacked(Node, frozen=True):
-    """What is on the right of `a, b = items`: it has to have so many."""
+    """The right-hand side of `a, b = items`, which must have exactly `count` elements."""
 
     items: Node
     count: int
 
 
 class Named(Node, frozen=True, eq=False):
-    """What a local variable stands for: computed once, however often it is used."""
+    """The value of a local variable, evaluated once regardless of how often it is used."""
 
     value: Node
 
 
 class Steps(Node, frozen=True):
-    """Local variables, computed in their order even if nothing uses them, and what follows."""
+    """Local variables, evaluated in order even if unused, followed by a result."""
 
     variables: tuple[Named, ...]
     result: Node
 
 
-# ------------------------------------------------------------------------- any number of records
+# ---------------------------------------------------------------------------- multi-record results
 
 
 class One(Node, frozen=True):
@@ -146,27 +146,27 @@ class All(Node, frozen=True):
 
 
 class When(Node, frozen=True):
-    """Records that there are only where something is true."""
+    """Records that are emitted only if `test` is true."""
 
     test: Node
     records: Node
 
 
 class Each(Node, frozen=True):
-    """`for item in items`: the records for every item, which is one more argument there."""
+    """`for item in items`. The loop variable is an additional argument within `records`."""
 
     items: Node
     records: Node
 
 
 class Expression(Struct, frozen=True):
-    """What a function computes.
+    """The expression tree of a function.
 
     Attributes:
-        parameters: how many arguments it takes.
-        result: the root of the tree.
-        is_many: the function gives any number of records: the root is One, All, When, Each, or
-            Steps before one of them.
+        parameters: The number of parameters.
+        result: The root of the tree.
+        is_many: Whether the function emits any number of records. If so, the root is `One`, `All`,
+            `When` or `Each`, possibly wrapped in `Steps`.
     """
 
     parameters: int

@@ -1,7 +1,8 @@
-"""What expressions work on: a value of each record, as a column.
+"""Columnar values that vectorized expressions operate on.
 
-A value is a column, or a constant that stands for all records: integers (with how far they reach),
-floats and truth values in numpy arrays, texts in Arrow's, and lists of any of these.
+A value is either a column or a constant that applies to all records. Integers (with their bounds),
+floats and booleans are stored in NumPy arrays, and strings in Arrow arrays. A column can also
+contain lists of these types.
 """
 
 from __future__ import annotations
@@ -20,7 +21,7 @@ if TYPE_CHECKING:
 
     Array = npt.NDArray[Any]
 
-#: The limit of integers with 64 bits, and that of integers that floats represent exactly (53 bits).
+#: The bounds of 64-bit integers and of integers that floats represent exactly (53 bits).
 LONG: Final = 2**63
 EXACT: Final = 2**53
 
@@ -28,19 +29,20 @@ _CONSTANTS: Final = (int, float, str, bool)
 
 
 class NotVectorizable(Exception):
-    """Columns of these types cannot be worked on; the text says why."""
+    """The expression cannot be vectorized for these column types. The message has the reason."""
 
 
 class RowFallbackRequired(Exception):
-    """The records of this batch have to go through the function itself."""
+    """This batch must be processed by calling the original function for each record."""
 
 
 class Integers:
     """A column of integers.
 
     Attributes:
-        values: of 64 bits.
-        low, high: no value is beyond these.
+        values: The values as 64-bit integers.
+        low: An inclusive lower bound of the values.
+        high: An inclusive upper bound of the values.
     """
 
     __slots__ = ("high", "low", "values")
@@ -53,8 +55,8 @@ class Integers:
         self.high = high
 
 
-#: A column or constant: Integers, an array of floats or truth values, an Arrow array of texts, a
-#: constant, a tuple, or Lists.
+#: A column or a constant: `Integers`, a NumPy array of floats or booleans, an Arrow string array, a
+#: Python scalar, a tuple, or `Lists`.
 Value = Any
 
 
@@ -62,8 +64,8 @@ class Lists:
     """A column of lists.
 
     Attributes:
-        items: of all lists, one after the other; None if there are none.
-        offsets: where each list starts, and where the last one ends.
+        items: The concatenated items of all lists, or None if there are no items.
+        offsets: The start offset of each list, followed by the end offset of the last list.
     """
 
     __slots__ = ("items", "offsets")
@@ -74,18 +76,18 @@ class Lists:
 
     @property
     def lengths(self) -> Array:
-        """How many items each list has."""
+        """The length of each list."""
         return np.diff(self.offsets)
 
     def item(self, index: int) -> Value:
-        """One item of each list."""
+        """Return the item at `index` of each list."""
         lengths = self.lengths
         if not np.all(lengths > index if index >= 0 else lengths >= -index):
             raise RowFallbackRequired("a list is too short")
         return chosen(self.items, (self.offsets[:-1] if index >= 0 else self.offsets[1:]) + index)
 
     def chosen(self, which: Array) -> Lists:
-        """Some of the lists."""
+        """Return the lists selected by a boolean mask or an index array."""
         lengths = self.lengths[which]
         offsets = offsets_of(lengths)
         places = np.repeat(self.offsets[:-1][which] - offsets[:-1], lengths)
@@ -93,19 +95,20 @@ class Lists:
 
 
 def offsets_of(lengths: Array) -> Array:
-    """Where lists of some lengths start, and where the last one ends."""
+    """Return the start offsets of lists with these lengths, plus the final end offset."""
     offsets = np.zeros(len(lengths) + 1, np.int64)
     np.cumsum(lengths, out=offsets[1:])
     return offsets
 
 
 class Record:
-    """Records whose fields are columns, each read when it is asked for.
+    """A batch of records whose field columns are converted on first access.
 
     Args:
-        fields: Arrow arrays, or values.
-        names: of the fields, where they have some (Rows).
-        readable: which columns hold their values as they are.
+        fields: One Arrow array or `Value` per field.
+        names: The field names if the records are rows, otherwise None.
+        readable: One flag per field that is false if the column is encoded. None means that no
+            column is encoded.
     """
 
     def __init__(
@@ -117,7 +120,7 @@ class Record:
         self._read: dict[int, Value] = {}
 
     def position(self, node: Field) -> int:
-        """Where a field is."""
+        """Return the index of the field that `node` accesses."""
         field = node.field
         if isinstance(field, str):
             if self._names is None or field not in self._names:
@@ -137,12 +140,12 @@ class Record:
         return self._read[position]
 
     def chosen(self, which: Array) -> Record:
-        """Some of the records, as `chosen` has it."""
+        """Return the records selected by a boolean mask or an index array."""
         return _Chosen(self, which)
 
 
 class _Chosen(Record):
-    """Some of other records."""
+    """A lazily evaluated selection from a batch of records."""
 
     def __init__(self, records: Record, which: Array) -> None:
         super().__init__(records.fields, records._names)
@@ -156,11 +159,11 @@ class _Chosen(Record):
 
 
 def read_column(column: Value) -> Value:
-    """A column as a value.
+    """Convert an Arrow array to a `Value`. Other values are returned unchanged.
 
     Raises:
-        Unfit: its type is none of those that expressions know.
-        Inexact: it has nulls.
+        NotVectorizable: If expressions do not support the column's type.
+        RowFallbackRequired: If the column contains nulls.
     """
     if not isinstance(column, pa.Array):
         return column
@@ -183,7 +186,7 @@ def read_column(column: Value) -> Value:
 
 
 def kind_of(value: Value) -> str:
-    """`int`, `float`, `bool`, `str`, `tuple` or `list`."""
+    """Return the type name of a value: `int`, `float`, `bool`, `str`, `tuple` or `list`."""
     if isinstance(value, Integers):
         return "int"
     if isinstance(value, Lists):
@@ -196,12 +199,12 @@ def kind_of(value: Value) -> str:
 
 
 def is_constant(value: Value) -> bool:
-    """Whether a value is the same for all records."""
+    """Return whether a value is a constant rather than a column."""
     return type(value) in _CONSTANTS
 
 
 def full(value: Value, length: int) -> Value:
-    """A constant as a column; a column as it is."""
+    """Broadcast a constant to `length` rows. A column is returned unchanged."""
     if type(value) is int:
         if not -LONG <= value < LONG:
             raise NotVectorizable("an integer of more than 64 bits")
@@ -214,17 +217,17 @@ def full(value: Value, length: int) -> Value:
 
 
 def column_of(value: Value, length: int) -> Value:
-    """As `full`, for tuples too."""
+    """Broadcast a value like `full`, including the elements of tuples."""
     if isinstance(value, tuple):
         return tuple([column_of(item, length) for item in value])
     return full(value, length)
 
 
 def to_arrow(value: Value, length: int) -> pa.Array:
-    """A value as an Arrow array.
+    """Convert a value to an Arrow array.
 
     Raises:
-        Unfit: it is a tuple or a record.
+        NotVectorizable: If the value is a tuple, a record or a column of lists.
     """
     value = full(value, length)
     if isinstance(value, Integers):
@@ -237,7 +240,7 @@ def to_arrow(value: Value, length: int) -> pa.Array:
 
 
 def chosen(value: Value, which: Array) -> Value:
-    """The records for which an array is true, or those whose places it has."""
+    """Return the rows of a value that a boolean mask or an index array selects."""
     if isinstance(value, Integers):
         return Integers(value.values[which], value.low, value.high)
     if isinstance(value, np.ndarray):
@@ -251,7 +254,7 @@ def chosen(value: Value, which: Array) -> Value:
 
 
 def merged(mask: Array, yes: Value, no: Value) -> Value:
-    """One column of two: `yes` has the records where the mask is true, `no` the others."""
+    """Interleave two columns, taking from `yes` where `mask` is true and `no` elsewhere."""
     if isinstance(yes, tuple) and isinstance(no, tuple) and len(yes) == len(no):
         return tuple([merged(mask, a, b) for a, b in zip(yes, no, strict=True)])
     value_kind = kind_of(yes)

@@ -1,4 +1,4 @@
-"""What records look like in files and messages; `table` has the formats of SQL's tables.
+"""Record formats for files and messages.
 
-Programs import formats by PyFlink's names, from `flowyarn.datastream.formats`.
+Applications import formats from `flowyarn.datastream.formats`, as in PyFlink.
 """

@@ -1,6 +1,6 @@
-"""What Parquet and ORC files have in common: groups of rows, each stored by columns.
+"""Shared code for Parquet and ORC files, which store row groups in columnar form.
 
-A split of such a file is the groups that begin in its byte range.
+A split consists of the row groups that start within its byte range.
 """
 
 from __future__ import annotations
@@ -27,21 +27,21 @@ if TYPE_CHECKING:
 
     from flowyarn.records.data_types import RowType
 
-#: At least this many rows are decoded at once, which takes some milliseconds. After each block the
-#: rest of the job has taken over the processor's caches, so small blocks would be slow.
+#: The minimum number of rows to decode at once, which takes a few milliseconds. The rest of the job
+#: evicts the CPU caches between blocks, so small blocks would be slow.
 BLOCK_ROWS_MIN: Final = 65_536
 
-#: The number of rows in a written row group, about. (pyarrow's default is a million.)
+#: The approximate number of rows per written row group. PyArrow's default is one million.
 ROW_GROUP_ROWS: Final = 131_072
 
 
 class ColumnarRowFormat(BulkFormat):
-    """Reads some columns of files; a record is a Row with their names.
+    """Base class of formats that read selected columns of a file as `Row` records.
 
     Args:
-        row_type: the columns to read: a RowType of `flowyarn.table`, or Types.ROW_NAMED.
-        batch_size: records read at one go, at least.
-        is_case_sensitive: whether names of columns must be written as in the file.
+        row_type: The columns to read, as a `flowyarn.table` `RowType` or `Types.ROW_NAMED`.
+        batch_size: The minimum number of rows to decode at once.
+        is_case_sensitive: Whether column names must match the case used in the file.
     """
 
     def __init__(
@@ -56,7 +56,11 @@ class ColumnarRowFormat(BulkFormat):
         self.is_case_sensitive = is_case_sensitive
 
     def is_splittable(self, path: str) -> bool:
-        """Yes, by groups of rows."""
+        """Return True, because columnar files can be split at row group boundaries.
+
+        Args:
+            path: The path of the file. It does not affect the result.
+        """
         return True
 
     def get_produced_type(self) -> RowTypeInfo:
@@ -64,10 +68,10 @@ class ColumnarRowFormat(BulkFormat):
 
 
 class ColumnFileReader(FileSplitReader):
-    """Reads one split. Its position is (group, rows of it that were read).
+    """Reader for one split. Its position is (row group, rows already read from that group).
 
     Attributes:
-        kind: what the files are called in errors.
+        kind: The format name used in error messages.
     """
 
     kind: str
@@ -80,21 +84,21 @@ class ColumnFileReader(FileSplitReader):
         self._source: BinaryIO | None = None
         self._blocks: Iterator[Block] | None = None
         self._names = form.type_info.get_field_names()
-        self._types = [column_type(one) for one in form.type_info.get_field_types()]
+        self._types = [column_type(field_type) for field_type in form.type_info.get_field_types()]
 
     @abstractmethod
     def open_file(self, source: Any) -> Any:
-        """The library's reader of a path or an open file; it has `schema_arrow`."""
+        """Return the PyArrow reader for a path or an open file."""
 
     @abstractmethod
     def begins_of_groups(self, file: Any) -> Iterable[int]:
-        """The byte of the file at which each group begins, or may be taken to begin."""
+        """Return the actual or estimated byte offset at which each row group starts."""
 
     @abstractmethod
     def batches(
         self, file: Any, group: int, rows: int, names: list[str]
     ) -> Iterable[pa.RecordBatch]:
-        """Some columns of a group, in batches of about so many rows."""
+        """Read the columns `names` of a row group in batches of about `rows` rows."""
 
     def fetch(self) -> Block:
         import pyarrow as pa
@@ -104,7 +108,7 @@ class ColumnFileReader(FileSplitReader):
         try:
             return next(self._blocks)
         except (pa.ArrowInvalid, OSError) as error:
-            # An error with a number comes from the operating system, not from pyarrow.
+            # An error with an errno was raised by the operating system, not by PyArrow.
             if getattr(error, "errno", None) is not None:
                 with reading(self.split.path):
                     raise
@@ -141,10 +145,12 @@ class ColumnFileReader(FileSplitReader):
         yield Block(None, (group + 1, 0), finished=True)
 
     def _to_read(self, names: list[str | None], schema: pa.Schema) -> list[str]:
-        """The columns to read: those that somebody looks at, or that may not be as declared."""
+        """Return the columns that the job uses or whose type differs from the declared type."""
         in_file = [name for name in names if name is not None]
-        looked_at = self.context.fields_read
-        if looked_at is None or any(isinstance(one, int) and one < 0 for one in looked_at):
+        used_fields = self.context.fields_read
+        if used_fields is None or any(
+            isinstance(field, int) and field < 0 for field in used_fields
+        ):
             return in_file or schema.names[:1]
         read = []
         for index, (declared, name) in enumerate(zip(self._names, names, strict=True)):
@@ -152,58 +158,67 @@ class ColumnFileReader(FileSplitReader):
                 continue
             kind = self._types[index]
             is_as_declared = kind is None or schema.field(name).type == kind
-            if declared in looked_at or index in looked_at or not is_as_declared:
+            if declared in used_fields or index in used_fields or not is_as_declared:
                 read.append(name)
-        # At least one column is read, for the number of rows.
+        # Read at least one column to get the row count.
         return read or (in_file or schema.names)[:1]
 
     def columns_of(self, schema: pa.Schema) -> list[str | None]:
-        """The names of the wanted columns as the file has them; None: see `absent`.
+        """Return the file's name for each declared column, or None if `absent` supplies it.
 
         Raises:
-            InputError: the file lacks one that it has to have.
+            InputError: If the file lacks a required column.
         """
         in_file = schema.names
-        there = {name: name for name in in_file}
+        file_names = {name: name for name in in_file}
         if not self._form.is_case_sensitive:
-            there = {name.lower(): name for name in there}
-        wanted = self._form.type_info.get_field_names()
-        keys = wanted if self._form.is_case_sensitive else [name.lower() for name in wanted]
-        missing = [name for name, key in zip(wanted, keys, strict=True) if key not in there]
+            file_names = {name.lower(): name for name in file_names}
+        declared_names = self._form.type_info.get_field_names()
+        keys = (
+            declared_names
+            if self._form.is_case_sensitive
+            else [name.lower() for name in declared_names]
+        )
+        missing = [
+            name for name, key in zip(declared_names, keys, strict=True) if key not in file_names
+        ]
         if missing:
             raise InputError(
                 f"{self.split.path} has no column {', '.join(missing)}",
                 detail=f"its columns: {', '.join(in_file)}",
             )
-        return [there[key] for key in keys]
+        return [file_names[key] for key in keys]
 
     @abstractmethod
     def schema_of(self, file: Any) -> pa.Schema:
-        """All columns."""
+        """Return the Arrow schema of all columns in the file."""
 
     def absent(self, index: int, rows: int) -> pa.Array:
-        """The column of that number, which was not read: by default nobody looks at it."""
+        """Return a substitute for a column that was not read.
+
+        By default such columns are unused, so the substitute contains only nulls.
+        """
         import pyarrow as pa
 
         return pa.nulls(rows)
 
     def make_batch(self, batch: pa.RecordBatch, names: list[str | None]) -> RecordBatch:
-        """The batch that is given out, of columns as the file has them."""
+        """Convert a batch read from the file to the declared row type."""
         import pyarrow as pa
 
-        there, arrays = set(batch.schema.names), []
-        for index, (name, wanted) in enumerate(zip(names, self._types, strict=True)):
-            if name not in there:
+        present_names, arrays = set(batch.schema.names), []
+        for index, (name, target_type) in enumerate(zip(names, self._types, strict=True)):
+            if name not in present_names:
                 arrays.append(self.absent(index, batch.num_rows))
                 continue
             column = batch.column(name)
-            is_fit = wanted is None or column.type == wanted
-            arrays.append(column if is_fit else self._cast(column, index))
+            has_target_type = target_type is None or column.type == target_type
+            arrays.append(column if has_target_type else self._cast(column, index))
         columns = pa.RecordBatch.from_arrays(arrays, names=self._names)
         return RecordBatch.from_columns(columns, self._form.type_info)
 
     def _cast(self, array: pa.Array, index: int) -> pa.Array:
-        """A column in the form that one of its declared type has."""
+        """Cast a column to the Arrow type of its declared type."""
         import pyarrow as pa
 
         from flowyarn.records.arrow import cast_column
@@ -226,7 +241,7 @@ class ColumnFileReader(FileSplitReader):
 
 
 def column_type(type_info: TypeInformation) -> pa.DataType | None:
-    """What a column of that type is in a batch that was read; None: whatever it is in the file."""
+    """Return the Arrow type to read a column as, or None to keep the file's type."""
     import pyarrow as pa
 
     from flowyarn.records.arrow import arrow_type
@@ -243,10 +258,10 @@ def column_type(type_info: TypeInformation) -> pa.DataType | None:
 
 
 class ColumnFileWriterFactory(RowDataBulkWriterFactory):
-    """Base of factories of columnar files.
+    """Base class of writer factories for columnar files.
 
     Attributes:
-        decimals: precision and scale of the columns for which they were declared.
+        decimals: The declared precision and scale of the DECIMAL columns, by column name.
     """
 
     def __init__(self, row_type: RowType | RowTypeInfo) -> None:
@@ -258,14 +273,14 @@ class ColumnFileWriterFactory(RowDataBulkWriterFactory):
 
     @abstractmethod
     def create(self, stream: BinaryIO, type_info: Any) -> ColumnFileWriter:
-        """A writer to that stream."""
+        """Create a writer that writes to `stream`."""
 
     @abstractmethod
     def read(self, file: BinaryIO) -> Iterable[pa.RecordBatch]:
-        """What such a writer has written."""
+        """Read the batches of a file that was written in this format."""
 
     def join(self, files: Iterable[BinaryIO], stream: BinaryIO) -> None:
-        """Write the rows of all files into one, whose groups are of the usual size."""
+        """Merge the rows of `files` into one file with row groups of the normal size."""
         writer = self.create(stream, None)
         for file in files:
             for batch in self.read(file):
@@ -274,7 +289,7 @@ class ColumnFileWriterFactory(RowDataBulkWriterFactory):
 
 
 class ColumnFileWriter(BulkWriter):
-    """Base of writers of columnar files: gathers batches until they are worth a row group."""
+    """Base class of columnar file writers, which buffer batches until they fill a row group."""
 
     def __init__(
         self, stream: BinaryIO, type_info: RowTypeInfo, decimals: dict[str, tuple[int, int]]
@@ -285,7 +300,10 @@ class ColumnFileWriter(BulkWriter):
 
         fields = zip(arrow_schema(type_info), type_info.get_field_types(), strict=True)
         self.schema = pa.schema(
-            [pa.field(field.name, _file_type(field, one, decimals)) for field, one in fields]
+            [
+                pa.field(field.name, _file_type(field, field_type, decimals))
+                for field, field_type in fields
+            ]
         )
         self.file = self.open_file(stream, self.schema)
         self.waiting: list[pa.RecordBatch] = []
@@ -294,14 +312,14 @@ class ColumnFileWriter(BulkWriter):
 
     @abstractmethod
     def open_file(self, stream: BinaryIO, schema: pa.Schema) -> Any:
-        """The library's writer; it has a `close`."""
+        """Return the PyArrow writer for `stream`. It must have a `close` method."""
 
     @abstractmethod
     def write_table(self, table: pa.Table) -> None:
         """Write a row group."""
 
     def write_batch(self, batch: pa.RecordBatch) -> None:
-        """Write records, now or with those that follow."""
+        """Buffer a batch, and write the buffer once it fills a row group."""
         import pyarrow as pa
 
         pairs = zip(batch.columns, self.schema, strict=True)
@@ -326,7 +344,7 @@ class ColumnFileWriter(BulkWriter):
 def _file_type(
     field: Any, type_info: TypeInformation, decimals: dict[str, tuple[int, int]]
 ) -> pa.DataType:
-    """The Arrow type of a column in a file: points in time and decimals have types of their own."""
+    """Return a column's Arrow type in the file, which differs for instants and decimals."""
     import pyarrow as pa
 
     if isinstance(type_info, BasicTypeInfo):
@@ -338,10 +356,10 @@ def _file_type(
 
 
 def stored_column(array: pa.Array, field: pa.Field) -> pa.Array:
-    """A column of records as a file's field has it.
+    """Convert a column to the type of a field in the file's schema.
 
     Raises:
-        TypeMismatchError: a value does not fit.
+        TypeMismatchError: If a value does not fit the field's type.
     """
     import pyarrow as pa
 
@@ -373,7 +391,7 @@ def _for_file(array: pa.Array, wanted: pa.DataType) -> pa.Array:
 
 
 def _first_unfit(array: pa.Array, wanted: pa.DataType) -> Any:
-    """The first value that a file's column has no room for."""
+    """Return the first value that cannot be converted to the file's column type."""
     import pyarrow as pa
 
     for index in range(len(array)):

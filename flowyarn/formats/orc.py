@@ -1,4 +1,4 @@
-"""ORC files, read and written by columns. PyFlink's module of that name."""
+"""Columnar readers and writers for ORC files. Corresponds to PyFlink's `orc` module."""
 
 from __future__ import annotations
 
@@ -27,7 +27,7 @@ if TYPE_CHECKING:
 
 __all__ = ["OrcBulkWriters", "OrcColumnarRowInputFormat"]
 
-#: ORC's own names of a writer's properties -> pyarrow's names, and the conversion of their values.
+#: ORC writer property -> the PyArrow option name and a function that converts the value.
 _PROPERTIES: Final[dict[str, tuple[str, Callable[[str], Any]]]] = {
     "orc.bloom.filter.fpp": ("bloom_filter_fpp", float),
     "orc.compress": ("compression", lambda name: name.lower().replace("none", "uncompressed")),
@@ -39,16 +39,20 @@ _PROPERTIES: Final[dict[str, tuple[str, Callable[[str], Any]]]] = {
 
 
 class OrcColumnarRowInputFormat(ColumnarRowFormat):
-    """Reads columns of ORC files; a record is a Row with their names. (PyFlink has no such class.)
+    """A format that reads selected columns of ORC files as `Row` records.
+
+    PyFlink has no equivalent class.
 
     Args:
-        row_type: the columns to read: a RowType of `flowyarn.table`, or Types.ROW_NAMED.
-        hadoop_config: not needed; accepted as in `ParquetColumnarRowInputFormat`.
-        batch_size: records read at one go, at least.
-        is_case_sensitive: whether names of columns must be written as in the file.
+        row_type: The columns to read, as a `flowyarn.table` `RowType` or `Types.ROW_NAMED`.
+        hadoop_config: Ignored. Accepted for consistency with `ParquetColumnarRowInputFormat`.
+        batch_size: The minimum number of rows to read at once. Values below 65,536 have no effect.
+        is_case_sensitive: Whether column names must match the case used in the file.
 
-    Raises (when the job runs):
-        InputError: a file is no ORC file, or lacks a column.
+    Raises:
+        TypeError: If `row_type` is not a row type.
+        ConfigurationError: If a column's type would require unpickling.
+        InputError: When the job runs, if a file is not an ORC file or lacks a column.
     """
 
     def __init__(
@@ -65,7 +69,7 @@ class OrcColumnarRowInputFormat(ColumnarRowFormat):
 
 
 class OrcReader(ColumnFileReader):
-    """Reads one split."""
+    """Reader for one split of an ORC file."""
 
     kind = "ORC"
 
@@ -86,7 +90,7 @@ class OrcReader(ColumnFileReader):
         return file.schema
 
     def begins_of_groups(self, file: Any) -> Iterable[int]:
-        # pyarrow does not tell where stripes begin, so they are assumed to have the same size.
+        # PyArrow does not expose stripe offsets, so assume that all stripes have the same size.
         return (self._size * index // file.nstripes for index in range(file.nstripes))
 
     def batches(
@@ -98,7 +102,7 @@ class OrcReader(ColumnFileReader):
 
 
 class OrcBulkWriters:
-    """Where writers of ORC files are made."""
+    """Factory methods for ORC bulk writers."""
 
     @staticmethod
     def for_row_type(
@@ -106,26 +110,31 @@ class OrcBulkWriters:
         writer_properties: Mapping[str, Any] | Any = None,
         hadoop_config: Any = None,
     ) -> BulkWriterFactory:
-        """For `FileSink.for_bulk_format`.
+        """Create a writer factory that writes rows to ORC files.
 
         Args:
-            row_type: the columns: a RowType of `flowyarn.table`, or Types.ROW_NAMED.
-            writer_properties: a dict or Configuration with ORC's own names: `orc.compress` (ZLIB,
-                SNAPPY, LZ4, ZSTD, NONE), `orc.stripe.size` and others.
-            hadoop_config: not needed; accepted for programs that pass it.
+            row_type: The columns to write, as a `flowyarn.table` `RowType` or `Types.ROW_NAMED`.
+            writer_properties: A dict or `Configuration` of ORC properties. The supported keys are
+                `orc.compress` (ZLIB, SNAPPY, LZ4, ZSTD or NONE, with ZLIB as the default),
+                `orc.compress.size`, `orc.compression.strategy`, `orc.stripe.size`,
+                `orc.row.index.stride` and `orc.bloom.filter.fpp`.
+            hadoop_config: Ignored. Accepted for compatibility with PyFlink.
+
+        Returns:
+            A factory to pass to `FileSink.for_bulk_format`.
 
         Raises:
-            ConfigurationError: a property is not known, or has a value that it cannot have.
+            ConfigurationError: If a property is not supported or a numeric value is malformed.
         """
         return _OrcWriterFactory(row_type, _options(writer_properties))
 
 
 def _options(properties: Any) -> dict[str, Any]:
-    """The properties as pyarrow's writer takes them."""
+    """Convert ORC writer properties to keyword arguments for PyArrow's writer."""
     as_dict = getattr(properties, "to_dict", None)
-    given: Mapping[str, Any] = (as_dict() if as_dict is not None else properties) or {}
-    options: dict[str, Any] = {"compression": "zlib"}  # the default compression of ORC's own writer
-    for name, value in given.items():
+    property_values: Mapping[str, Any] = (as_dict() if as_dict is not None else properties) or {}
+    options: dict[str, Any] = {"compression": "zlib"}  # the ORC library's default
+    for name, value in property_values.items():
         if name not in _PROPERTIES:
             raise ConfigurationError(
                 f"OrcBulkWriters: the property {name} is not supported",
@@ -177,14 +186,17 @@ class _OrcWriter(ColumnFileWriter):
 
     def finish(self) -> None:
         if not self.written and not self.waiting:
-            # pyarrow takes the columns from the first table, so an empty file needs an empty one.
+            # PyArrow takes the schema from the first table, so an empty file needs an empty table.
             self.write_table(self.schema.empty_table())
         super().finish()
         self._stream.check()
 
 
 class _LateErrors(io.RawIOBase):
-    """A file whose errors `check` raises: in `write` they would end the process (ORC aborts it)."""
+    """A file wrapper that defers write errors until `check` is called.
+
+    The ORC library aborts the process if `write` raises an exception.
+    """
 
     def __init__(self, file: BinaryIO) -> None:
         self._file = file
@@ -202,6 +214,6 @@ class _LateErrors(io.RawIOBase):
         return len(data)
 
     def check(self) -> None:
-        """Raise what went wrong."""
+        """Raise the deferred write error, if any."""
         if self._error is not None:
             raise self._error

@@ -1,4 +1,4 @@
-"""Parquet files, read and written by columns. PyFlink's module of that name."""
+"""Columnar readers and writers for Parquet files. Corresponds to PyFlink's `parquet` module."""
 
 from __future__ import annotations
 
@@ -39,17 +39,19 @@ _CODECS: Final = ("UNCOMPRESSED", "SNAPPY", "GZIP", "BROTLI", "LZ4", "ZSTD")
 
 
 class ParquetColumnarRowInputFormat(ColumnarRowFormat):
-    """Reads columns of Parquet files; a record is a Row with their names.
+    """A format that reads selected columns of Parquet files as `Row` records.
 
     Args:
-        row_type: the columns to read: a RowType of `flowyarn.table`, or Types.ROW_NAMED.
-        hadoop_config: not needed; accepted for programs that pass it.
-        batch_size: records read at one go, at least.
-        is_utc_timestamp: timestamps are UTC always, whatever is said here.
-        is_case_sensitive: whether names of columns must be written as in the file.
+        row_type: The columns to read, as a `flowyarn.table` `RowType` or `Types.ROW_NAMED`.
+        hadoop_config: Ignored. Accepted for compatibility with PyFlink.
+        batch_size: The minimum number of rows to read at once. Values below 65,536 have no effect.
+        is_utc_timestamp: Ignored. Timestamps are always read as UTC.
+        is_case_sensitive: Whether column names must match the case used in the file.
 
-    Raises (when the job runs):
-        InputError: a file is no Parquet file, or lacks a column.
+    Raises:
+        TypeError: If `row_type` is not a row type.
+        ConfigurationError: If a column's type would require unpickling.
+        InputError: When the job runs, if a file is not a Parquet file or lacks a column.
     """
 
     def __init__(
@@ -67,7 +69,7 @@ class ParquetColumnarRowInputFormat(ColumnarRowFormat):
 
 
 class ParquetReader(ColumnFileReader):
-    """Reads one split."""
+    """Reader for one split of a Parquet file."""
 
     kind = "Parquet"
 
@@ -80,7 +82,7 @@ class ParquetReader(ColumnFileReader):
         return file.schema_arrow
 
     def begins_of_groups(self, file: Any) -> Iterable[int]:
-        """Where the first column of each row group begins."""
+        """Yield the byte offset of the first column chunk of each row group."""
         for index in range(file.num_row_groups):
             column = file.metadata.row_group(index).column(0)
             first = column.dictionary_page_offset
@@ -90,7 +92,7 @@ class ParquetReader(ColumnFileReader):
     def batches(
         self, file: Any, group: int, rows: int, names: list[str]
     ) -> Iterable[pa.RecordBatch]:
-        """A row group, decoded piece by piece."""
+        """Decode a row group incrementally."""
         batches: Iterable[pa.RecordBatch] = file.iter_batches(
             rows, [group], names, use_threads=False
         )
@@ -98,26 +100,29 @@ class ParquetReader(ColumnFileReader):
 
 
 class ParquetBulkWriters:
-    """Where writers of Parquet files are made."""
+    """Factory methods for Parquet bulk writers."""
 
     @staticmethod
     def for_row_type(
         row_type: RowType | RowTypeInfo, hadoop_config: Any = None, utc_timestamp: bool = False
     ) -> BulkWriterFactory:
-        """For `FileSink.for_bulk_format`.
+        """Create a writer factory that writes rows to Parquet files.
 
         Args:
-            row_type: the columns: a RowType of `flowyarn.table`, or Types.ROW_NAMED.
-            hadoop_config: a dict or Configuration, of which `parquet.compression` counts: SNAPPY
-                unless it is given, or UNCOMPRESSED, GZIP, BROTLI, LZ4, ZSTD.
-            utc_timestamp: timestamps are UTC always, whatever is said here.
+            row_type: The columns to write, as a `flowyarn.table` `RowType` or `Types.ROW_NAMED`.
+            hadoop_config: A dict or `Configuration`. Only `parquet.compression` is used, which can
+                be SNAPPY (the default), UNCOMPRESSED, GZIP, BROTLI, LZ4 or ZSTD.
+            utc_timestamp: Ignored. Timestamps are always written as UTC.
+
+        Returns:
+            A factory to pass to `FileSink.for_bulk_format`.
 
         Raises:
-            ConfigurationError: there is no such compression.
+            ConfigurationError: If the compression codec is not supported.
         """
         as_dict = getattr(hadoop_config, "to_dict", None)
-        given = (as_dict() if as_dict is not None else hadoop_config) or {}
-        codec = str(given.get("parquet.compression", "SNAPPY")).upper()
+        properties = (as_dict() if as_dict is not None else hadoop_config) or {}
+        codec = str(properties.get("parquet.compression", "SNAPPY")).upper()
         if codec not in _CODECS:
             raise ConfigurationError(
                 f"parquet.compression cannot be {codec!r}", hint=f"there are {', '.join(_CODECS)}"
@@ -126,7 +131,7 @@ class ParquetBulkWriters:
 
 
 class ParquetWriterFactory(ColumnFileWriterFactory):
-    """Writes Parquet files."""
+    """Factory for Parquet file writers."""
 
     def __init__(self, row_type: RowType | RowTypeInfo, codec: str) -> None:
         super().__init__(row_type)
@@ -168,22 +173,36 @@ class _ParquetWriter(ColumnFileWriter):
 
 
 class AvroParquetReaders:
-    """Where readers of Parquet files as generic Avro records (dicts) are made."""
+    """Factory methods for formats that read Parquet files as generic Avro records (dicts)."""
 
     @staticmethod
     def for_generic_record(schema: AvroSchema) -> StreamFormat:
-        """For `FileSource.for_record_stream_format`."""
+        """Create a format that reads Parquet files as generic Avro records (dicts).
+
+        Args:
+            schema: The Avro schema of the records.
+
+        Returns:
+            A format to pass to `FileSource.for_record_stream_format`.
+        """
         from flowyarn.formats.avro.parquet import AvroParquetFormat
 
         return AvroParquetFormat(schema)
 
 
 class AvroParquetWriters:
-    """Where writers of generic Avro records (dicts) to Parquet files are made."""
+    """Factory methods for writers that write generic Avro records (dicts) to Parquet files."""
 
     @staticmethod
     def for_generic_record(schema: AvroSchema) -> BulkWriterFactory:
-        """For `FileSink.for_bulk_format`."""
+        """Create a writer factory that writes generic Avro records (dicts) to Parquet files.
+
+        Args:
+            schema: The Avro schema of the records.
+
+        Returns:
+            A factory to pass to `FileSink.for_bulk_format`.
+        """
         from flowyarn.formats.avro.parquet import AvroParquetWriterFactory
 
         return AvroParquetWriterFactory(schema)

@@ -1,4 +1,4 @@
-"""Lines of text as rows of one column: files of the format `raw`."""
+"""The `raw` file format, which maps each line of text to a single-column row."""
 
 from __future__ import annotations
 
@@ -19,10 +19,10 @@ from flowyarn.records.batch import RecordBatch
 
 
 class LineRowFormat(StreamFormat):
-    """Reads each line as a Row.
+    """A format that reads each line as a `Row`.
 
     Raises:
-        SqlError: the rows have another column than one of STRING.
+        SqlError: If the row type is not a single STRING column.
     """
 
     def __init__(self, row_type: RowTypeInfo, charset: str) -> None:
@@ -46,10 +46,10 @@ class LineRowFormat(StreamFormat):
 
 
 class LineRowWriters(RowDataBulkWriterFactory):
-    """Makes writers of Rows as lines; NULL is an empty one.
+    """Factory for writers that write each `Row` as a line, and NULL as an empty line.
 
     Raises:
-        SqlError: the rows have another column than one of STRING.
+        SqlError: If the row type is not a single STRING column.
     """
 
     by_rows = True
@@ -62,7 +62,7 @@ class LineRowWriters(RowDataBulkWriterFactory):
         return _Writer(stream, self._charset)
 
     def join(self, files: Iterable[BinaryIO], stream: BinaryIO) -> None:
-        """Write one file after the other."""
+        """Concatenate the files."""
         for file in files:
             copy_all(file, stream)
 

@@ -1,6 +1,6 @@
-"""A client of schema registries that speak Confluent's protocol, and the head of their messages.
+"""A client for Confluent-compatible schema registries, and their message header.
 
-A message written with a registry begins with a zero byte and the id of its schema, 4 bytes.
+The header consists of a zero byte followed by the 4-byte schema ID.
 """
 
 from __future__ import annotations
@@ -12,27 +12,27 @@ from typing import Any, Final
 
 from flowyarn.errors import ConfigurationError, InputError, OutputError, ServiceError
 
-#: The length of the header of a message: a zero byte, and the id of its schema.
+#: The length of the message header: a zero byte and the schema ID.
 HEAD_BYTES: Final = 5
 
-#: How long one request may take, s. (Without this the client would wait for ever.)
+#: The request timeout in seconds. Without it, the client would wait indefinitely.
 _TIMEOUT_S: Final = 10
 
-#: The property by which Java's programs choose `basic.auth.user.info`: other sources of credentials
-#: are not supported.
+#: The property that Java applications set to select `basic.auth.user.info`. Other credential
+#: sources are not supported.
 _USER_INFO: Final = ("basic.auth.credentials.source", "USER_INFO")
 
 
 def head_of(schema_id: int) -> bytes:
-    """How messages of a schema begin."""
+    """Return the message header for a schema ID."""
     return b"\0" + schema_id.to_bytes(4)
 
 
 def id_in(head: bytes) -> int:
-    """The schema's id in the first bytes of a message.
+    """Return the schema ID from a message header.
 
     Raises:
-        InputError: it was written without a registry.
+        InputError: If the message was written without a schema registry.
     """
     if len(head) < HEAD_BYTES or head[0]:
         raise InputError(
@@ -45,27 +45,28 @@ def id_in(head: bytes) -> int:
 
 
 class SchemaRegistry:
-    """A registry. It is asked seldom, so nothing stays connected to it.
+    """A schema registry client. Requests are rare, so no connection is left open.
 
     Args:
-        url: `http://host:8081`; several, separated by commas, are tried in turn.
-        configs: what the client needs beside it, in Confluent's names: `basic.auth.user.info`,
-            `ssl.ca.location`, `ssl.certificate.location`, `ssl.key.location`, `bearer.auth...`.
+        url: The registry URL, such as `http://host:8081`. Several comma-separated URLs are tried in
+            order.
+        configs: Additional Confluent client properties, such as `basic.auth.user.info`,
+            `ssl.ca.location`, `ssl.certificate.location`, `ssl.key.location` and `bearer.auth.*`.
 
     Raises:
-        ConfigurationError: the client is not installed, or does not know one of these.
+        ConfigurationError: If the Confluent client is not installed or rejects a property.
     """
 
     def __init__(self, url: str, configs: Mapping[str, Any] | None = None) -> None:
-        given = dict(configs or {})
-        if (_USER_INFO[0], given.get(_USER_INFO[0])) == _USER_INFO:
-            del given[_USER_INFO[0]]
+        properties = dict(configs or {})
+        if (_USER_INFO[0], properties.get(_USER_INFO[0])) == _USER_INFO:
+            del properties[_USER_INFO[0]]
         self._url = url
-        self._configs = {"timeout": _TIMEOUT_S, **given, "url": url}
-        self._client().close()  # raises an error now if the configuration is wrong
+        self._configs = {"timeout": _TIMEOUT_S, **properties, "url": url}
+        self._client().close()  # fail early if the configuration is invalid
 
     def _client(self) -> Any:
-        """Confluent's client; it connects with its first request."""
+        """Create a Confluent client, which connects on its first request."""
         try:
             from confluent_kafka.schema_registry import SchemaRegistryClient
         except ImportError as error:
@@ -82,25 +83,26 @@ class SchemaRegistry:
             ) from error
 
     def avro_schema(self, schema_id: int) -> Any:
-        """A schema of Avro, parsed.
+        """Fetch and parse the Avro schema with the ID `schema_id`.
 
         Raises:
-            InputError: there is none of that id.
-            ServiceError: the registry does not answer, or not to us.
+            InputError: If no schema has that ID.
+            ServiceError: If the registry is unreachable or denies the request.
         """
         from fastavro import parse_schema
 
         with self._asked(InputError, f"schema {schema_id} cannot be had") as client:
-            texts = _with_references(client, client.get_schema(schema_id), set())
+            definitions = _with_references(client, client.get_schema(schema_id), set())
         named: dict[str, Any] = {}
-        return [parse_schema(json.loads(text), named_schemas=named) for text in texts][-1]
+        return [parse_schema(json.loads(text), named_schemas=named) for text in definitions][-1]
 
     def register(self, subject: str, avro_schema: str) -> int:
-        """The id of a schema of Avro, which is added to its subject if it is new there.
+        """Register an Avro schema under `subject` if it is new, and return its ID.
 
         Raises:
-            OutputError: the registry does not take it: it is not compatible with earlier ones.
-            ServiceError: the registry does not answer, or not to us.
+            OutputError: If the registry rejects the schema, for example as incompatible with
+                earlier versions.
+            ServiceError: If the registry is unreachable or denies the request.
         """
         from confluent_kafka.schema_registry import Schema
 
@@ -108,12 +110,15 @@ class SchemaRegistry:
             return int(client.register_schema(subject, Schema(avro_schema, "AVRO")))
 
     def registering(self, subject: str) -> AbstractContextManager[Any]:
-        """A client for registering a schema; errors are those of `register`."""
+        """Return a context manager for a client that raises the same errors as `register`."""
         return self._asked(OutputError, f"the schema cannot be registered as {subject}")
 
     @contextmanager
     def _asked(self, refused: type[InputError | OutputError], what: str) -> Iterator[Any]:
-        """A client. What it raises becomes a refusal of what was asked for, or of all."""
+        """Yield a client and translate its exceptions.
+
+        HTTP 404, 409 and 422 responses raise `refused`. All other failures raise `ServiceError`.
+        """
         from confluent_kafka.schema_registry import SchemaRegistryError
 
         try:
@@ -136,11 +141,11 @@ class SchemaRegistry:
 
 
 def _with_references(client: Any, schema: Any, done: set[tuple[str, int]]) -> list[str]:
-    """The text of a schema, behind those of the schemas that it refers to."""
-    texts = []
+    """Return the definitions of a schema's dependencies, followed by its own definition."""
+    definitions = []
     for reference in schema.references or ():
         if (reference.subject, reference.version) not in done:
             done.add((reference.subject, reference.version))
             registered = client.get_version(reference.subject, reference.version, True)
-            texts += _with_references(client, registered.schema, done)
-    return [*texts, schema.schema_str]
+            definitions += _with_references(client, registered.schema, done)
+    return [*definitions, schema.schema_str]

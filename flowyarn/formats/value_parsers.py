@@ -1,4 +1,4 @@
-"""Values of a declared type from their text: what formats without types of their own share."""
+"""Parsers that convert strings to values of a declared type, shared by untyped formats."""
 
 from __future__ import annotations
 
@@ -23,15 +23,15 @@ from flowyarn.common.typeinfo import (
 )
 from flowyarn.common.types import Row
 
-#: Turns a text into a value; raises ValueError (or a subclass) if it is none.
+#: Converts a string to a value. Raises `ValueError` or a subclass if the string is invalid.
 Parse = Callable[[str], Any]
 
 
 def parser_of(type_info: TypeInformation, separator: str = ";") -> Parse:
-    """How a text of that type is read; lists and nested rows have `separator` in them.
+    """Return a parser for a type. `separator` delimits list elements and nested row fields.
 
     Raises:
-        TypeError: such values have no form as text.
+        TypeError: If the type has no string representation.
     """
     if isinstance(type_info, BasicTypeInfo):
         return _BASIC[type_info._basic_type]

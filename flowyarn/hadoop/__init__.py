@@ -1,1 +1,1 @@
-"""Hadoop without a JVM: HDFS, Kerberos, delegation tokens, an application's directory."""
+"""Hadoop support without a JVM: HDFS, Kerberos, delegation tokens and application directories."""

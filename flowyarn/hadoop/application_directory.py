@@ -1,17 +1,17 @@
-"""What stands in `.flowyarn/` on the cluster's file system: names, formats, and who writes what.
+"""Layout and file formats of the `.flowyarn/` directory on the cluster's file system.
 
-    <application id>/                0700, by the JobManager; gone when the application has ended
-        jobmanager.json              its address, once its ports are open (by rename)
+    <application id>/                mode 0700; created by the JobManager, deleted at the end
+        jobmanager.json              JobManager address; renamed into place once ports are open
         high-availability/           the job store, unless `high-availability.storageDir` is set
-        job-store                    the URL of the job store, if it is set
-        credentials/token            what its REST server asks for: whoever may read it is a client
-    results/<job id>.json            0700: how a job ended; written before the application ends
-    results/<job id>.failed-calls    what its functions failed on, and its program (`flow debug`)
-    jobs/                            see job_records.py
-    envs/<sha256>.tar.gz             environments, named by their content
+        job-store                    the URL of the job store, if that option is set
+        credentials/token            REST token; read access to this file grants client access
+    results/<job id>.json            job result, written before the application ends (mode 0700)
+    results/<job id>.failed-calls    the job's failed calls and program, for `flow debug`
+    jobs/                            job records; see job_records.py
+    envs/<sha256>.tar.gz             environments, named by content hash
 
-The directory is `/user/<user>/.flowyarn` on the default file system, or below
-`yarn.staging-directory`.
+The directory is `/user/<user>/.flowyarn` on the default file system, or `.flowyarn` in
+`yarn.staging-directory` if that option is set.
 """
 
 from __future__ import annotations
@@ -31,7 +31,7 @@ if TYPE_CHECKING:
 
 DIRECTORY_NAME = ".flowyarn"
 
-# The names of files in the container of the JobManager.
+# File names in the JobManager's container.
 CONFIGURATION_FILE = "flow-conf.yaml"
 SECRET_FILE = "secret"
 APPLICATION_FILE = "application.json"
@@ -39,14 +39,16 @@ JOB_FILE = "job.zip"
 #: The directory with the client's Hadoop configuration.
 HADOOP_DIRECTORY = "hadoop-conf"
 KEYTAB_FILE, KRB5_FILE = "krb5.keytab", "krb5.conf"
-#: The file with Hadoop's tokens, under all names of their services. Each container writes its own.
+#: The file with the Hadoop delegation tokens, listed under every name of their services. Each
+#: container writes its own copy.
 TOKENS_FILE = "hadoop-tokens"
-#: The file with the token for a Hive Metastore, which all containers get as they get the secret.
+#: The file with the Hive Metastore token. It is shipped to all containers in the same way as the
+#: secret.
 METASTORE_TOKEN_FILE = "metastore-token"
 #: The environment variable with the value of `security.kerberos.access.hadoopFileSystems`.
 FILE_SYSTEMS_VARIABLE = "FLOW_HADOOP_FILE_SYSTEMS"
-#: The environment variable with the names of the files that `yarn.ship-files` and
-#: `yarn.ship-archives` have brought.
+#: The environment variable that lists the files shipped by `yarn.ship-files` and
+#: `yarn.ship-archives`.
 SHIPPED_VARIABLE = "FLOW_SHIPPED_FILES"
 
 _JOB_STORE_FILE = "job-store"
@@ -55,12 +57,13 @@ _TOKEN_FILE, _AUTHORITY_FILE = "token", "authority.pem"
 
 
 def base_url(default_fs: str, user: str, staging_directory: str | None = None) -> str:
-    """The URL of `.flowyarn/` of a user.
+    """Return the URL of a user's `.flowyarn/` directory.
 
     Args:
-        default_fs: `fs.defaultFS`, e.g. "hdfs://namenode:9000".
-        user: of HDFS.
-        staging_directory: `yarn.staging-directory`: a URL, or a path on the default file system.
+        default_fs: The value of `fs.defaultFS`, such as "hdfs://namenode:9000".
+        user: The HDFS user name.
+        staging_directory: The value of `yarn.staging-directory`, either a URL or a path on the
+            default file system.
     """
     home = staging_directory or f"/user/{user}"
     if "://" not in home:
@@ -70,16 +73,17 @@ def base_url(default_fs: str, user: str, staging_directory: str | None = None) -
 
 @dataclass(frozen=True, kw_only=True)
 class JobManagerAddress:
-    """jobmanager.json: where the JobManager of an application is.
+    """The address of an application's JobManager, stored in `jobmanager.json`.
 
     Attributes:
-        attempt: of the application, from 1; a later one has another address.
-        epoch: of the leader.
+        attempt: The application attempt number, starting at 1. Each attempt has its own address.
+        epoch: The leader epoch.
         mode: "session", "per-job" or "application".
-        rest: "http://host:port", of the direct REST server, which wants the token.
-        rpc: "host:port".
-        proxy: the URL of the web interface behind the ResourceManager's proxy, or "".
-        job_id: of a cluster of one job, or "".
+        rest: The direct URL of the REST server, as "http://host:port". The server requires the
+            token.
+        rpc: The RPC address, as "host:port".
+        proxy: The URL of the web UI through the ResourceManager's proxy, or "".
+        job_id: The job ID if the cluster runs a single job, or "".
     """
 
     application_id: str
@@ -92,28 +96,28 @@ class JobManagerAddress:
     job_id: str = ""
 
     def to_json(self) -> str:
-        """The file's text."""
+        """Serialize the address as JSON."""
         values = {name.replace("_", "-"): value for name, value in vars(self).items()}
         return json.dumps(values, indent=2)
 
     @classmethod
     def from_json(cls, text: str | bytes) -> JobManagerAddress:
-        """The value of a file's text; what a later version added is left out.
+        """Parse an address from JSON, ignoring fields added by later versions.
 
         Raises:
-            ValueError: it is not such a file.
+            ValueError: If `text` is not a valid address file.
         """
-        said = _object(text)
+        fields = _object(text)
         try:
             return cls(
-                application_id=str(said["application-id"]),
-                attempt=int(said["attempt"]),
-                epoch=str(said["epoch"]),
-                mode=str(said["mode"]),
-                rest=str(said["rest"]),
-                rpc=str(said["rpc"]),
-                proxy=str(said.get("proxy") or ""),
-                job_id=str(said.get("job-id") or ""),
+                application_id=str(fields["application-id"]),
+                attempt=int(fields["attempt"]),
+                epoch=str(fields["epoch"]),
+                mode=str(fields["mode"]),
+                rest=str(fields["rest"]),
+                rpc=str(fields["rpc"]),
+                proxy=str(fields.get("proxy") or ""),
+                job_id=str(fields.get("job-id") or ""),
             )
         except (KeyError, TypeError) as error:
             raise ValueError(f"no {error} in it") from error
@@ -121,11 +125,11 @@ class JobManagerAddress:
 
 @dataclass(frozen=True, kw_only=True)
 class JobResult:
-    """results/<job id>.json: how a job ended.
+    """The outcome of a job, stored in `results/<job id>.json`.
 
     Attributes:
         status: "FINISHED", "FAILED" or "CANCELED".
-        result: what REST says as "job-execution-result".
+        result: The "job-execution-result" object of the REST API.
     """
 
     job_id: str
@@ -135,25 +139,25 @@ class JobResult:
     result: dict[str, Any] = field(default_factory=dict)
 
     def to_json(self) -> str:
-        """The file's text."""
+        """Serialize the result as JSON."""
         values = {name.replace("_", "-"): value for name, value in vars(self).items()}
         return json.dumps(values, indent=2)
 
     @classmethod
     def from_json(cls, text: str | bytes) -> JobResult:
-        """The value of a file's text.
+        """Parse a result from JSON.
 
         Raises:
-            ValueError: it is not such a file.
+            ValueError: If `text` is not a valid result file.
         """
-        said = _object(text)
+        fields = _object(text)
         try:
             return cls(
-                job_id=str(said["job-id"]),
-                application_id=str(said["application-id"]),
-                name=str(said["name"]),
-                status=str(said["status"]),
-                result=dict(said["result"]),
+                job_id=str(fields["job-id"]),
+                application_id=str(fields["application-id"]),
+                name=str(fields["name"]),
+                status=str(fields["status"]),
+                result=dict(fields["result"]),
             )
         except (KeyError, TypeError) as error:
             raise ValueError(f"no {error} in it") from error
@@ -163,11 +167,11 @@ T = TypeVar("T", JobManagerAddress, JobResult)
 
 
 class ApplicationDirectory:
-    """The directory of one application, and the results beside it.
+    """Access to an application's directory and to the shared `results/` directory.
 
     Args:
-        filesystem: of `base`; see common.hdfs.
-        base: the URL of `.flowyarn/`; see `base_url`.
+        filesystem: The file system of `base`. See `hdfs.filesystem`.
+        base: The URL of `.flowyarn/`. See `base_url`.
     """
 
     def __init__(self, filesystem: AbstractFileSystem, base: str, application_id: str) -> None:
@@ -177,20 +181,20 @@ class ApplicationDirectory:
         self.url = f"{self._base}/{application_id}"
 
     def create(self) -> None:
-        """Make the directory with its `credentials/`, for their owner only; those that exist stay.
+        """Create the directory and `credentials/` if missing, and restrict both to their owner.
 
         Raises:
-            ClusterError: see `hdfs.filesystem`.
+            ClusterError: If an HDFS operation fails.
         """
         self._filesystem.makedirs(self._path("credentials"), exist_ok=True)
         for directory in (self._plain(self.url), self._path("credentials")):
             set_permission(self._filesystem, directory, 0o700)
 
     def remove(self) -> None:
-        """Remove the directory with all that is in it; none there is fine.
+        """Delete the directory and the job store recursively, if they exist.
 
         Raises:
-            ClusterError: it cannot be removed.
+            ClusterError: If they cannot be deleted.
         """
         store = (self.read(_JOB_STORE_FILE) or b"").decode()
         if store.endswith(f"/{self.application_id}"):
@@ -212,11 +216,11 @@ class ApplicationDirectory:
         return url
 
     def write_credentials(self, token: str, authority: bytes) -> None:
-        """Leave for clients of the same user what the REST server wants to see, and what it shows.
+        """Store the REST server's credentials for clients that run as the same user.
 
         Args:
-            token: what opens it.
-            authority: certificates, PEM, of which one has signed its own, or is its own.
+            token: The token that the server requires.
+            authority: PEM certificates that include the server's certificate or its issuer.
         """
         for name, data in ((_AUTHORITY_FILE, authority), (_TOKEN_FILE, token.encode())):
             path = self._path("credentials", name)
@@ -224,30 +228,30 @@ class ApplicationDirectory:
             set_permission(self._filesystem, path, 0o600)
 
     def read_credentials(self) -> tuple[str, bytes] | None:
-        """Token and authority; None where the application has none (any more).
+        """Return the token and the CA certificates, or `None` if they do not exist.
 
         Raises:
-            ClusterError: they are somebody else's, or HDFS cannot be reached.
+            ClusterError: If they belong to another user, or HDFS is unreachable.
         """
         token = self.read("credentials", _TOKEN_FILE)
         authority = self.read("credentials", _AUTHORITY_FILE)
         return None if token is None or authority is None else (token.decode(), authority)
 
     def write_address(self, address: JobManagerAddress) -> None:
-        """Say where the JobManager is, in one step."""
+        """Publish the JobManager's address atomically."""
         self.write(address.to_json().encode(), "jobmanager.json")
 
     def read_address(self) -> JobManagerAddress | None:
-        """Where the JobManager is; None before it is up and after the application has ended.
+        """Return the JobManager's address, or `None` before startup and after the application ends.
 
         Raises:
-            ClusterError: HDFS cannot be reached, or the file is not what it should be.
+            ClusterError: If HDFS is unreachable or the file is malformed.
         """
         text = self.read("jobmanager.json")
         return None if text is None else _checked(JobManagerAddress, text, self.url)
 
     def write_result(self, result: JobResult) -> None:
-        """Leave a job's result for whoever asks after the application has ended."""
+        """Store a job's result so that clients can read it after the application has ended."""
         directory = f"{self._base}/results"
         self._filesystem.makedirs(self._plain(directory), exist_ok=True)
         set_permission(self._filesystem, self._plain(directory), 0o700)
@@ -255,7 +259,7 @@ class ApplicationDirectory:
         write_atomically(self._filesystem, path, result.to_json().encode())
 
     def write_failed_calls(self, job_id: str, archive: bytes) -> None:
-        """Leave what a job's functions failed on beside its result."""
+        """Store the archive of a job's failed calls next to its result."""
         directory = f"{self._base}/results"
         self._filesystem.makedirs(self._plain(directory), exist_ok=True)
         set_permission(self._filesystem, self._plain(directory), 0o700)
@@ -263,23 +267,23 @@ class ApplicationDirectory:
         write_atomically(self._filesystem, path, archive)
 
     def read_result(self, job_id: str) -> JobResult | None:
-        """How a job ended; None where nobody has written that.
+        """Return a job's result, or `None` if no result has been written.
 
         Raises:
-            ClusterError: HDFS cannot be reached, or the file is not what it should be.
+            ClusterError: If HDFS is unreachable or the file is malformed.
         """
         url = f"{self._base}/results/{job_id}.json"
         text = self._read(self._plain(url))
         return None if text is None else _checked(JobResult, text, url)
 
     def write(self, data: bytes, *names: str) -> None:
-        """Write a file of the directory, in one step."""
+        """Write a file in the directory atomically. `names` are its relative path segments."""
         path = self._path(*names)
         self._filesystem.makedirs(path.rpartition("/")[0], exist_ok=True)
         write_atomically(self._filesystem, path, data)
 
     def read(self, *names: str) -> bytes | None:
-        """A file of the directory; None where there is none."""
+        """Return the content of a file in the directory, or `None` if it does not exist."""
         return self._read(self._path(*names))
 
     def _read(self, path: str) -> bytes | None:
@@ -295,7 +299,7 @@ class ApplicationDirectory:
             raise translated(error, path) from error
 
     def _gone(self, path: str) -> bool:
-        """Who removes a file does not wait for those who read it."""
+        """Return whether a file is missing. A file can be deleted while it is being read."""
         try:
             self._filesystem.info(path)
         except FileNotFoundError:
@@ -311,28 +315,29 @@ class ApplicationDirectory:
 
 
 def application_directories(filesystem: AbstractFileSystem, base: str) -> list[str]:
-    """The ids of applications that have a directory below `base`.
+    """Return the IDs of the applications that have a directory in `base`.
 
     Raises:
-        ClusterError: HDFS cannot be reached.
+        ClusterError: If HDFS is unreachable.
     """
     try:
-        found = filesystem.ls(filesystem._strip_protocol(base), detail=False)
+        paths = filesystem.ls(filesystem._strip_protocol(base), detail=False)
     except FileNotFoundError:
         return []
-    names = (str(one).rstrip("/").rpartition("/")[2] for one in found)
+    names = (str(path).rstrip("/").rpartition("/")[2] for path in paths)
     return sorted(name for name in names if name.startswith("application_"))
 
 
 def read_failed_calls(filesystem: AbstractFileSystem, base: str, job_id: str) -> bytes | None:
-    """What a job's functions failed on, after its application has ended; None if nothing is kept.
+    """Return the archive of failed calls stored by an ended application, or `None` if missing.
 
     Args:
-        filesystem, base: see ApplicationDirectory.
-        job_id: the job's id, or the beginning of one.
+        filesystem: The file system of `base`.
+        base: The URL of `.flowyarn/`.
+        job_id: The job ID or a prefix of it.
 
     Raises:
-        ClusterError: HDFS cannot be reached.
+        ClusterError: If HDFS is unreachable.
     """
     try:
         names = filesystem.ls(filesystem._strip_protocol(f"{base}/results"), detail=False)
@@ -347,28 +352,28 @@ def read_failed_calls(filesystem: AbstractFileSystem, base: str, job_id: str) ->
 
 
 def remove_results(filesystem: AbstractFileSystem, base: str, before_ms: int) -> None:
-    """Remove the results below `base` that were written before a time.
+    """Delete the job results in `base` that were written before `before_ms`.
 
     Raises:
-        ClusterError: HDFS cannot be reached.
+        ClusterError: If HDFS is unreachable.
     """
     try:
-        found = filesystem.ls(filesystem._strip_protocol(f"{base}/results"), detail=True)
+        entries = filesystem.ls(filesystem._strip_protocol(f"{base}/results"), detail=True)
     except FileNotFoundError:
         return
-    for one in found:
-        # HDFS gives the time in milliseconds, a local directory in seconds.
-        written_ms = one.get("modification_time", 1000 * one.get("mtime", math.inf))
+    for entry in entries:
+        # HDFS reports the time in milliseconds, and a local file system in seconds.
+        written_ms = entry.get("modification_time", 1000 * entry.get("mtime", math.inf))
         if written_ms < before_ms:
             with suppress(FileNotFoundError):  # another client removed the file first
-                filesystem.rm(one["name"])
+                filesystem.rm(entry["name"])
 
 
 def _object(text: str | bytes) -> dict[str, Any]:
-    said = json.loads(text)
-    if not isinstance(said, dict):
+    parsed = json.loads(text)
+    if not isinstance(parsed, dict):
         raise ValueError("it is not an object")
-    return said
+    return parsed
 
 
 def _checked(kind: type[T], text: bytes, url: str) -> T:

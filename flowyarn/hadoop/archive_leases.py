@@ -14,7 +14,7 @@ from typing import TYPE_CHECKING, Any, Final
 if TYPE_CHECKING:
     from fsspec import AbstractFileSystem
 
-#: A lease is renewed when it is this old (ms).
+#: The age in milliseconds at which a lease is renewed.
 RENEWAL_MS: Final = 86_400_000
 
 _LEASES: Final = ".used"
@@ -42,7 +42,7 @@ def remove_unused(files: AbstractFileSystem, directory: str, before_ms: int) -> 
         is_old = _ARCHIVE.fullmatch(name) and _modified_ms(entry) < before_ms
         if is_old and _renewed_ms(files, lease) < before_ms:
             for path in (f"{directory}/{name}", lease):
-                with suppress(FileNotFoundError):  # another client was faster
+                with suppress(FileNotFoundError):  # another client deleted it first
                     files.rm(path)
 
 

@@ -1,7 +1,7 @@
-"""HDFS without a JVM: hdfs-native behind fsspec's interface, its errors turned into ours.
+"""HDFS access without a JVM: hdfs-native through fsspec, with errors translated to flowyarn's.
 
-Which NameNodes a nameservice has, and what it demands of clients, comes from `HADOOP_CONF_DIR`.
-No such file system is used on both sides of a fork: it has threads.
+The NameNodes of a nameservice and its requirements for clients are read from `HADOOP_CONF_DIR`. A
+file system instance has threads, so it is never shared across a fork.
 """
 
 from __future__ import annotations
@@ -33,22 +33,22 @@ T = TypeVar("T")
 
 SCHEMES = ("hdfs", "viewfs")
 
-#: The environment variable that says how long to wait for an active NameNode (s).
+#: The environment variable with the time to wait for an active NameNode, in seconds.
 RETRY_TIMEOUT_VARIABLE = "FLOW_HDFS_RETRY_TIMEOUT_S"
-#: The default for that (s): short, since a person may be waiting.
+#: The default timeout in seconds. It is short because a user may be waiting.
 _RETRY_TIMEOUT_S = 4
-#: The pause between two attempts (ms). (The pauses of hdfs-native itself grow to minutes.)
+#: The delay between attempts in milliseconds. The default backoff of hdfs-native grows to minutes.
 _PAUSE_MS = 1000
 
-#: The least time to wait for the end of HDFS's safe mode (s), which takes half a minute after a
-#: start.
+#: The minimum time to wait for HDFS to leave safe mode, in seconds. Safe mode lasts about 30
+#: seconds after startup.
 SAFE_MODE_TIMEOUT_S = 60
 
-#: Errors of authentication: Kerberos without a ticket, expired tokens, or a NameNode that accepts
-#: neither.
+#: Matches authentication errors: a missing Kerberos ticket, an expired token, or a NameNode that
+#: accepts neither.
 _NOT_BELIEVED = re.compile(r"GSSAPI|GSS_S_|InvalidToken|NoSASLMechanism|No valid SASL")
 
-#: The beginning of errors in which hdfs-native passes on an answer of the NameNode.
+#: Matches the prefix of errors in which hdfs-native forwards a NameNode response.
 _RPC_ERROR = re.compile(r'^RPCError\("[\w.$]+", "')
 
 #: Methods of AbstractFileSystem that send requests to the NameNode, in addition to `_open`.
@@ -56,44 +56,45 @@ _METHODS = ("info", "ls", "mkdir", "mv", "rmdir", "rm", "touch", "modified", "du
 
 
 class HdfsNotFoundError(ClusterError, FileNotFoundError):
-    """There is no such file or directory. Also a FileNotFoundError, as fsspec's rules want it."""
+    """The path does not exist. Also a `FileNotFoundError`, as fsspec requires."""
 
 
 class HdfsExistsError(ClusterError, FileExistsError):
-    """There is a file or directory of that name already."""
+    """A file or directory with that name already exists."""
 
 
 class HdfsPermissionError(ClusterError, PermissionError):
-    """This user may not do that there."""
+    """The user lacks permission for the operation."""
 
 
 class HdfsTokenError(AuthenticationError):
-    """A container has no token that HDFS takes."""
+    """A container has no valid HDFS delegation token."""
 
 
 class HdfsTokenGoneError(HdfsTokenError):
-    """Nor will it get one."""
+    """A container has no valid HDFS delegation token and will not receive a new token."""
 
     suppresses_restarts = True
 
 
 class SafeModeError(ClusterError):
-    """The NameNode takes no changes now."""
+    """The NameNode is in safe mode and rejects changes."""
 
 
 class HdfsQuotaError(ClusterError):
-    """A directory may not have more, or larger, files."""
+    """A directory's name quota or space quota is exceeded."""
 
 
 def filesystem(url: str) -> AbstractFileSystem:
-    """The file system of a URL; paths given to it may be URLs or paths within it.
+    """Return the file system for a URL. Its methods accept both URLs and plain paths.
 
-    `hdfs:` and `viewfs:` go through hdfs-native; `mkdir` takes a `permission`, `mv` an `overwrite`
-    there. Everything else is what fsspec has under that scheme.
+    The `hdfs:` and `viewfs:` schemes use hdfs-native, where `mkdir` also accepts `permission` and
+    `mv` accepts `overwrite`. Other schemes use the implementation registered with fsspec. An
+    unreachable HDFS is only detected on first use.
 
     Raises:
-        ConfigurationError: nothing that is installed knows the scheme, or a nameservice has no
-            addresses in Hadoop's configuration. (That HDFS cannot be reached is seen by its use.)
+        ConfigurationError: If no installed package supports the scheme, or if a nameservice has no
+            addresses in the Hadoop configuration.
     """
     parts = urlsplit(url)
     if parts.scheme not in SCHEMES:
@@ -106,10 +107,10 @@ def filesystem(url: str) -> AbstractFileSystem:
 
 @functools.cache
 def _instance(scheme: str, host: str | None, port: int | None, pid: int) -> AbstractFileSystem:
-    """One for each process, kept here and not by fsspec.
+    """Return this process's file system instance, which is cached here instead of by fsspec.
 
-    That lets go of all that it keeps in every forked process. There hdfs-native waits for threads
-    that a fork does not take along, for ever.
+    fsspec clears its cache in every forked process. Releasing an instance there makes hdfs-native
+    wait indefinitely for threads that did not survive the fork.
     """
     tries = retry_timeout_s() * 1000 // _PAUSE_MS
     settings = {
@@ -134,15 +135,15 @@ def _included_settings() -> dict[str, str]:
 
 
 def retry_timeout_s() -> int:
-    """How long an operation here waits for a NameNode that serves."""
+    """Return the time that an operation waits for an active NameNode, in seconds."""
     return int(os.environ.get(RETRY_TIMEOUT_VARIABLE, _RETRY_TIMEOUT_S))
 
 
 def twice(ask: Callable[[], T]) -> T:
-    """What HDFS answers to something that may be asked twice.
+    """Return the result of an idempotent HDFS request, retrying once after an I/O error.
 
-    hdfs-native waits for a NameNode that serves before it asks, but gives up if that one dies over
-    the answer.
+    hdfs-native waits for an active NameNode before sending a request, but does not retry if that
+    NameNode fails while responding.
     """
     try:
         return ask()
@@ -153,10 +154,10 @@ def twice(ask: Callable[[], T]) -> T:
 
 
 def set_permission(on: AbstractFileSystem, path: str, mode: int) -> None:
-    """Give a file or directory these permissions.
+    """Set the permissions of a file or directory.
 
     Raises:
-        ClusterError: they cannot be set.
+        ClusterError: If the permissions cannot be set.
     """
     client = getattr(on, "client", None)
     plain = on._strip_protocol(path)
@@ -170,10 +171,12 @@ def set_permission(on: AbstractFileSystem, path: str, mode: int) -> None:
 
 
 def take_from_writer(on: AbstractFileSystem, path: str) -> bool:
-    """Take an open file from whoever writes to it, dead or alive; whether it is closed by now.
+    """Recover the lease on an open file, and return whether the file is now closed.
+
+    The lease is revoked even if the writer is still alive.
 
     Raises:
-        ClusterError: there is none, or HDFS cannot be reached.
+        ClusterError: If the file does not exist or HDFS is unreachable.
     """
     client = getattr(on, "client", None)
     assert client is not None, f"{path} is not on HDFS"
@@ -184,10 +187,10 @@ def take_from_writer(on: AbstractFileSystem, path: str) -> bool:
 
 
 def write_atomically(on: AbstractFileSystem, path: str, data: bytes) -> None:
-    """Write a small file so that it is whole or not there; one of that name is replaced.
+    """Write a small file atomically, replacing any existing file.
 
     Raises:
-        ClusterError: it cannot be written.
+        ClusterError: If the file cannot be written.
     """
     partial = f"{path}.partial"
     try:
@@ -201,14 +204,14 @@ def write_atomically(on: AbstractFileSystem, path: str, data: bytes) -> None:
 
 
 def translated(error: BaseException, path: str) -> ClusterError | ConfigurationError:
-    """What hdfs-native raised, as an error of ours."""
+    """Convert an hdfs-native exception to the corresponding flowyarn error."""
     if isinstance(error, ClusterError | ConfigurationError):
         return error
     text = str(error)
     first = _first_line(text) or repr(error)
     if isinstance(error, FileNotFoundError) or "FileNotFoundException" in text:
-        # A whole sentence is worth showing: it says what is missing, such as the directory, or the
-        # file to be renamed.
+        # Include the message only if it is a sentence, which identifies the missing item, such as
+        # the directory or the source of a rename.
         detail = first if " " in first else None
         return HdfsNotFoundError(f"{path} does not exist on HDFS", detail=detail)
     if isinstance(error, FileExistsError):
@@ -256,7 +259,7 @@ def translated(error: BaseException, path: str) -> ClusterError | ConfigurationE
 
 
 def _not_believed(path: str, first: str) -> ClusterError:
-    """The error of who has no ticket; or no token that is still good, as in containers."""
+    """Return the error for a missing Kerberos ticket or, in a container, an invalid token."""
     if FILE_VARIABLE not in os.environ:
         return refused(GssError(first))
     message = f"this application's token for HDFS has expired, or there is none for {path}"
@@ -272,13 +275,14 @@ def _not_believed(path: str, first: str) -> ClusterError:
 
 
 def _first_line(text: str) -> str:
-    """What the NameNode says in an RPCError("<Java class>", "<message and stack trace>")."""
-    said = _RPC_ERROR.sub("", text.replace("\\n", "\n").replace('\\"', '"'))
-    return said.partition("\n")[0].removesuffix('")')
+    """Return the first message line of `RPCError("<Java class>", "<message and stack trace>")`."""
+    message = _RPC_ERROR.sub("", text.replace("\\n", "\n").replace('\\"', '"'))
+    return message.partition("\n")[0].removesuffix('")')
 
 
 def _hint_of_denial(denial: str) -> str:
-    # Home directories are below /user. A user without one may not be allowed to create it.
+    # Home directories are in /user. A user may lack the permission to create a missing home
+    # directory.
     if 'access=WRITE, inode="/user"' in denial:
         return (
             "this user has no home directory on HDFS; its administrator makes one: "
@@ -303,7 +307,7 @@ def _other(url: str) -> AbstractFileSystem:
 
 @functools.cache
 def _class(scheme: str) -> type[AbstractFileSystem]:
-    """hdfs-native's class with methods that raise our errors."""
+    """Return a subclass of hdfs-native's file system whose methods raise flowyarn errors."""
     try:
         from hdfs_native import fsspec as native
     except ImportError as error:
@@ -317,7 +321,7 @@ def _class(scheme: str) -> type[AbstractFileSystem]:
 
 
 class _OpenFile:
-    """What reads and writes behind a file of hdfs-native's, with errors of ours."""
+    """A proxy for the reader or writer inside an hdfs-native file that translates its errors."""
 
     def __init__(self, inner: Any, path: str) -> None:
         self._inner = inner
@@ -341,16 +345,18 @@ def _input_class() -> type[Any]:
     from hdfs_native import FileReader
 
     class Input(FileReader):
-        """With what `io.BufferedReader` and pyarrow ask of a file, and hdfs-native's lacks."""
+        """A file reader with the additional methods that `io.BufferedReader` and pyarrow need."""
 
         def readinto(self, buffer: Any) -> int:
-            """Fill the buffer; 0 bytes at the end."""
+            """Read into `buffer` and return the number of bytes read, or 0 at the end of the
+            file.
+            """
             data = self.read(len(buffer))
             buffer[: len(data)] = data
             return len(data)
 
         def seek(self, offset: int, whence: int = 0) -> int:
-            """Go to a byte; returns where that is from the start."""
+            """Seek to an offset and return the new absolute position."""
             super().seek(offset, whence)
             return int(self.tell())
 
@@ -373,14 +379,14 @@ def _once(ask: Callable[[], T]) -> T:
 
 
 def _translating(method: Callable[..., Any]) -> Callable[..., Any]:
-    """A method that waits while HDFS is in safe mode, and raises our errors."""
-    ask = _once if method.__name__ == "mv" else twice
+    """Wrap a method so that it waits during safe mode and raises flowyarn errors."""
+    send = _once if method.__name__ == "mv" else twice
 
     @functools.wraps(method)
     def call(self: Any, path: str, *args: Any, **kwargs: Any) -> Any:
         def request() -> Any:
             try:
-                return ask(lambda: method(self, path, *args, **kwargs))
+                return send(lambda: method(self, path, *args, **kwargs))
             except (RuntimeError, OSError) as error:
                 # hdfs-native raises both classes, without a clear rule.
                 raise translated(error, self.unstrip_protocol(path)) from error

@@ -25,14 +25,14 @@ from flowyarn.config import options
 from flowyarn.errors import StateError
 from flowyarn.hadoop.hdfs import filesystem, set_permission, write_atomically
 
-#: The final statuses that no user has asked for.
+#: The final statuses that do not result from a user's request.
 RESUMABLE: Final = ("FAILED", "SUSPENDED")
 
 _FILE_NAME: Final = re.compile(r"([0-9a-f]{16})-([0-9a-f]{16})-([0-9a-f]{32})\.json")
 
 
 class JobRecord(Struct, frozen=True, kw_only=True, rename="kebab"):
-    """One job.
+    """The persistent record of a job.
 
     Attributes:
         applied: The JSON with which `flow apply` has marked the job, or "".
@@ -169,7 +169,7 @@ def latest_state(record: JobRecord) -> str:
     except FileNotFoundError:
         return ""
     checkpoints = [path for path in paths if path.rpartition("/")[2].startswith("chk-")]
-    # The job's directory stands for its newest checkpoint, which is chosen after fencing.
+    # Return the job's directory, because its newest checkpoint is only selected after fencing.
     is_complete = any(files.exists(f"{path}/_metadata") for path in checkpoints)
     return record.checkpoints if is_complete else record.restored_from
 

@@ -1,4 +1,4 @@
-"""Hadoop's configuration files: `core-site.xml`, `hive-site.xml` and their like."""
+"""Reading and writing of Hadoop configuration files such as `core-site.xml` and `hive-site.xml`."""
 
 from __future__ import annotations
 
@@ -39,7 +39,7 @@ def _parse(path: Path) -> ElementTree.Element:
 
 
 def _properties(element: ElementTree.Element, files: tuple[Path, ...]) -> Iterator[tuple[str, str]]:
-    """Yield the properties below an element. `files` ends with its file, after the includers."""
+    """Yield the properties in an element. `files` is the include chain, ending with its file."""
     if element.tag == "property":
         key, value = element.findtext("name"), element.findtext("value")
         if key and value is not None:
@@ -67,11 +67,11 @@ def _included(element: ElementTree.Element, files: tuple[Path, ...]) -> Iterator
 
 
 def content(values: Mapping[str, str]) -> bytes:
-    """A file with these keys and values."""
+    """Return the XML content of a configuration file with these properties."""
     root = ElementTree.Element("configuration")
     for key, value in values.items():
-        one = ElementTree.SubElement(root, "property")
-        ElementTree.SubElement(one, "name").text = key
-        ElementTree.SubElement(one, "value").text = value
+        element = ElementTree.SubElement(root, "property")
+        ElementTree.SubElement(element, "name").text = key
+        ElementTree.SubElement(element, "value").text = value
     text: bytes = ElementTree.tostring(root)
     return text

@@ -1,31 +1,33 @@
-"""The contracts of sources and sinks (Flink's FLIP-27 and FLIP-143), as Python classes.
+"""Interfaces for sources and sinks, modeled on Flink's FLIP-27 and FLIP-143.
 
-**A source** is two halves. The `SplitEnumerator` exists once a job, in the job's coordinator
-process: it finds out what there is to read and cuts it into *splits* (a byte range of a file, a
-Kafka partition). A `SourceReader` exists once a subtask, in its slot: it asks for splits, reads
-them and hands out record batches. Both are made by the `Source`, which is configuration: immutable,
-pickled, shipped. The life of a split:
+**A source** has two parts. Each job runs one `SplitEnumerator` per source, in the job's coordinator
+process. The enumerator discovers the input and divides it into *splits*, such as a byte range of a
+file or a Kafka partition. Each subtask runs one `SourceReader` in its slot. The reader requests
+splits, reads them and emits record batches. Both parts are created by the `Source`, an immutable
+configuration object that is pickled and shipped. The lifecycle of a split is:
 
     enumerator --assign_split--> reader.add_splits --> read, batch by batch --> finished
 
-What a checkpoint holds: the enumerator's state (splits not yet assigned, what it knows) and, for
-every reader, its splits *with the position after the last record it emitted*. A split is in one of
-these places only. After a failure all of them go back to the same checkpoint, so no split is given
-back to an enumerator that runs: Flink's `add_splits_back` is not needed.
+A checkpoint contains the enumerator's state (unassigned splits and discovery progress) and each
+reader's splits, *positioned after the last emitted record*. A split is stored in only one of these
+places. After a failure, the enumerator and all readers are restored from the same checkpoint.
+Splits are therefore never returned to a running enumerator, and Flink's `add_splits_back` is not
+needed.
 
-**A sink** makes one `SinkWriter` a subtask. A sink that must not show half of its work has a
-`Committer` too: what a writer has finished leaves it as *committables* (`prepare_commit`). They are
-kept with the next checkpoint and committed when it is complete; without checkpoints, when the input
-has ended and all subtasks are through. So nothing is seen that a failure could take back. The order
-after a failure:
+**A sink** creates one `SinkWriter` per subtask. A sink that must not expose partial results also
+has a `Committer`. Writers hand over finished work as *committables* (`prepare_commit`). These are
+stored in the next checkpoint and committed when it completes. Without checkpoints, they are
+committed when the input has ended and all subtasks have finished. Thus no output is visible that a
+failure could roll back. The recovery order is:
 
-    committables of the checkpoint are committed (again) --> `Sink.clean_up` --> new writers
+    the checkpoint's committables are committed (again) --> `Sink.clean_up` --> new writers
 
-One committer works for all subtasks, in the job's coordinator process: beside the JobManager, not
-in a slot. So committables are plain data that any machine can commit, late, and twice.
+One committer serves all subtasks. It runs in the job's coordinator process, next to the JobManager,
+not in a slot. Committables must therefore be plain data that can be committed from any machine,
+after a delay, and more than once.
 
-Most sources need only a `SplitReader` and `SourceReaderBase` (`connectors.source_reader`), which
-do positions, threads and pauses; `connectors.split_assigner` has the enumerator of a fixed set.
+Most sources need only a `SplitReader` and `SourceReaderBase` (`flowyarn.io.source_reader`), which
+handle positions, threads and pausing. `FixedSplitEnumerator` assigns a fixed set of splits.
 """
 
 from __future__ import annotations
@@ -71,18 +73,19 @@ __all__ = [
 
 
 class Boundedness(Enum):
-    """Whether a source ends by itself."""
+    """Whether a source is bounded (finite) or unbounded."""
 
     BOUNDED = "BOUNDED"
     CONTINUOUS_UNBOUNDED = "CONTINUOUS_UNBOUNDED"
 
 
 class DeliveryGuarantee(Enum):
-    """What a sink promises about records when the job fails and recovers.
+    """The guarantee that a sink provides when the job fails and recovers.
 
-    EXACTLY_ONCE: every record has its effect once, also when the job is restarted.
-    AT_LEAST_ONCE: nothing is lost, some records may have their effect again.
-    NONE: records may be lost or doubled.
+    Attributes:
+        EXACTLY_ONCE: Each record takes effect exactly once, even if the job restarts.
+        AT_LEAST_ONCE: No records are lost, but some may be duplicated.
+        NONE: Records may be lost or duplicated.
     """
 
     EXACTLY_ONCE = "exactly-once"
@@ -94,11 +97,14 @@ class DeliveryGuarantee(Enum):
 
 
 class SourceSplit(Protocol):
-    """A piece of a source that one reader reads. Plain data: it is pickled into checkpoints."""
+    """A portion of a source's input that is read by a single reader.
+
+    A split must be plain data, because it is pickled into checkpoints.
+    """
 
     @property
     def split_id(self) -> str:
-        """Names the split; unique within the source and the same after a recovery."""
+        """The ID of the split, unique within the source and stable across recoveries."""
         ...
 
 
@@ -106,24 +112,25 @@ S = TypeVar("S", bound=SourceSplit)
 
 
 class InputStatus(Enum):
-    """What a reader says when it has no batch to give."""
+    """The status that `SourceReader.poll_next` returns when it has no batch to emit."""
 
-    #: There may be more at once: call again. (Also when the call made progress but gave no record.)
+    #: More records may be available, so poll again immediately. Also used when a poll made progress
+    #: but produced no records.
     MORE_AVAILABLE = "MORE_AVAILABLE"
-    #: There is nothing at the moment. The reader calls `context.wake()` as soon as that changes.
+    #: No records are available now. The reader calls `context.wake()` as soon as that changes.
     NOTHING_AVAILABLE = "NOTHING_AVAILABLE"
-    #: All splits were read, and there will be no more.
+    #: All splits have been read, and no more will be assigned.
     END_OF_INPUT = "END_OF_INPUT"
 
 
 class SplitBatch(NamedTuple):
-    """Some records of one split.
+    """A batch of records from one split.
 
     Attributes:
-        split_id: where they come from; watermarks are made split by split.
-        batch: the records, in order; None for none (then `finished` is what there is to say).
-        finished: nothing follows from this split: it no longer holds the watermark back.
-        side: records for a side output, and its tag's id.
+        split_id: The ID of the split. Watermarks are generated per split.
+        batch: The records in order, or None if there are no records (to report only `finished`).
+        finished: Whether the split is exhausted and no longer holds back the watermark.
+        side: The ID of an output tag and the records for that side output, or None.
     """
 
     split_id: str
@@ -133,13 +140,16 @@ class SplitBatch(NamedTuple):
 
 
 class SplitEnumeratorContext(Protocol):
-    """What an enumerator may ask of the engine. Call from the enumerator's own thread only.
+    """The engine services that are available to a `SplitEnumerator`.
+
+    Call the methods only from the enumerator's thread.
 
     Attributes:
         source_id: Identifies this source of this job. It is the same after every restart.
-        parallelism: how many readers there are.
-        batch: RuntimeExecutionMode.BATCH: records may come in any order.
-        makes_watermarks: the job has given the source a strategy that does.
+        parallelism: The number of readers.
+        batch: Whether the job runs in `RuntimeExecutionMode.BATCH`, where records may be emitted in
+            any order.
+        makes_watermarks: Whether the source's watermark strategy generates watermarks.
     """
 
     source_id: str
@@ -149,26 +159,49 @@ class SplitEnumeratorContext(Protocol):
     clock: Clock
 
     def registered_readers(self) -> list[int]:
-        """The subtasks whose readers run now."""
+        """Return the indexes of the subtasks whose readers are currently running."""
         ...
 
     def assign_split(self, split: Any, subtask_index: int) -> None:
-        """Give a split to a reader that runs. From now on it is in the reader's state only."""
+        """Assign a split to a running reader.
+
+        After this call, the split belongs only to the reader's state.
+
+        Args:
+            split: The split to assign.
+            subtask_index: The index of the reader's subtask.
+        """
         ...
 
     def signal_no_more_splits(self, subtask_index: int) -> None:
-        """Tell a reader that it will get no other split: it ends after those it has."""
+        """Notify a reader that no more splits will be assigned to it.
+
+        The reader finishes after reading its current splits.
+
+        Args:
+            subtask_index: The index of the reader's subtask.
+        """
         ...
 
     def send_event(self, subtask_index: int, event: Any) -> None:
-        """Send the reader something of the source's own (picklable)."""
+        """Send a source-specific event to a reader.
+
+        Args:
+            subtask_index: The index of the reader's subtask.
+            event: A picklable object, which is passed to `SourceReader.handle_source_event`.
+        """
         ...
 
     def send_watermark(self, subtask_index: int, timestamp_ms: int) -> None:
-        """Tell a reader that no split which it gets from now on has records as old as that.
+        """Send a reader a watermark that applies to all splits assigned after this call.
 
-        It emits the watermark when the splits that it has are finished. Only for a source that
-        `uses_enumerator_watermarks`.
+        The reader emits the watermark when its current splits are finished. This method is only for
+        sources whose `uses_enumerator_watermarks` returns true.
+
+        Args:
+            subtask_index: The index of the reader's subtask.
+            timestamp_ms: The watermark in milliseconds. All records of later splits must have
+                greater timestamps.
         """
         ...
 
@@ -180,88 +213,138 @@ class SplitEnumeratorContext(Protocol):
         delay_ms: int = 0,
         period_ms: int | None = None,
     ) -> None:
-        """Run `work` on another thread and then `handler(result, error)` on the enumerator's.
+        """Run `work` on another thread, then call `handler` on the enumerator's thread.
 
-        This is how an enumerator lists a directory or asks a server: its own methods must not
-        block. With `period_ms` it is done again that long after each end, until the job is over.
+        Enumerator methods must not block, so use this method to list a directory or query a server.
+
+        Args:
+            work: The function to run on another thread.
+            handler: Called as `handler(result, error)`, where `error` is the exception that `work`
+                raised, or None.
+            delay_ms: The delay before the first run, in milliseconds.
+            period_ms: The delay between the end of one run and the start of the next, in
+                milliseconds. Runs repeat until the job ends. If None, `work` runs once.
         """
         ...
 
 
 class SplitEnumerator(ABC, Generic[S]):
-    """Finds the splits of a source and hands them to readers. One a job.
+    """Discovers the splits of a source and assigns them to readers.
 
-    All methods are called on one thread, one at a time; none may block (`context.call_async`). What
-    one of them raises fails the job.
+    A job has one enumerator per source. All methods are called sequentially on one thread and must
+    not block. Use `context.call_async` for blocking work. An exception in any method fails the job.
     """
 
     def start(self) -> None:
-        """Begin: called once, before everything else. Readers may not be there yet."""
+        """Start the enumerator.
+
+        Called once, before any other method. Readers may not be registered yet.
+        """
 
     @abstractmethod
     def handle_split_request(self, subtask_index: int) -> None:
-        """A reader has nothing left and asks for a split.
+        """Handle a split request from a reader that has no splits left.
 
-        Answer now or later: with `assign_split`, or with `signal_no_more_splits`. A request that is
-        never answered leaves the reader waiting, and the job running, for ever.
+        Respond, immediately or later, with `assign_split` or `signal_no_more_splits`. An unanswered
+        request keeps the reader waiting and the job running indefinitely.
+
+        Args:
+            subtask_index: The index of the requesting reader's subtask.
         """
 
     def add_reader(self, subtask_index: int) -> None:
-        """A reader runs. Enumerators that do not wait for requests assign its splits here."""
+        """Handle the registration of a running reader.
+
+        Enumerators that do not wait for split requests assign the reader's splits here.
+
+        Args:
+            subtask_index: The index of the reader's subtask.
+        """
 
     def handle_split_watermark(self, timestamp_ms: int) -> None:
-        """A split was read to its end, and the job's strategy has this watermark for its records.
+        """Handle the watermark of a split that has been read completely.
 
-        Only for a source that `uses_enumerator_watermarks`. After a failure it may be told again.
+        Called only for sources whose `uses_enumerator_watermarks` returns true. The same watermark
+        may be reported again after a failure.
+
+        Args:
+            timestamp_ms: The watermark that the job's strategy generated for the split's records,
+                in milliseconds.
+
+        Raises:
+            AssertionError: If the subclass does not override this method.
         """
         raise AssertionError(f"{type(self).__name__} expects no watermarks")
 
     def handle_source_event(self, subtask_index: int, event: Any) -> None:
-        """A reader sent something of the source's own."""
+        """Handle a source-specific event from a reader.
+
+        Args:
+            subtask_index: The index of the sending reader's subtask.
+            event: The object that was passed to `SourceReaderContext.send_event`.
+
+        Raises:
+            AssertionError: If the subclass does not override this method.
+        """
         raise AssertionError(f"{type(self).__name__} expects no events, got {event!r}")
 
     @abstractmethod
     def snapshot_state(self, checkpoint_id: int) -> Any:
-        """What is needed to go on from here (picklable): as a rule the splits not yet assigned.
+        """Return the picklable state needed to resume, usually the unassigned splits.
 
-        Readers keep those that were assigned. An enumerator that looks for splits more than once
-        must also keep which it has found, or it would assign them again. Readers that asked for a
-        split are no state: they ask again, and there may be more or fewer of them.
+        Assigned splits are stored in the readers' state. An enumerator that discovers splits
+        repeatedly must also record which splits it has discovered, or it would assign them again.
+        Do not store pending split requests. Readers repeat their requests after a restore, and the
+        parallelism may have changed.
+
+        Args:
+            checkpoint_id: The ID of the checkpoint that is being taken.
         """
 
     def notify_checkpoint_complete(self, checkpoint_id: int) -> None:
-        """A checkpoint is complete: the job will not go back to an earlier one."""
+        """Handle the completion of a checkpoint.
 
-    def end(self, finished: bool, checkpoint_kept: bool) -> None:
-        """No reader runs any more, and none will.
-
-        May take some seconds, say to remove what another system has for the job. Not called if the
-        process dies.
+        The job will not roll back to an earlier checkpoint.
 
         Args:
-            finished: all splits were read, or the job was stopped with a savepoint; else it was
-                cancelled or has failed.
-            checkpoint_kept: the last checkpoint outlives the job, if one was ever complete.
+            checkpoint_id: The ID of the completed checkpoint.
+        """
+
+    def end(self, finished: bool, checkpoint_kept: bool) -> None:
+        """Handle the end of the job, after all readers have stopped permanently.
+
+        This method may take a few seconds, for example to delete the job's resources in an external
+        system. It is not called if the process dies.
+
+        Args:
+            finished: True if all splits were read or the job was stopped with a savepoint. False if
+                the job was canceled or failed.
+            checkpoint_kept: Whether the last completed checkpoint, if any, is retained after the
+                job ends.
         """
 
     def close(self) -> None:
-        """The job is over. May be called at any time, or not at all if the process dies."""
+        """Close the enumerator when the job has ended.
+
+        This method may be called at any time. It is not called if the process dies.
+        """
 
 
 class SourceReaderContext(Protocol):
-    """What a reader may ask of the engine.
+    """The engine services that are available to a `SourceReader`.
 
     Attributes:
-        source_id: See `SplitEnumeratorContext`.
-        subtask_index: which reader this is, 0-based, of `parallelism`.
-        configuration: the job's options, flat.
-        output_type: the declared type of the source's records, where there is one.
-        columns_wanted: an operator chained to the source works on columns: a source that can give
-            either face should give columns.
-        rows_wanted: one works on rows: batches should not be larger than asked for.
-        fields_read: the fields of Rows that anybody may look at, by name or position; None: any.
-            What the others hold does not matter, but they must be there.
-        metric_group: for the source's own metrics, which are reported as the operator's.
+        source_id: Identifies this source of this job. It is the same after every restart.
+        subtask_index: The index of this reader, from 0 to `parallelism - 1`.
+        configuration: The job's options as a flat mapping.
+        output_type: The declared type of the source's records, or None.
+        columns_wanted: Whether a vectorized operator is chained to the source. If so, a source that
+            supports both rows and columns should emit columns.
+        rows_wanted: Whether a row-based operator is chained to the source. If so, batches should
+            not exceed the requested size.
+        fields_read: The names or positions of the `Row` fields that the job may read, or None for
+            all fields. The other fields must be present but may have any value.
+        metric_group: The group for custom source metrics, which are reported as operator metrics.
     """
 
     source_id: str
@@ -276,86 +359,130 @@ class SourceReaderContext(Protocol):
     fields_read: frozenset[int | str] | None
 
     def send_split_request(self) -> None:
-        """Ask the enumerator for a split. Main thread only."""
+        """Request a split from the enumerator. Call this only from the main thread."""
         ...
 
     def send_event(self, event: Any) -> None:
-        """Send the enumerator something of the source's own (picklable). Main thread only."""
+        """Send a source-specific event to the enumerator.
+
+        Call this only from the main thread.
+
+        Args:
+            event: A picklable object, which is passed to `SplitEnumerator.handle_source_event`.
+        """
         ...
 
     def wake(self) -> None:
-        """Say that `poll_next` has something again. From any thread, as often as you like."""
+        """Notify the engine that `poll_next` should be called again.
+
+        This method can be called from any thread, any number of times.
+        """
         ...
 
 
 class SourceReader(ABC, Generic[S]):
-    """Reads splits and hands out batches. One a subtask.
+    """Reads splits and emits record batches. Each subtask has one reader.
 
-    The engine calls all methods on one thread, one at a time; none may block, for the tasks that
-    share it wait meanwhile. A reader that has to wait for the outside does so
-    on a thread of its own and calls `context.wake()` (`SourceReaderBase` does that for you).
+    The engine calls all methods sequentially on one thread. They must not block, because other
+    tasks share that thread. A reader that must wait for an external system waits on its own thread
+    and then calls `context.wake()`. `SourceReaderBase` does this for you.
 
-    The order: `add_splits` (only after a restore), `start`, then anything; `close` last and once.
+    The call order is `add_splits` (only after a restore), then `start`, then the other methods in
+    any order. `close` is called once, at the end.
 
-    What a reader has said to the enumerator is in no checkpoint. A restored one must ask for splits
-    as a new one does, when it has none or has read those it was restored with; and `start` must say
-    again whatever else the enumerator has to know of it.
+    Messages to the enumerator are not checkpointed. Like a new reader, a restored reader must
+    request splits when it has none or has finished its restored splits. `start` must also resend
+    any other information that the enumerator needs about the reader.
     """
 
     def start(self) -> None:
-        """Begin. A reader without splits asks for one here."""
+        """Start the reader. A reader without splits requests its first split here."""
 
     @abstractmethod
     def poll_next(self, max_rows: int) -> SplitBatch | InputStatus:
-        """The next records, or how it stands.
+        """Return the next batch of records, or the input status if there is no batch.
 
-        Give about `max_rows` rows at most; a batch that has columns may be larger. Returns at once.
-        What is returned counts as emitted: a snapshot taken afterwards must be behind it. The usual
-        mistake is to snapshot how far one has *read*.
+        This method must return immediately. Returned records count as emitted, so the next snapshot
+        must be positioned after them. A common mistake is to snapshot the position that was *read*
+        instead of the position that was emitted.
+
+        Args:
+            max_rows: The approximate maximum number of rows to return. A columnar batch may be
+                larger.
         """
 
     @abstractmethod
     def add_splits(self, splits: Sequence[S]) -> None:
-        """Take these splits: new ones from the enumerator, or restored ones."""
+        """Add splits to read.
+
+        Args:
+            splits: Splits that the enumerator assigned or that were restored from a checkpoint.
+        """
 
     @abstractmethod
     def notify_no_more_splits(self) -> None:
-        """No other split will be assigned: end when those at hand are read."""
+        """Handle the signal that no more splits will be assigned.
+
+        The reader must finish after reading its current splits.
+        """
 
     @abstractmethod
     def snapshot_state(self, checkpoint_id: int) -> Sequence[S]:
-        """The splits that are not finished, each positioned after its last emitted record.
+        """Return the unfinished splits, each positioned after its last emitted record.
 
-        Called between two polls. The splits returned are pickled at once; they may share nothing
-        with what the reader goes on changing.
+        Called between polls. The returned splits are pickled immediately. They must not share any
+        objects that the reader continues to modify.
+
+        Args:
+            checkpoint_id: The ID of the checkpoint that is being taken.
         """
 
     def pause_or_resume_splits(self, pause: Sequence[str], resume: Sequence[str]) -> None:
-        """Stop giving records of some splits (their watermark is too far ahead), or go on.
+        """Pause or resume individual splits for watermark alignment.
 
-        Only called for sources with watermark alignment. A reader that does not define it waits
-        as a whole, which will do as long as it has one split.
+        Called only for sources with watermark alignment. A reader that does not override this
+        method is paused as a whole, which is sufficient while it has a single split.
+
+        Args:
+            pause: The IDs of the splits to pause because their watermarks are too far ahead.
+            resume: The IDs of the splits to resume.
+
+        Raises:
+            AssertionError: If the base implementation is called.
         """
         raise AssertionError(f"{type(self).__name__} cannot pause splits")
 
     def handle_source_event(self, event: Any) -> None:
-        """The enumerator sent something of the source's own."""
+        """Handle a source-specific event from the enumerator.
+
+        Args:
+            event: The object that was passed to `SplitEnumeratorContext.send_event`.
+
+        Raises:
+            AssertionError: If the subclass does not override this method.
+        """
         raise AssertionError(f"{type(self).__name__} expects no events, got {event!r}")
 
     def notify_checkpoint_complete(self, checkpoint_id: int) -> None:
-        """A checkpoint is complete: positions in it will not be asked for again."""
+        """Handle the completion of a checkpoint.
+
+        Records before the checkpointed positions will not be read again.
+
+        Args:
+            checkpoint_id: The ID of the completed checkpoint.
+        """
 
     def close(self) -> None:
-        """Release everything; also after a failure. Blocked threads must come to an end."""
+        """Release all resources and stop any blocked threads. Also called after a failure."""
 
 
 class Source(ABC):
-    """Where records come from: the configuration from which enumerator and readers are made.
+    """Base class for sources, which holds the configuration and creates the enumerator and readers.
 
-    Give one to `env.from_source(source, watermark_strategy, name)`.
+    Pass a source to `env.from_source(source, watermark_strategy, name)`.
     """
 
-    #: Whether the source ends by itself.
+    #: Whether the source is bounded or unbounded.
     boundedness: Boundedness = Boundedness.BOUNDED
     #: Whether reading leaves the external system unchanged: no acknowledgments, no committed
     #: offsets, no replication slots. `flow rehearse` rejects other sources; see `bounded_replay`.
@@ -365,21 +492,43 @@ class Source(ABC):
     def create_enumerator(
         self, context: SplitEnumeratorContext, restored: Any = None
     ) -> SplitEnumerator[Any]:
-        """The enumerator, fresh or from what `SplitEnumerator.snapshot_state` gave."""
+        """Create or restore the split enumerator.
+
+        Args:
+            context: The enumerator's interface to the engine.
+            restored: The state that `SplitEnumerator.snapshot_state` returned, or None for a fresh
+                start.
+
+        Returns:
+            The enumerator.
+        """
 
     @abstractmethod
     def create_reader(self, context: SourceReaderContext) -> SourceReader[Any]:
-        """The reader of one subtask. Restored splits come by `add_splits`, before `start`."""
+        """Create the reader for one subtask.
+
+        Restored splits are passed to the reader's `add_splits` before `start` is called.
+
+        Args:
+            context: The reader's interface to the engine.
+
+        Returns:
+            The reader.
+        """
 
     def get_produced_type(self) -> TypeInformation | None:
-        """The type of the records, where the source knows it."""
+        """Return the type of the records, or None if it is unknown."""
         return None
 
     def uses_enumerator_watermarks(self, split: Any) -> bool:
-        """Whether a split's watermark is what the enumerator has sent before it, not its records'.
+        """Return whether a split uses the enumerator's watermarks instead of its records'.
 
-        That is for splits which cover the same times and are read one after the other: no reader
-        knows what is still to come.
+        If true, the split's watermark is the last watermark that the enumerator sent before
+        assigning it. Use this for splits that cover the same time range and are read sequentially,
+        where a reader cannot know the timestamps of later splits. The default is false.
+
+        Args:
+            split: The split to check.
         """
         return False
 
@@ -410,15 +559,31 @@ class Source(ABC):
         return self
 
     def serialize_splits(self, splits: Sequence[Any]) -> bytes:
-        """Splits as they are kept in checkpoints and sent to readers; by default pickled.
+        """Serialize splits for storing in checkpoints and sending to readers.
 
-        Override it, and `deserialize_splits`, to keep old checkpoints readable after the split's
-        class has changed.
+        The default implementation uses pickle. Override this method and `deserialize_splits` to
+        keep old checkpoints readable after the split class changes.
+
+        Args:
+            splits: The splits to serialize.
+
+        Returns:
+            The serialized splits.
+
+        Raises:
+            SerializationError: If a split cannot be pickled.
         """
         return dumps(list(splits), "a split of the source")
 
     def deserialize_splits(self, data: bytes) -> list[Any]:
-        """What `serialize_splits` wrote."""
+        """Deserialize splits that were serialized by `serialize_splits`.
+
+        Args:
+            data: The serialized splits.
+
+        Returns:
+            The list of splits.
+        """
         splits: list[Any] = loads(data)
         return splits
 
@@ -428,11 +593,11 @@ class Source(ABC):
 
 @dataclass(frozen=True)
 class WriteContext:
-    """What is known about a record beside itself.
+    """Metadata about the record that is being written.
 
     Attributes:
-        timestamp: its event time in ms, or None.
-        watermark: the sink's current watermark in ms.
+        timestamp: The record's event timestamp in milliseconds, or None.
+        watermark: The sink's current watermark in milliseconds.
     """
 
     timestamp: int | None = None
@@ -440,22 +605,23 @@ class WriteContext:
 
 
 class SinkWriterContext(Protocol):
-    """What a writer may ask of the engine.
+    """The engine services that are available to a `SinkWriter`.
 
     Attributes:
-        sink_id: names this sink of this job; the same in all tries of all subtasks.
-        attempt_id: unique to this try of this subtask. Name what you write by `sink_id`, the first
-            16 digits of this, and the subtask: then nothing of a former try is in the way, and
-            `Sink.clean_up` can tell what is whose.
-        has_run: an earlier try of this subtask may have written something.
-        input_type: the type of the records, where known.
-        bounded: the stream ends by itself.
-        checkpointed: the job takes checkpoints regularly. (Savepoints there are always.)
-        at_once: neither: results are committed as they come, and those left when the job ends,
-            however it does. State is restored from savepoints only.
-        restored_checkpoint_id: the checkpoint that was restored, or None for a fresh start.
-        metric_group: for the sink's own metrics, which are reported as the operator's.
-        checkpoint_id: the one that is being taken, or was taken last; 0 if there was none.
+        sink_id: Identifies this sink of this job. It is the same in all attempts of all subtasks.
+        attempt_id: A unique ID for this attempt of this subtask. Name output by `sink_id`, the
+            first 16 digits of this ID, and the subtask index. Such names do not conflict with
+            earlier attempts, and `Sink.clean_up` can identify their owner.
+        has_run: Whether an earlier attempt of this subtask may have written output.
+        input_type: The type of the records, or None if it is unknown.
+        bounded: Whether the input stream is bounded.
+        checkpointed: Whether the job takes periodic checkpoints. Savepoints are always possible.
+        at_once: Whether results are committed immediately, which is the case if `bounded` and
+            `checkpointed` are both false. Remaining results are committed when the job ends for any
+            reason. State is restored only from savepoints.
+        restored_checkpoint_id: The ID of the restored checkpoint, or None for a fresh start.
+        metric_group: The group for custom sink metrics, which are reported as operator metrics.
+        checkpoint_id: The ID of the current or most recent checkpoint, or 0 if there has been none.
     """
 
     job_id: str
@@ -475,32 +641,59 @@ class SinkWriterContext(Protocol):
     checkpoint_id: int
 
     def call_later(self, delay_ms: int, action: Callable[[], None]) -> None:
-        """Call `action` on the writer's thread, `delay_ms` of processing time from now."""
+        """Schedule a call on the writer's thread.
+
+        Args:
+            delay_ms: The delay in milliseconds of processing time.
+            action: The function to call, without arguments.
+        """
         ...
 
     def commit_soon(self) -> None:
-        """Say that something is ready: `prepare_commit` is called now where results are committed
-        `at_once`, else with the next checkpoint, as always."""
+        """Notify the engine that results are ready to be committed.
+
+        If `at_once` is true, `prepare_commit` is called immediately. Otherwise it is called at the
+        next checkpoint as usual.
+        """
         ...
 
     def user_code(self) -> AbstractContextManager[None]:
-        """Enter it around long waits: here, and only here, cancellation interrupts."""
+        """Return a context manager inside which cancellation can interrupt the writer.
+
+        Wrap long waits in it. Cancellation does not interrupt the writer anywhere else.
+        """
         ...
 
 
 class SinkWriter(ABC):  # noqa: B024 (write or write_batch, one of them)
-    """Writes the records of one subtask. All calls come from one thread, one at a time.
+    """Writes the records of one subtask.
 
-    Override `write` (a record at a time) or, for speed, `write_batch`. A call may block, but not
-    for long: barriers, timers and cancellation wait for it.
+    Override `write` to write one record at a time, or `write_batch` for higher throughput. All
+    methods are called sequentially on one thread. A call may block only briefly, because it delays
+    checkpoint barriers, timers and cancellation.
     """
 
     def write(self, value: Any, context: WriteContext) -> None:
-        """Write one record."""
+        """Write one record.
+
+        Args:
+            value: The record to write.
+            context: The record's timestamp and the current watermark.
+
+        Raises:
+            AssertionError: If the subclass does not override this method.
+        """
         raise AssertionError(f"{type(self).__name__} defines neither write nor write_batch")
 
     def write_batch(self, batch: RecordBatch, watermark: int) -> None:
-        """Write the records of a batch, in order. By default one `write` each."""
+        """Write the records of a batch in order.
+
+        The default implementation calls `write` for each record.
+
+        Args:
+            batch: The records to write.
+            watermark: The sink's current watermark in milliseconds.
+        """
         times = batch.timestamps
         write = self.write
         if times is None:
@@ -512,73 +705,97 @@ class SinkWriter(ABC):  # noqa: B024 (write or write_batch, one of them)
                 write(value, WriteContext(None if time == NO_TIMESTAMP else time, watermark))
 
     def write_watermark(self, timestamp_ms: int) -> None:  # noqa: B027
-        """Event time has come this far."""
+        """Handle a watermark. The default implementation does nothing.
+
+        Args:
+            timestamp_ms: The watermark in milliseconds.
+        """
 
     def flush(self, end_of_input: bool) -> None:  # noqa: B027
-        """Bring out what is buffered: a barrier is about to pass, or the input has ended.
+        """Flush buffered records before a checkpoint or at the end of the input.
 
-        After it, at-least-once sinks hold nothing that a failure could lose.
+        After this call, an at-least-once sink must not buffer any records that a failure could
+        lose.
+
+        Args:
+            end_of_input: True if the input has ended, false if a checkpoint barrier is about to
+                pass.
         """
 
     def prepare_commit(self) -> list[Any]:
-        """What is ready to be committed (picklable): called after `flush`, before the snapshot,
-        and after `context.commit_soon()`.
+        """Return the picklable committables that are ready to be committed.
 
-        From here on it belongs to the committer; the writer must not touch it again. It has to
-        outlive the writer: files are closed, and what was sent has been acknowledged.
+        Called between `flush` and `snapshot_state`, and after `context.commit_soon()`. The
+        committer takes ownership of the committables, and the writer must not access them again.
+        Their data must outlive the writer, so files must be closed and sent data must have been
+        acknowledged.
         """
         return []
 
     def snapshot_state(self, checkpoint_id: int) -> list[Any]:
-        """What the writer needs to go on from here, item by item (picklable).
+        """Return the state needed to resume writing, as a list of picklable items.
 
-        Items of several old writers may be given to one new one, and the other way round: the
-        parallelism may have changed. After the end of its input no state is kept of a writer.
+        If the parallelism changes, the items are redistributed. A new writer may receive items from
+        several old writers, and one writer's items may be divided among several new writers. No
+        state is stored for a writer whose input has ended.
+
+        Args:
+            checkpoint_id: The ID of the checkpoint that is being taken.
         """
         return []
 
     def close(self) -> None:  # noqa: B027
-        """Release everything. What was not committed by now must not look finished."""
+        """Release all resources. Uncommitted output must not appear to be complete."""
 
 
 class Committer(ABC):
-    """Makes what writers prepared visible, once a checkpoint is complete.
+    """Makes the output that writers prepared visible after a checkpoint completes.
 
-    All calls come from one thread, which may wait: nothing else is held up by it.
+    All methods are called on one thread. They may block without delaying other work.
     """
 
     @abstractmethod
     def commit(self, committables: Sequence[Any]) -> Sequence[Any]:
-        """Commit; return those to be tried again later, after a pause.
+        """Commit the output that writers have prepared.
 
-        May be given something a second time, after a recovery, or while another process is at it:
-        then it must find that it is done already and be content. Raising fails the job, and the
-        commit is tried after recovery.
+        This method must be idempotent. A committable may be passed again after a recovery, or while
+        another process is committing it. In that case the method must detect the earlier commit and
+        succeed. An exception fails the job, and the commit is retried after recovery.
+
+        Args:
+            committables: Items that `SinkWriter.prepare_commit` returned.
+
+        Returns:
+            The committables to retry after a delay.
         """
 
     def hurry(self) -> None:  # noqa: B027
-        """The job is cancelled, and somebody waits for its end: leave out what takes long."""
+        """Skip slow work in the remaining commits, because the job is being canceled."""
 
     def close(self) -> None:  # noqa: B027
-        """Release everything."""
+        """Release all resources."""
 
 
 class Sink(ABC):
-    """Where records go: the configuration from which writers are made (`ds.sink_to(sink)`)."""
+    """Base class for sinks, which holds the configuration and creates the writers.
 
-    #: The place whose content the sink replaces, if any: no other sink of the job may write there.
+    Pass a sink to `DataStream.sink_to`.
+    """
+
+    #: The location that the sink overwrites, if any. No other sink of the job may write to it.
     target: str | None = None
     #: Whether prepared work must be committed, by the committer that `create_committer` returns.
     two_phase: bool = False
-    #: Whether it can commit `at_once` (see `SinkWriterContext`). If not, it also waits for the
-    #: end of source functions that say they have one.
+    #: Whether the sink supports immediate commits (see `SinkWriterContext.at_once`). If false,
+    #: source functions that declare themselves bounded also count as bounded input, and the sink
+    #: waits for their end.
     commits_at_once: bool = True
-    #: Whether the sink has a `defer_commit`, which chooses what is committed later.
+    #: Whether the sink implements `defer_commit` to postpone some commits.
     holds_back: bool = False
-    #: Whether results are committed only at the end of the input. If the job ends otherwise,
-    #: `clean_up` gets what is in the writers' state and could still be restored by somebody.
+    #: Whether results are committed only at the end of the input. If the job ends earlier,
+    #: `clean_up` receives the writer state that could still be restored.
     shows_at_end: bool = False
-    #: Whether writers work on the columns of batches.
+    #: Whether the writers process batches in columnar form.
     takes_columns: bool = False
     #: Whether writers leave records unchanged, so that they need no copies.
     only_reads: bool = False
@@ -587,61 +804,92 @@ class Sink(ABC):
     def create_writer(
         self, context: SinkWriterContext, recovered: Sequence[Any] = ()
     ) -> SinkWriter:
-        """A writer, fresh or from items that `SinkWriter.snapshot_state` gave."""
+        """Create or restore the writer for one subtask.
+
+        Args:
+            context: The writer's interface to the engine.
+            recovered: The items that `SinkWriter.snapshot_state` returned. Empty for a fresh start.
+
+        Returns:
+            The writer.
+        """
 
     def create_committer(self) -> Committer | None:
-        """Who commits; None for a sink without a second phase."""
+        """Return a new committer, or None if the sink does not use two-phase commit."""
         return None
 
     def defer_commit(self, committables: Sequence[Any], checkpoint_id: int) -> Sequence[bool]:
-        """Say of each result whether it is to be committed later, together with others.
+        """Select the committables to postpone so that they are committed together with later ones.
 
-        Called on the coordinator's thread when a checkpoint is complete, with all that it has and
-        what was held back before; it must not block. What is held back is in the job's checkpoints,
-        and comes again with the next one. After a failure, and when the job ends, nothing is.
+        Called on the coordinator's thread when a checkpoint completes, and must not block. Deferred
+        committables are stored in the job's checkpoints and passed again with the next checkpoint.
+        Commits are not deferred after a failure or at the end of the job.
+
+        Args:
+            committables: The checkpoint's committables and all previously deferred committables.
+            checkpoint_id: The ID of the completed checkpoint.
+
+        Returns:
+            One flag per committable, which is true to defer its commit.
+
+        Raises:
+            AssertionError: If the subclass does not override this method.
         """
         raise AssertionError(f"{type(self).__name__} holds nothing back")
 
     def check_job(self, configuration: Mapping[str, str]) -> None:  # noqa: B027
-        """See whether the sink can work in a job with these options, before it is submitted.
+        """Check that the sink supports the job's configuration before the job is submitted.
+
+        Args:
+            configuration: The job's options as a flat mapping.
 
         Raises:
-            ConfigurationError: it cannot.
+            ConfigurationError: If the sink cannot run with these options.
         """
 
     def clean_up(  # noqa: B027
         self, sink_id: str, known: Sequence[Any], is_later: Callable[[str], bool]
     ) -> None:
-        """Remove, or abort, what writers of this sink began and nobody will go on with.
+        """Delete or abort unfinished output that no writer will resume.
 
-        Called for sinks of two phases when no writer runs, on the committer's thread: after a
-        failure, and when the job is over. By then all that is to be committed is. May be repeated.
+        Called for two-phase sinks after a failure and at the end of the job. The call runs on the
+        committer's thread, while no writer is running and after all pending commits have completed.
+        It may be repeated.
 
         Args:
-            sink_id: that of `SinkWriterContext`. What does not bear it belongs to another job.
-            known: what the last checkpoint has of the writers, committables and state. New writers
-                may get the state.
-            is_later: whether an `attempt_id` (or what begins with its first 16 digits) belongs to
-                writers that began after this call was decided on. Leave alone what they write:
-                another JobManager has taken the job over, and this process does not know it yet.
+            sink_id: The `SinkWriterContext.sink_id` of this sink. Output without this ID belongs to
+                another job.
+            known: The committables and writer state in the last checkpoint. New writers may be
+                restored from this state.
+            is_later: Returns whether an `attempt_id`, or a string that starts with its first 16
+                digits, belongs to writers that started after this call was scheduled. Do not modify
+                their output. Such writers exist if another JobManager has taken over the job and
+                this process has not detected that yet.
         """
 
 
 class StreamTransformer(ABC):
-    """Changes a stream before a sink takes it (`SupportsPreprocessing`)."""
+    """Transforms a stream before it reaches a sink (see `SupportsPreprocessing`)."""
 
     @abstractmethod
     def apply(self, ds: DataStream) -> DataStream:
-        """The stream that the sink takes instead of `ds`."""
+        """Return the transformed stream that the sink consumes.
+
+        Args:
+            ds: The stream on which `sink_to` was called.
+        """
 
 
 class SupportsPreprocessing(ABC):
-    """A sink that wants its stream changed first; `DataStream.sink_to` asks for it."""
+    """Mixin for sinks that transform their input stream before writing it.
+
+    `DataStream.sink_to` calls `get_transformer` and applies the result.
+    """
 
     @abstractmethod
     def get_transformer(self) -> StreamTransformer | None:
-        """Who changes the stream, or None."""
+        """Return the transformer for the input stream, or None to leave the stream unchanged."""
 
 
-#: The id of the split of sources that have only one.
+#: The split ID for sources that have a single split.
 ONLY_SPLIT: Final = "0"

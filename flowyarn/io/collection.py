@@ -1,4 +1,4 @@
-"""A source of records that the program holds in memory (`env.from_collection`)."""
+"""A source that reads an in-memory collection (`env.from_collection`)."""
 
 from __future__ import annotations
 
@@ -28,14 +28,14 @@ _PLAIN: Final = {bool, bytes, float, int, str, type(None)}
 
 
 class CollectionSource(Source):
-    """The elements of a collection, in order, in one split: run it at parallelism 1.
+    """A source that emits the elements of a collection in order, as a single split.
 
-    The elements travel in the source itself, so they are pickled and copied with the job: meant for
-    tests and small inputs.
+    Run it with parallelism 1. The elements are pickled and shipped with the job, so this source is
+    intended for tests and small inputs.
 
     Args:
-        elements: any iterable; read now.
-        type_info: the type of the elements, where declared.
+        elements: Any iterable. It is consumed immediately.
+        type_info: The declared type of the elements, or None.
     """
 
     side_effect_free = True
@@ -45,7 +45,7 @@ class CollectionSource(Source):
         self.type_info = type_info
 
     def __getstate__(self) -> dict[str, Any]:
-        """Numbers and texts, and tuples of them, take a third of the time as bytes."""
+        """Pre-pickle scalars and tuples of scalars, which is about three times as fast."""
         values: Iterable[Any] = self.elements
         if set(map(type, values)) == {tuple}:
             values = chain.from_iterable(values)
@@ -60,7 +60,7 @@ class CollectionSource(Source):
     def create_enumerator(
         self, context: SplitEnumeratorContext, restored: Any = None
     ) -> FixedSplitEnumerator:
-        """One split, for whoever asks first."""
+        """Create an enumerator that assigns the only split to the first reader that requests it."""
         return FixedSplitEnumerator(
             context, lambda: [PositionedSplit("collection", position=0)], restored
         )

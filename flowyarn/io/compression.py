@@ -1,12 +1,12 @@
-"""Files that are compressed, told by the end of their names. They are read from the start only."""
+"""Decompression of files, selected by extension. Compressed files are read only from the start."""
 
 from __future__ import annotations
 
 import io
 from typing import Any, BinaryIO, Final, cast
 
-#: The suffixes of compressed files. (Parquet, ORC and Avro files are not meant: they are compressed
-#: inside.)
+#: The extensions of compressed files. Parquet, ORC and Avro are not listed, because they use
+#: internal compression.
 COMPRESSED_EXTENSIONS: Final = (
     ".gz",
     ".gzip",
@@ -20,12 +20,12 @@ COMPRESSED_EXTENSIONS: Final = (
 
 
 def is_compressed(path: str) -> bool:
-    """Whether a file of that name is compressed as a whole."""
+    """Return whether the file extension indicates whole-file compression."""
     return path.lower().endswith(COMPRESSED_EXTENSIONS)
 
 
 def decompressed(path: str, file: BinaryIO) -> BinaryIO:
-    """What is inside a compressed file, as one stream; concatenated members follow each other."""
+    """Return a stream of the file's decompressed content, including concatenated members."""
     ending = path.lower().rpartition(".")[2]
     if ending in ("gz", "gzip"):
         import gzip
@@ -48,7 +48,7 @@ def decompressed(path: str, file: BinaryIO) -> BinaryIO:
 
 
 class _Inflater(io.RawIOBase):
-    """A zlib stream, as Hadoop's `.deflate` files are."""
+    """A reader for a zlib stream, the format of Hadoop's `.deflate` files."""
 
     def __init__(self, file: BinaryIO) -> None:
         import zlib
@@ -60,7 +60,9 @@ class _Inflater(io.RawIOBase):
         return True
 
     def readinto(self, buffer: Any) -> int:
-        """Fill the buffer; 0 bytes at the end."""
+        """Decompress into `buffer` and return the number of bytes, or 0 at the end of the
+        stream.
+        """
         while not self._inflate.eof:
             data = self._inflate.unconsumed_tail or self._file.read(65_536)
             out = self._inflate.decompress(data, len(buffer))

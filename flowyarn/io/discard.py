@@ -1,4 +1,4 @@
-"""A sink that drops what it gets: for measuring, and for jobs that act by side effects."""
+"""A sink that discards all records, for benchmarks and for jobs that only have side effects."""
 
 from __future__ import annotations
 
@@ -9,10 +9,10 @@ from flowyarn.io.base import Sink, SinkWriter, SinkWriterContext
 
 
 class DiscardingSink(Sink):
-    """Takes records and drops them, as Flink's class of that name; costs nothing per record."""
+    """A sink that discards all records at no per-record cost, like Flink's `DiscardingSink`."""
 
     def create_writer(
         self, context: SinkWriterContext, recovered: Sequence[Any] = ()
     ) -> SinkWriter:
-        """Not asked for: `sink_to` knows this sink, and no writer is needed to do nothing."""
+        """Never called, because `sink_to` handles this sink without a writer."""
         raise AssertionError("a DiscardingSink runs as an operator of the engine's own")

@@ -1,9 +1,9 @@
-"""What a file format is to the file source, and the reading of byte ranges by whole lines.
+"""The file format interface of the file source, and line-aligned reading of byte ranges.
 
-A format makes a split reader for a `FileSplit`: a part of a file, from byte `start` to before byte
-`end`. A record belongs to the split in which its first byte lies, so parallel readers give every
-record exactly once. Formats that cannot find a record's beginning in the middle of a file say that
-it is not splittable; its one split is the whole file.
+A format creates a split reader for a `FileSplit`, the byte range from `start` (inclusive) to `end`
+(exclusive). A record belongs to the split that contains its first byte, so parallel readers emit
+each record exactly once. A format that cannot find a record boundary in the middle of a file
+reports the file as not splittable. The whole file is then a single split.
 """
 
 from __future__ import annotations
@@ -24,11 +24,10 @@ if TYPE_CHECKING:
 #: Files are read in blocks of this size, as with Flink's `source.file.stream.io-fetch-size`.
 BLOCK_BYTES: Final = 1 << 20
 
-#: The size of a block of a compressed file. It is smaller, so that a read stays within a time
-#: slice.
+#: The block size for compressed files. It is smaller so that a read fits in one time slice.
 COMPRESSED_BLOCK_BYTES: Final = 1 << 18
 
-#: A file with a longer line than this counts as no text file.
+#: The maximum line length in bytes. A file with a longer line is rejected as not being text.
 LINE_BYTES_MAX: Final = 1 << 28
 
 #: The end of a split whose file's (decompressed) size is unknown.
@@ -37,7 +36,7 @@ UNKNOWN_END: Final = 1 << 62
 
 @dataclass(frozen=True)
 class FileSplit(PositionedSplit):
-    """A part of a file: the records that begin at byte `start` or later, and before `end`."""
+    """The records of a file that start in the byte range `[start, end)`."""
 
     path: str = ""
     start: int = 0
@@ -45,29 +44,40 @@ class FileSplit(PositionedSplit):
 
 
 class FileFormat(ABC):
-    """How records are read from files. A value: pickled with the source."""
+    """Base class for formats that read records from files. A format is pickled with its source."""
 
     @abstractmethod
     def open(self, split: FileSplit, context: SourceReaderContext) -> SplitReader[FileSplit]:
-        """A reader of that split, which opens the file when first asked for records."""
+        """Return a reader for a split. The reader opens the file on the first fetch.
+
+        Args:
+            split: The part of the file to read.
+            context: The context of the source reader.
+        """
 
     def is_splittable(self, path: str) -> bool:
-        """Whether a file of that name can be read from the middle; asked once a file."""
+        """Return whether a file can be divided into several splits.
+
+        Called once per file. The default is false.
+
+        Args:
+            path: The path or URL of the file.
+        """
         return False
 
     def get_produced_type(self) -> TypeInformation | None:
-        """The type of the records, where the format knows it."""
+        """Return the type of the records, or None if it is unknown."""
         return None
 
 
 class LineBlocks:
-    """The lines of a split, as blocks of bytes that end where a line ends.
+    """Reads a split as blocks of bytes that end at line boundaries.
 
-    Opens the file at once; close it by `close`. Positions are byte offsets (in a compressed file:
-    of what is inside it).
+    The constructor opens the file, and the caller must call `close`. Positions are byte offsets,
+    which refer to the decompressed content if the file is compressed.
 
     Attributes:
-        position: where the next block begins.
+        position: The offset of the next block.
     """
 
     def __init__(self, split: FileSplit, block_bytes: int = BLOCK_BYTES) -> None:
@@ -84,7 +94,7 @@ class LineBlocks:
             self.position = self._seek(split)
 
     def _seek(self, split: FileSplit) -> int:
-        """Go to the first line of the split, or on from where it was left."""
+        """Seek to the split's restored position or first line, and return that offset."""
         if split.position is not None:
             position: int = split.position
             if is_compressed(split.path):
@@ -94,8 +104,8 @@ class LineBlocks:
             return position
         if split.start == 0:
             return 0
-        # A line belongs to the split that has the byte before it, the newline. So the search for
-        # the first line begins one byte before the split.
+        # A line starts in this split if the preceding newline is at byte `start - 1` or later, so
+        # the search starts one byte before the split.
         self._file.seek(split.start - 1)
         before = split.start - 1
         while True:
@@ -109,7 +119,7 @@ class LineBlocks:
             before += len(data)
 
     def _discard(self, length: int) -> None:
-        """Read over what was read before: inside a compressed file there is no other way."""
+        """Skip `length` bytes by reading them, because compressed streams cannot seek."""
         while length > 0:
             data = self._file.read(min(length, self._block_bytes))
             if not data:
@@ -117,7 +127,7 @@ class LineBlocks:
             length -= len(data)
 
     def next(self) -> tuple[bytes, bool]:
-        """The next block of whole lines (it may be empty), and whether it is the last."""
+        """Return the next block of complete lines (possibly empty) and whether it is the last."""
         if self.position >= self._end:
             return b"", True
         with reading(self._path):
@@ -125,13 +135,13 @@ class LineBlocks:
 
     def _next(self) -> tuple[bytes, bool]:
         parts: list[bytes | memoryview] = []
-        length = 0  # the length of `parts`: text without a newline at which the block could end
+        length = 0  # bytes in `parts`, which contain no newline that could end the block
         chunk, self._tail = self._tail, b""
         if not chunk:
             chunk = self._file.read(self._block_bytes)
         while chunk:
-            # The last line of the split is the one that has byte `end - 1`: it ends at the next
-            # newline from there.
+            # The split's last line contains byte `end - 1` and ends at the first newline at or
+            # after that byte.
             last = self._end - 1 - self.position - length
             finished = last < len(chunk)
             cut = chunk.find(b"\n", max(last, 0)) if finished else chunk.rfind(b"\n")
@@ -142,7 +152,7 @@ class LineBlocks:
                 finished = False
             if cut >= 0:
                 self._tail = chunk[cut + 1 :]
-                # A view: the bytes are copied only once, when the parts are joined.
+                # Use a view so that the bytes are copied only once, when the parts are joined.
                 parts.append(memoryview(chunk)[: cut + 1])
                 return self._block(parts), finished
             parts.append(chunk)
@@ -168,7 +178,7 @@ class LineBlocks:
 
 
 def line_at(path: str, offset: int) -> str:
-    """Which line begins at that byte, for an error message."""
+    """Describe the location of the line that starts at `offset`, for error messages."""
     if not is_local(path) or is_compressed(path):
         return f"the line at byte {offset}"
     count = 1
@@ -181,7 +191,7 @@ def line_at(path: str, offset: int) -> str:
 
 
 class FileSplitReader(SplitReader[FileSplit]):
-    """Base of readers of file splits: files that are not local are read on a fetcher thread."""
+    """Base class for file split readers. Remote files are read on a fetcher thread."""
 
     def __init__(self, split: FileSplit, context: SourceReaderContext) -> None:
         self.split = split

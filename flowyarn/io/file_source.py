@@ -1,4 +1,4 @@
-"""The file source: formats, what it reads, and its builder. Users import from `file_system`."""
+"""The file source, its builder and its format types. Users import them from `file_system`."""
 
 from __future__ import annotations
 
@@ -27,14 +27,17 @@ if TYPE_CHECKING:
 
 
 class StreamFormat(FileFormat):
-    """A format that reads records from a stream of bytes: text, CSV, Avro."""
+    """A format that reads records from a byte stream, such as text, CSV or Avro."""
 
     @staticmethod
     def text_line_format(charset_name: str = "UTF-8") -> StreamFormat:
-        """Every line of a text file is a record, a str.
+        """Return a format that reads each line of a text file as a `str` record.
 
         Args:
-            charset_name: any character set that Python or Java knows by that name.
+            charset_name: The Python or Java name of the file's character set.
+
+        Raises:
+            ConfigurationError: If the character set is unknown.
         """
         from flowyarn.io.text_format import TextLineFormat
 
@@ -42,53 +45,80 @@ class StreamFormat(FileFormat):
 
 
 class BulkFormat(FileFormat):
-    """A format that reads batches of records from a file: Parquet, ORC."""
+    """A format that reads batches of records from a file, such as Parquet or ORC."""
 
 
 @dataclass(frozen=True)
 class FileEnumeratorProvider:
-    """How files are found and cut. Hidden files (`.name`, `_name`) are never read.
+    """The strategy for discovering files and dividing them into splits.
+
+    Hidden files, whose names start with `.` or `_`, are skipped.
 
     Attributes:
-        splits_files: whether several readers may share a file; None: in BATCH mode.
+        splits_files: Whether a file may be split among several readers. If None, files are split
+            only in BATCH mode.
     """
 
     splits_files: bool | None = None
 
     @staticmethod
     def default_splittable_file_enumerator() -> FileEnumeratorProvider:
-        """One reader reads a file from its beginning to its end; in BATCH mode several share it."""
+        """Return the default strategy, which splits files only in BATCH mode.
+
+        In STREAMING mode, each file is read from start to end by a single reader.
+        """
         return FileEnumeratorProvider()
 
     @staticmethod
     def default_non_splittable_file_enumerator() -> FileEnumeratorProvider:
-        """One reader reads a file from its beginning to its end, in BATCH mode too."""
+        """Return a strategy that never splits files, even in BATCH mode.
+
+        Each file is read from start to end by a single reader.
+        """
         return FileEnumeratorProvider(False)
 
     @staticmethod
     def block_splitting_file_enumerator() -> FileEnumeratorProvider:
-        """Several readers share a file, in STREAMING mode too: faster, but its order is lost.
+        """Return a strategy that splits files among readers, even in STREAMING mode.
 
-        A record from the middle of the file may come before the first one, and one key's records
-        come in any order. Event time follows the reader that is furthest behind only where the
-        source itself makes the watermarks; made further on, they declare half the file late.
-        Formats that cannot be cut (compressed files, Avro, CSV with quotes) stay whole.
+        Splitting is faster but does not preserve the order of a file. A record from the middle of
+        the file may be emitted before the first record, and records with the same key may arrive in
+        any order.
+
+        Event time follows the slowest reader only if the source generates the watermarks.
+        Watermarks that are generated downstream cause much of the file to be treated as late.
+
+        Files that are not splittable (compressed files, Avro, CSV with quotes) are still read
+        whole.
         """
         return FileEnumeratorProvider(True)
 
 
 @dataclass(frozen=True)
 class FileSplitAssignerProvider:
-    """In which order splits are given to the readers that ask."""
+    """The strategy that determines the order in which splits are assigned to readers."""
 
     @staticmethod
     def locality_aware_split_assigner() -> FileSplitAssignerProvider:
-        """In the order of paths and positions. (Hosts are not known here, so none is preferred.)"""
+        """Return the strategy that assigns splits in order of path and offset.
+
+        Host information is not available, so locality is not considered.
+        """
         return FileSplitAssignerProvider()
 
 
 class FileSourceBuilder:
-    """Configures a `FileSource`. Made by its `for_...` methods."""
+    """A builder for `FileSource`.
+
+    Create it with `FileSource.for_record_stream_format` or `FileSource.for_bulk_file_format`.
+
+    Args:
+        file_format: The format of the files.
+        paths: The paths or URLs of the files and directories to read.
+
+    Raises:
+        ConfigurationError: If there are no paths or a path is empty.
+    """
 
     def __init__(self, file_format: FileFormat, paths: tuple[str, ...]) -> None:
         self._format = file_format
@@ -99,7 +129,14 @@ class FileSourceBuilder:
         self._files = FileEnumeratorProvider()
 
     def monitor_continuously(self, discovery_interval: Duration) -> FileSourceBuilder:
-        """Keep running and look for new files at this interval: the source becomes unbounded."""
+        """Check for new files periodically, which makes the source unbounded.
+
+        Args:
+            discovery_interval: The time between two scans for new files.
+
+        Raises:
+            ConfigurationError: If the interval is not positive.
+        """
         interval_ms = discovery_interval.to_millis()
         if interval_ms <= 0:
             raise ConfigurationError(
@@ -109,36 +146,68 @@ class FileSourceBuilder:
         return self
 
     def process_static_file_set(self) -> FileSourceBuilder:
-        """Read the files that are there at the start, and end. The default."""
+        """Read only the files that exist when the job starts, then finish. This is the default."""
         self._interval_ms = None
         return self
 
     def set_file_enumerator(self, file_enumerator: FileEnumeratorProvider) -> FileSourceBuilder:
-        """How files are found and cut."""
+        """Set the strategy for discovering files and dividing them into splits.
+
+        Args:
+            file_enumerator: A strategy from one of the static methods of `FileEnumeratorProvider`.
+        """
         self._files = file_enumerator
         return self
 
     def set_split_assigner(self, split_assigner: FileSplitAssignerProvider) -> FileSourceBuilder:
-        """In which order splits are given out; there is one order so far."""
+        """Set the order in which splits are assigned to readers.
+
+        Only one order is currently available, so this method has no effect.
+
+        Args:
+            split_assigner: The result of
+                `FileSplitAssignerProvider.locality_aware_split_assigner()`.
+        """
         assert isinstance(split_assigner, FileSplitAssignerProvider), "not a split assigner"
         return self
 
     def build(self) -> FileSource:
-        """The source."""
+        """Return the configured `FileSource`."""
         return FileSource(self._format, self._paths, self._interval_ms, self._files.splits_files)
 
 
 class FileSource(Source):
-    """Reads files and directories, local ones and those of any fsspec URL, in parallel.
+    """A source that reads files and directories in parallel, from local paths or fsspec URLs.
 
-    Make one by `FileSource.for_record_stream_format(StreamFormat.text_line_format(), path).build()`
-    or `for_bulk_file_format`. One reader reads a file from its beginning to its end, whatever the
-    parallelism; readers take the files in the order of paths and names. In BATCH mode, or with
-    `FileEnumeratorProvider.block_splitting_file_enumerator()`, several readers share a large file,
-    where the format allows it. What ends in .gz, .bz2, .xz, .zst or .deflate is decompressed.
+    Create it with `for_record_stream_format` or `for_bulk_file_format`. By default, each file is
+    read from start to end by a single reader, regardless of the parallelism. Files are assigned in
+    the order of the paths, and by name within a directory. In BATCH mode, or with
+    `FileEnumeratorProvider.block_splitting_file_enumerator()`, large files are split among readers
+    if the format allows it. Files that end in `.gz`, `.bz2`, `.xz`, `.zst` or `.deflate` are
+    decompressed.
 
-    Raises (when the job runs):
-        InputError: a path does not exist, or a file cannot be read.
+    The job fails with `InputError` if a path does not exist or a file cannot be read.
+
+    Args:
+        file_format: The format of the files.
+        paths: The paths or URLs of the files and directories to read.
+        interval_ms: The time between scans for new files, in milliseconds. If None, the paths are
+            scanned once and the source is bounded.
+        splits_files: Whether a file may be split among several readers. If None, files are split
+            only in BATCH mode.
+
+    Example:
+        >>> import pathlib, tempfile
+        >>> from flowyarn.common import WatermarkStrategy
+        >>> from flowyarn.datastream.connectors.file_system import FileSource
+        >>> from flowyarn.datastream.connectors.file_system import StreamFormat
+        >>> lines = StreamFormat.text_line_format()
+        >>> with tempfile.TemporaryDirectory() as path:
+        ...     _ = pathlib.Path(path, "input.txt").write_text("hello")
+        ...     source = FileSource.for_record_stream_format(lines, path).build()
+        ...     ds = env.from_source(source, WatermarkStrategy.no_watermarks(), "in")
+        ...     list(ds.execute_and_collect())
+        ['hello']
     """
 
     def __init__(
@@ -160,38 +229,71 @@ class FileSource(Source):
 
     @staticmethod
     def for_record_stream_format(stream_format: StreamFormat, *paths: str) -> FileSourceBuilder:
-        """Read files record by record: text, CSV."""
+        """Return a builder for a source that reads files record by record, such as text or CSV.
+
+        Args:
+            stream_format: The format of the files.
+            *paths: The paths or URLs of the files and directories to read.
+
+        Raises:
+            ConfigurationError: If there are no paths or a path is empty.
+        """
         return FileSourceBuilder(stream_format, paths)
 
     @staticmethod
     def for_bulk_file_format(bulk_format: BulkFormat, *paths: str) -> FileSourceBuilder:
-        """Read files by batches of records: Parquet."""
+        """Return a builder for a source that reads files in batches of records, such as Parquet.
+
+        Args:
+            bulk_format: The format of the files.
+            *paths: The paths or URLs of the files and directories to read.
+
+        Raises:
+            ConfigurationError: If there are no paths or a path is empty.
+        """
         return FileSourceBuilder(bulk_format, paths)
 
     def create_enumerator(
         self, context: SplitEnumeratorContext, restored: Any = None
     ) -> SplitEnumerator[FileSplit]:
-        """Finds the files, once or again and again."""
+        """Return an enumerator that scans the paths once or periodically.
+
+        Args:
+            context: The enumerator's interface to the engine.
+            restored: The enumerator's checkpointed state, or None for a fresh start.
+        """
         paths = [from_directory(self.directory, path) for path in self.paths]
         splits_files = context.batch if self.splits_files is None else self.splits_files
         finder = FileFinder(paths, self.format, splits_files)
         return FileEnumerator(context, finder, self.interval_ms, restored)
 
     def create_reader(self, context: SourceReaderContext) -> SourceReader[FileSplit]:
-        """Reads one split after the other, as the format says."""
+        """Return a reader that reads splits sequentially using the source's format.
+
+        Args:
+            context: The reader's interface to the engine.
+        """
         return _FileReader(self.format, context)
 
     def bounded_replay(self, ends: dict[str, Any]) -> FileSource:
-        """See Source: the files that are there now."""
+        """Return a bounded copy of this source that reads the files that currently exist.
+
+        Args:
+            ends: The file lists from earlier runs of the rehearsal, by path. Missing paths are
+                listed and added, so that all runs read the same files.
+
+        Raises:
+            InputError: If a path does not exist or cannot be listed.
+        """
         paths = [from_directory(self.directory, path) for path in self.paths]
         for path in paths:
             if path not in ends:
                 ends[path] = [file.path for file in list_files(path)]
-        again = copy(self)
-        again.paths = tuple(file for path in paths for file in ends[path])
-        again.interval_ms = None
-        again.boundedness = Boundedness.BOUNDED
-        return again
+        replay = copy(self)
+        replay.paths = tuple(file for path in paths for file in ends[path])
+        replay.interval_ms = None
+        replay.boundedness = Boundedness.BOUNDED
+        return replay
 
     def get_produced_type(self) -> TypeInformation | None:
         return self.format.get_produced_type()

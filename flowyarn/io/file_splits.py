@@ -1,4 +1,4 @@
-"""Finding files and cutting them into splits: the enumerators of the file source."""
+"""File discovery, splitting and split assignment for the file source."""
 
 from __future__ import annotations
 
@@ -11,30 +11,30 @@ from flowyarn.io.compression import is_compressed
 from flowyarn.io.file_format import UNKNOWN_END, FileFormat, FileSplit
 from flowyarn.io.filesystems import FileInfo, list_files
 
-#: The number of splits for each reader, about. With several, fast readers can make up for slow
-#: ones.
+#: The target number of splits per reader. Several splits let fast readers compensate for slow
+#: readers.
 SPLITS_PER_READER: Final = 4
 
-#: Limits of a split's size. Each split costs an opening of the file; a large one is a lot to
-#: repeat, and hard to even out.
+#: The limits of the split size. Each split has to open the file, but large splits are expensive to
+#: repeat and hard to balance.
 SPLIT_BYTES_MIN: Final = 4 << 20
 SPLIT_BYTES_MAX: Final = 64 << 20
 
-#: A file of this size or more is split for several readers, however small the parts are: it is not
-#: known how long the job's functions take for a line.
+#: Input of at least this size is split among readers even if the splits are small, because the
+#: processing cost per line is unknown.
 SHARED_BYTES_MIN: Final = 64 << 10
 
 
 def split_bytes(total: int, readers: int) -> int:
-    """How large the splits of an input of so many bytes should be."""
-    wanted = total // (readers * SPLITS_PER_READER)
-    if wanted < SPLIT_BYTES_MIN and total >= SHARED_BYTES_MIN:
+    """Return the target split size in bytes for an input of `total` bytes."""
+    target_bytes = total // (readers * SPLITS_PER_READER)
+    if target_bytes < SPLIT_BYTES_MIN and total >= SHARED_BYTES_MIN:
         return min(SPLIT_BYTES_MIN, total // readers)
-    return min(max(wanted, SPLIT_BYTES_MIN), SPLIT_BYTES_MAX)
+    return min(max(target_bytes, SPLIT_BYTES_MIN), SPLIT_BYTES_MAX)
 
 
 def cut(info: FileInfo, part_bytes: int) -> list[FileSplit]:
-    """A file as splits of about so many bytes; the last one up to half as long again."""
+    """Divide a file into equal splits of about `part_bytes` bytes (at most 1.5 times that)."""
     parts = max((info.size + part_bytes // 2) // part_bytes, 1)
     bounds = [info.size * i // parts for i in range(parts + 1)]
     return [
@@ -44,16 +44,16 @@ def cut(info: FileInfo, part_bytes: int) -> list[FileSplit]:
 
 
 def whole(info: FileInfo) -> FileSplit:
-    """A file as one split."""
+    """Return a single split that covers the whole file."""
     end = UNKNOWN_END if is_compressed(info.path) else info.size
     return FileSplit(f"{info.path}:0", path=info.path, end=end)
 
 
 class FileFinder:
-    """Lists paths and cuts what is found.
+    """Lists the files under a set of paths and divides them into splits.
 
     Args:
-        splits_files: whether to cut files at all.
+        splits_files: Whether a file may be divided into several splits.
     """
 
     def __init__(self, paths: Sequence[str], file_format: FileFormat, splits_files: bool) -> None:
@@ -62,20 +62,20 @@ class FileFinder:
         self._splits_files = splits_files
 
     def files(self) -> list[FileInfo]:
-        """Every file below the paths, in their order; not the empty ones."""
+        """Return all non-empty files under the paths, in path order."""
         files = [info for path in self._paths for info in list_files(path)]
         return [info for info in files if info.size]
 
     def splits(self, files: Sequence[FileInfo], readers: int) -> list[FileSplit]:
-        """The files as splits for so many readers, in order."""
+        """Return the splits of `files` in order, sized for the number of readers."""
         part_bytes = split_bytes(sum(info.size for info in files), readers)
         splits: list[FileSplit] = []
         for info in files:
             if readers > 1 and self._can_cut(info, part_bytes):
                 splits += cut(info, part_bytes)
             else:
-                # A single reader gains nothing by splits; without them the order of the file is
-                # kept.
+                # Splitting does not help a single reader, and a whole file preserves the record
+                # order.
                 splits.append(whole(info))
         return splits
 
@@ -86,15 +86,15 @@ class FileFinder:
 
 
 class FileEnumerator(SplitEnumerator[FileSplit]):
-    """Looks for files, once or again and again, and gives their parts to readers that ask.
+    """Discovers files once or periodically, and assigns their splits to readers on request.
 
-    Files are looked for on another thread: a large directory, or a far one, takes its time.
+    Discovery runs on another thread, because listing a large or remote directory can be slow.
 
-    A directory that is watched should get its files whole (moved there): a file is read once, as
-    long as it was when it was found.
+    Move complete files into a monitored directory. Each file is read only once, up to the size that
+    it had when it was discovered.
 
     Args:
-        interval_ms: how long after one look follows the next; None: look once.
+        interval_ms: The delay between scans in milliseconds, or None to scan once.
     """
 
     def __init__(
@@ -114,12 +114,12 @@ class FileEnumerator(SplitEnumerator[FileSplit]):
         self._asking: deque[int] = deque()
 
     def start(self) -> None:
-        """Look now, and then every interval."""
+        """Start file discovery, unless it is already complete."""
         if not self._complete:
             self._context.call_async(self._look, self._found, period_ms=self._interval_ms)
 
     def _look(self) -> tuple[list[FileInfo], list[FileSplit]]:
-        """The files that are new, and their splits. On another thread."""
+        """Return the new files and their splits. Runs on a background thread."""
         new = [info for info in self._finder.files() if info.path not in self._seen]
         return new, self._finder.splits(new, self._context.parallelism)
 
@@ -144,10 +144,10 @@ class FileEnumerator(SplitEnumerator[FileSplit]):
             self._context.signal_no_more_splits(self._asking.popleft())
 
     def handle_split_request(self, subtask_index: int) -> None:
-        """Give a split, now or when there is one."""
+        """Assign a split as soon as one is available."""
         self._asking.append(subtask_index)
         self._serve()
 
     def snapshot_state(self, checkpoint_id: int) -> Any:
-        """The splits nobody has asked for, which files were found, and whether those are all."""
+        """Return the unassigned splits, the discovered paths, and whether discovery is complete."""
         return list(self._left), sorted(self._seen), self._complete

@@ -1,8 +1,8 @@
-"""Files by path or URL: local ones by the operating system, all others through fsspec.
+"""File access by path or URL, using the operating system for local files and fsspec otherwise.
 
-A path is local unless it has a scheme (`hdfs://`, `s3://`, `memory://` ...); `file:` URLs are
-local too. fsspec, which is slow to import, is imported for URLs only. What fsspec or the operating
-system raises becomes an InputError here and nowhere else.
+A path is local unless it has a scheme such as `hdfs://`, `s3://` or `memory://`. `file:` URLs are
+also local. fsspec is slow to import, so it is imported only for URLs. Errors from fsspec and the
+operating system are translated to `InputError` or `OutputError` only in this module.
 """
 
 from __future__ import annotations
@@ -25,9 +25,9 @@ _SCHEME = re.compile(r"^([A-Za-z][A-Za-z0-9+.-]+):(?://|/)")
 #: Files whose names begin with these are ignored as input, as in Flink and Hadoop.
 HIDDEN_PREFIXES: Final = (".", "_")
 
-#: Files are copied in portions of this size.
+#: The buffer size in bytes for copying files.
 _COPIED_BYTES: Final = 1 << 20
-#: How long HDFS may take to close a file whose writer is gone, s; a second is usual.
+#: The timeout in seconds for HDFS lease recovery, which usually takes about a second.
 _RECOVERY_S_MAX: Final = 60.0
 
 
@@ -40,13 +40,15 @@ class FileInfo:
 
 
 def is_local(path: str) -> bool:
-    """Whether the operating system opens this path."""
+    """Return whether `path` refers to the local file system."""
     match = _SCHEME.match(path)
     return match is None or match[1].lower() == "file"
 
 
 def local_path(path: str) -> str:
-    """A local path without `file:`; `%20` in a URL is a space, unless a name really has it."""
+    """Convert a `file:` URL to a local path, decoding `%` escapes unless the literal name
+    exists.
+    """
     match = _SCHEME.match(path)
     if match is None:
         return path
@@ -54,8 +56,8 @@ def local_path(path: str) -> str:
     if rest.startswith("//"):
         # The URL has the form file://host/path, where the host is empty or localhost.
         rest = "/" + rest[2:].partition("/")[2] if not rest.startswith("///") else rest[2:]
-    # Hadoop's programs do not quote their URLs: `%3A` is then in the name of a partition's
-    # directory.
+    # Hadoop tools do not percent-encode URLs, so `%3A` can be a literal part of a partition
+    # directory's name.
     if "%" not in rest or os.path.lexists(re.sub(r"(%[^/]*)/[^%]*$", r"\1", rest)):
         return rest
     from urllib.parse import unquote
@@ -64,14 +66,12 @@ def local_path(path: str) -> str:
 
 
 def absolute(path: str) -> str:
-    """A path that means the same in every directory: tasks may run in another one than the
-    program.
-    """
+    """Make a local path absolute, because tasks may run in a different working directory."""
     return os.path.abspath(local_path(path)) if is_local(path) else path
 
 
 def resolved(path: str) -> str:
-    """The path without links, where it is local: whoever replaces the file there leaves them."""
+    """Resolve symbolic links in a local path, so that replacing the file preserves the links."""
     return os.path.realpath(local_path(path)) if is_local(path) else path
 
 
@@ -91,23 +91,27 @@ def is_inside(path: str, directory: str) -> bool:
 
 
 def from_directory(directory: str, path: str) -> str:
-    """A relative path as seen from another directory, if only that has it; else as it is."""
+    """Resolve a relative path against `directory` if it exists there.
+
+    The path is returned unchanged if it exists in a different current working directory, or if it
+    does not exist in `directory`.
+    """
     if not is_local(path) or (exists(path) and os.getcwd() != directory):
         return path
-    there = os.path.join(directory, local_path(path))
-    return there if exists(there) else path
+    candidate = os.path.join(directory, local_path(path))
+    return candidate if exists(candidate) else path
 
 
 def join(directory: str, *names: str) -> str:
-    """A path below a directory, for paths and URLs alike."""
+    """Join names to a directory path or URL."""
     return "/".join([directory.rstrip("/"), *names])
 
 
 def _filesystem(url: str) -> tuple[Any, str]:
-    """The fsspec file system of a URL, and the path within it.
+    """Return the fsspec file system for a URL and the path within that file system.
 
     Raises:
-        InputError: the scheme is unknown, or what it needs is not installed.
+        InputError: If the scheme is unknown or its dependencies are not installed.
     """
     if _is_hdfs(url):
         filesystem = hdfs.filesystem(url)
@@ -129,7 +133,7 @@ def _filesystem(url: str) -> tuple[Any, str]:
 
 @contextmanager
 def _translated(what: str, path: str, error_class: type[FlowyarnError]) -> Iterator[None]:
-    """Foreign errors become ours."""
+    """Translate `OSError` and `EOFError` to `error_class`."""
     try:
         yield
     except FileNotFoundError as error:
@@ -161,10 +165,10 @@ def _absolute(path: str) -> bool:
 
 
 def open_input(path: str) -> BinaryIO:
-    """Open a file for reading, unbuffered where it is local.
+    """Open a file for reading. Local files are unbuffered.
 
     Raises:
-        InputError: it does not exist or cannot be read.
+        InputError: If the file does not exist or cannot be read.
     """
     with _translated("opening", path, InputError):
         if is_local(path):
@@ -174,20 +178,20 @@ def open_input(path: str) -> BinaryIO:
 
 
 def reading(path: str) -> Any:
-    """A context in which foreign errors are translated as errors of reading that path."""
+    """Return a context manager that translates I/O errors to an `InputError` for `path`."""
     return _translated("reading", path, InputError)
 
 
 def writing(path: str) -> Any:
-    """A context in which foreign errors are translated as errors of writing that path."""
+    """Return a context manager that translates I/O errors to an `OutputError` for `path`."""
     return _translated("writing", path, OutputError)
 
 
 def list_files(path: str) -> list[FileInfo]:
-    """The file at `path`, or all files below the directory `path`, hidden ones left out, by name.
+    """Return the file at `path`, or all non-hidden files under that directory, sorted by name.
 
     Raises:
-        InputError: there is nothing at that path, or it cannot be listed.
+        InputError: If the path does not exist or cannot be listed.
     """
     with _translated("listing", path, InputError):
         if not is_local(path):
@@ -218,10 +222,10 @@ def _list_url(url: str) -> list[FileInfo]:
     if info["type"] != "directory":
         return [FileInfo(url, int(info["size"]))]
     files = []
-    for name, one in sorted(filesystem.find(inner, detail=True).items()):
+    for name, entry in sorted(filesystem.find(inner, detail=True).items()):
         below = name[len(inner.rstrip("/")) :].strip("/")
         if not any(part.startswith(HIDDEN_PREFIXES) for part in below.split("/")):
-            files.append(FileInfo(filesystem.unstrip_protocol(name), int(one["size"])))
+            files.append(FileInfo(filesystem.unstrip_protocol(name), int(entry["size"])))
     return files
 
 
@@ -229,7 +233,7 @@ def _list_url(url: str) -> list[FileInfo]:
 
 
 def create(path: str) -> BinaryIO:
-    """Make a file, and the directories above it, and open it for writing; an old one is emptied."""
+    """Create or truncate a file and open it for writing, creating parent directories as needed."""
     with writing(path):
         if is_local(path):
             local = local_path(path)
@@ -265,7 +269,7 @@ def create_with_mode(path: str, data: bytes, mode: int) -> None:
 
 
 def create_anew(path: str) -> BinaryIO:
-    """Make a file, whoever still writes to one of that name does not disturb it."""
+    """Delete and recreate a file, so that writers of the old file cannot affect the new file."""
     with writing(path):
         if not is_device(path):
             remove(path)
@@ -273,14 +277,14 @@ def create_anew(path: str) -> BinaryIO:
 
 
 def append(path: str) -> tuple[BinaryIO, int]:
-    """Open a local file to go on with it, and say how long it is; one is made if there is none."""
+    """Open or create a local file for appending, and return the file and its size in bytes."""
     with writing(path):
         file = open(local_path(path), "ab", buffering=0)  # noqa: SIM115 (it is the caller's)
         return file, file.tell()
 
 
 def write_all(file: BinaryIO, data: bytes) -> int:
-    """Write all of the data; gives its length."""
+    """Write all of `data` and return its length."""
     written = file.write(data)
     while written < len(data):  # `write` of an unbuffered file may write only a part
         written += file.write(data[written:])
@@ -288,26 +292,26 @@ def write_all(file: BinaryIO, data: bytes) -> int:
 
 
 def copy_all(source: BinaryIO, file: BinaryIO) -> None:
-    """Write what is left of one open file to another."""
+    """Copy the remaining content of `source` to `file`."""
     while data := source.read(_COPIED_BYTES):
         file.write(data)
 
 
 def flush(file: BinaryIO) -> None:
-    """Let others read what was written so far, where the file system can."""
+    """Make the written data visible to readers, if the file system supports that."""
     file.flush()
-    _hsync(file)  # HDFS shows the content of an unfinished file only after `hsync`
+    _hsync(file)  # HDFS makes the content of an open file visible only after `hsync`
 
 
 def sync(file: BinaryIO) -> bool:
-    """Make sure that what was written so far outlives this process, and its machine's power.
+    """Make the written data durable against process crashes and power failures.
 
     Returns:
-        False where only closing a file does that.
+        False if the data becomes durable only when the file is closed.
     """
     file.flush()
     if isinstance(file, io.FileIO):
-        # `fsync` fails on devices and pipes, which keep nothing anyway.
+        # `fsync` fails on devices and pipes, which do not store data anyway.
         if stat.S_ISREG(os.fstat(file.fileno()).st_mode):
             os.fsync(file.fileno())
         return True
@@ -327,9 +331,9 @@ def _hsync(file: BinaryIO) -> bool:
 
 
 def rename(source: str, target: str) -> None:
-    """Give a file its final name, in a directory that is made; one of that name is replaced.
+    """Rename a file, creating the target's directory and replacing any existing target.
 
-    On local file systems and HDFS this is atomic: the target is the whole file, or not there.
+    The rename is atomic on local file systems and HDFS.
     """
     with writing(target):
         if is_local(source):
@@ -349,7 +353,7 @@ def rename(source: str, target: str) -> None:
 
 
 def rename_anew(source: str, target: str) -> bool:
-    """Give a file a name that nothing has; else nothing is changed, and the answer is False."""
+    """Rename a file unless the target exists, and return whether the file was renamed."""
     with writing(target):
         if not is_local(source):
             if exists(target):
@@ -380,21 +384,21 @@ def rename_anew(source: str, target: str) -> bool:
 
 
 def have_same_content(path: str, other: str) -> bool:
-    """Whether two files have the same bytes."""
-    with open_input(path) as one, open_input(other) as two, reading(path):
-        readers = io.BufferedReader(cast(Any, one)), io.BufferedReader(cast(Any, two))
+    """Return whether two files have identical content."""
+    with open_input(path) as first, open_input(other) as second, reading(path):
+        readers = io.BufferedReader(cast(Any, first)), io.BufferedReader(cast(Any, second))
         while True:
-            data, same = (reader.read(_COPIED_BYTES) for reader in readers)
-            if data != same:
+            data, other_data = (reader.read(_COPIED_BYTES) for reader in readers)
+            if data != other_data:
                 return False
             if not data:
                 return True
 
 
 def write_anew(target: str, write: Callable[[BinaryIO], None]) -> None:
-    """Make a file of what `write` writes, safe from a power failure.
+    """Create a file, fill it by calling `write`, and sync it to durable storage.
 
-    If anything goes wrong nothing is left of it.
+    The file is deleted if an error occurs.
     """
     done = False
     try:
@@ -409,10 +413,10 @@ def write_anew(target: str, write: Callable[[BinaryIO], None]) -> None:
 
 
 def join_beginnings(parts: Iterable[tuple[str, int]], target: str) -> None:
-    """Write the first bytes of some files, so many of each, into a new one.
+    """Concatenate the first `length` bytes of each `(path, length)` pair into a new file.
 
     Raises:
-        FlowyarnError: one of them is shorter, or anything else went wrong. Then nothing is left.
+        FlowyarnError: If a file is too short or an I/O error occurs. The target is then deleted.
     """
 
     def write(file: BinaryIO) -> None:
@@ -435,7 +439,9 @@ def _copy_beginning(path: str, length: int, file: BinaryIO) -> None:
 
 
 def _end_writing(path: str) -> None:
-    """On HDFS, a file whose writer was killed reads as empty until it is taken from him."""
+    """Recover the lease of an HDFS file, which otherwise reads as empty if its writer was
+    killed.
+    """
     if not _is_hdfs(path):
         return
     filesystem, _ = _filesystem(path)
@@ -451,8 +457,9 @@ def _is_hdfs(path: str) -> bool:
 
 
 def directory_id(directory: str) -> int:
-    """Tells a local directory from those of other machines that have its path; others are the
-    same.
+    """Return an ID that distinguishes a local directory from the same path on another machine.
+
+    The ID is the inode number, 0 for a remote directory, or -1 for a missing local directory.
     """
     if not is_local(directory):
         return 0
@@ -463,19 +470,19 @@ def directory_id(directory: str) -> int:
 
 
 def names(directory: str) -> list[str]:
-    """What is in a directory, hidden files too; nothing where there is none."""
+    """Return the names in a directory, including hidden files, or `[]` if it does not exist."""
     with writing(directory):
         try:
             if is_local(directory):
                 return os.listdir(local_path(directory))
             filesystem, inner = _filesystem(directory)
-            return [str(one).rpartition("/")[2] for one in filesystem.ls(inner, detail=False)]
+            return [str(entry).rpartition("/")[2] for entry in filesystem.ls(inner, detail=False)]
         except FileNotFoundError:
             return []
 
 
 def exists(path: str) -> bool:
-    """Whether there is a file or directory at that path."""
+    """Return whether a file or directory exists at `path`."""
     if is_local(path):
         return os.path.exists(local_path(path))
     filesystem, inner = _filesystem(path)
@@ -483,7 +490,7 @@ def exists(path: str) -> bool:
 
 
 def is_directory(path: str) -> bool:
-    """Whether there is a directory at that path."""
+    """Return whether `path` is a directory."""
     if is_local(path):
         return os.path.isdir(local_path(path))
     filesystem, inner = _filesystem(path)
@@ -491,7 +498,7 @@ def is_directory(path: str) -> bool:
 
 
 def is_device(path: str) -> bool:
-    """Whether there is a device or a pipe: written to as it is, never replaced by a file."""
+    """Return whether `path` is a device or pipe, which must be written in place, never replaced."""
     if not is_local(path):
         return False
     local = local_path(path)
@@ -499,7 +506,7 @@ def is_device(path: str) -> bool:
 
 
 def remove(path: str) -> None:
-    """Remove a file; none there is fine."""
+    """Delete a file if it exists."""
     with writing(path):
         if is_local(path):
             try:

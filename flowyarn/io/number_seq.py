@@ -21,24 +21,36 @@ if TYPE_CHECKING:
 
 __all__ = ["NumberSequenceSource"]
 
-#: Numbers are made in blocks of this many: as large as a batch of rows can be.
+#: The number of values per block, which equals the maximum size of a row batch.
 BLOCK_ROWS: Final = 1_024
 
 
 @dataclass(frozen=True)
 class NumberSequenceSplit(PositionedSplit):
-    """The numbers `start` to `end`, both included; `position` is the next one."""
+    """The numbers from `start` to `end`, inclusive. `position` is the next number to emit."""
 
     start: int = 0
     end: int = -1
 
 
 class NumberSequenceSource(Source):
-    """The numbers `start` to `end`, both included, as Types.LONG().
+    """A source that emits the integers from `start` to `end`, inclusive, as `Types.LONG()`.
 
-    Each parallel reader takes a contiguous part, in order; over all readers there is no order. At
-    parallelism 1 the numbers come in order. The source is bounded (but `end` may be so large that
-    it never gets there).
+    Each reader emits a contiguous range in ascending order. There is no order across readers, so
+    the whole sequence is ordered only with parallelism 1. The source is bounded, although `end` may
+    be too large to ever be reached.
+
+    Args:
+        start: The first number.
+        end: The last number. The sequence is empty if `end` is less than `start`.
+
+    Example:
+        >>> from flowyarn.common import WatermarkStrategy
+        >>> from flowyarn.datastream.connectors.number_seq import NumberSequenceSource
+        >>> source = NumberSequenceSource(1, 3)
+        >>> ds = env.from_source(source, WatermarkStrategy.no_watermarks(), "numbers")
+        >>> list(ds.execute_and_collect())
+        [1, 2, 3]
     """
 
     side_effect_free = True
@@ -50,7 +62,12 @@ class NumberSequenceSource(Source):
     def create_enumerator(
         self, context: SplitEnumeratorContext, restored: Any = None
     ) -> FixedSplitEnumerator:
-        """As many splits as there are readers."""
+        """Return an enumerator that divides the range into at most one split per reader.
+
+        Args:
+            context: The enumerator's interface to the engine.
+            restored: The enumerator's checkpointed state, or None for a fresh start.
+        """
         return FixedSplitEnumerator(context, lambda: self._splits(context.parallelism), restored)
 
     def create_reader(self, context: SourceReaderContext) -> SourceReaderBase[NumberSequenceSplit]:

@@ -1,11 +1,12 @@
-"""Files that get their name when they are complete: what all file sinks share.
+"""In-progress files and their commit protocol, shared by all file sinks.
 
-What is written lies in hidden files, which are named by job, sink, subtask and attempt: nobody
-takes another one's for his own. A committed file has its final name, and what has that is whole.
+Writers write to hidden files whose names include the job, sink, subtask and attempt, so two writers
+never use the same file. A commit renames the file to its final name. A file with its final name is
+always complete.
 
-A file may stay open while checkpoints pass. What a checkpoint knows of it is its beginning, which
-no later writing changes. After a failure nobody goes on with such a file, for its writer may still
-live on a machine that cannot be reached: the beginning is copied.
+A file may stay open across checkpoints. A checkpoint records a prefix of the file, which later
+writes do not change. After a failure, the prefix is copied and the original file is never appended
+to, because its writer may still be running on an unreachable machine.
 """
 
 from __future__ import annotations
@@ -32,12 +33,12 @@ logger = logging.getLogger(__name__)
 
 @dataclass(frozen=True)
 class Part:
-    """The beginning of a hidden file.
+    """A prefix of a hidden file.
 
     Attributes:
-        path: where it is.
-        length: how many of its bytes count.
-        closed: these are all, and no others will follow.
+        path: The path of the hidden file.
+        length: The length of the prefix in bytes.
+        closed: Whether the prefix is the entire file and no more bytes will be written.
     """
 
     path: str
@@ -47,14 +48,14 @@ class Part:
 
 @dataclass(frozen=True)
 class Pending:
-    """A file that waits for its name.
+    """A file that is waiting to be committed.
 
     Attributes:
-        target: what it is to be called.
-        parts: what it consists of.
-        directory_id: tells the directory of its parts from one that has the same path on another
-            machine.
-        replaces: a file that has the name by then may go.
+        target: The final path of the file.
+        parts: The parts that form the file's content, in order.
+        directory_id: An ID that distinguishes the directory of the parts from a directory with the
+            same path on another machine.
+        replaces: Whether the commit may overwrite an existing file at `target`.
     """
 
     target: str
@@ -64,7 +65,7 @@ class Pending:
 
     @classmethod
     def of(cls, target: str, *parts: Part, replaces: bool = False) -> Self:
-        """A file whose parts were written on this machine."""
+        """Create a pending file from parts that were written on this machine."""
         return cls(target, parts, fs.directory_id(_directory_of(parts[0])), replaces)
 
 
@@ -73,35 +74,35 @@ def _directory_of(part: Part) -> str:
 
 
 def hidden_path(path: str, context: SinkWriterContext) -> str:
-    """Where a writer writes what is to be called `path`: beside it."""
+    """Return the writer's in-progress path for `path`, in the same directory."""
     directory, _, name = path.rpartition("/")
     writer = f"{context.sink_id}.{context.subtask_index}-{context.attempt_id[:16]}"
     return fs.join(directory, f".{name}.inprogress.{writer}")
 
 
 def is_own(part: Part, sink_id: str) -> bool:
-    """Whether a restored part was written by this job, as `hidden_path` names it."""
+    """Return whether this job wrote a restored part, based on its `hidden_path` name."""
     return f".inprogress.{sink_id}." in part.path
 
 
 def copy_of(parts: Sequence[Part], path: str, context: SinkWriterContext) -> Part:
-    """A file of this job's with the content of another job's, beside `path`.
+    """Copy another job's parts into a hidden file of this job, next to `path`.
 
-    Parts are renamed or removed when the file is complete. Another job's checkpoint needs its own
-    for whoever starts from it next.
+    A commit renames or removes the parts. The other job's checkpoint must keep its parts so that it
+    can be restored again.
 
     Raises:
-        StateError: a part is gone.
+        StateError: If a part no longer exists.
     """
     copy = f"{hidden_path(path, context)}.copy"
     try:
         fs.join_beginnings(((part.path, part.length) for part in parts), copy)
     except FlowyarnError:
-        gone = next((part.path for part in parts if not fs.exists(part.path)), None)
-        if gone is None:
+        missing_path = next((part.path for part in parts if not fs.exists(part.path)), None)
+        if missing_path is None:
             raise
         raise StateError(
-            f"the results that the checkpoint has in {gone} are gone",
+            f"the results that the checkpoint has in {missing_path} are gone",
             detail="the job that wrote them has ended since, or somebody has removed the file",
             hint="start from another checkpoint, or from a savepoint",
         ) from None
@@ -109,34 +110,36 @@ def copy_of(parts: Sequence[Part], path: str, context: SinkWriterContext) -> Par
 
 
 def complete(file: Pending) -> None:
-    """Give a file its name; if somebody else does so at the same time, or has done, all is well.
+    """Commit a file under its final name, tolerating earlier and concurrent commits.
 
     Raises:
-        OutputTargetError: a file of that name was made by somebody else.
-        OutputError: it cannot be done, or not from this machine.
+        OutputTargetError: If another writer created a file with that name.
+        OutputError: If the commit fails or is not possible from this machine.
     """
     try:
         _complete(file)
     except OutputTargetError:
         raise
     except FlowyarnError:
-        left = [part for part in file.parts if fs.exists(part.path)]
-        if len(left) == len(file.parts) or (left and not fs.exists(file.target)):
+        remaining_parts = [part for part in file.parts if fs.exists(part.path)]
+        if len(remaining_parts) == len(file.parts) or (
+            remaining_parts and not fs.exists(file.target)
+        ):
             raise
-        if not left and not fs.exists(file.target):
+        if not remaining_parts and not fs.exists(file.target):
             check_directory(file)
-            # The file had been complete, and a consumer has removed it since.
+            # The file was already committed, and a consumer has removed it since.
             logger.warning("a file is gone that was to be completed path=%s", file.target)
 
 
 def show_beginning(file: Pending) -> None:
-    """Show what a checkpoint of another job has of a file that this one had open.
+    """Publish the checkpointed prefix of a file that another job had open.
 
-    That job may live, and show the whole file under the same name. So its parts stay, and what it
-    has shown does too.
+    The other job may still be running and may commit the entire file under the same name. Its
+    parts, and any file that it has committed, are therefore left in place.
 
     Raises:
-        OutputError: it cannot be done, or not from this machine.
+        OutputError: If the file cannot be published, or not from this machine.
     """
     if fs.exists(file.target):
         return
@@ -146,7 +149,7 @@ def show_beginning(file: Pending) -> None:
     except FlowyarnError:
         if all(fs.exists(part.path) for part in file.parts):
             raise
-        complete(file)  # an earlier try has published the file already, or it is gone
+        complete(file)  # an earlier attempt published the file, or it was removed
     else:
         if not fs.rename_anew(copy, file.target):
             fs.remove(copy)
@@ -165,7 +168,7 @@ def _complete(file: Pending) -> None:
 
 
 def _name(path: str, file: Pending) -> None:
-    """Call a whole file by its name."""
+    """Rename the complete file at `path` to its final name."""
     if file.replaces:
         fs.rename(path, file.target)
     elif not fs.rename_anew(path, file.target):
@@ -175,14 +178,14 @@ def _name(path: str, file: Pending) -> None:
                 detail=f"the job's results are in {path}",
                 hint="move them to where you want them",
             )
-        fs.remove(path)  # the file was published before, so this copy is left over
+        fs.remove(path)  # the file was already published, so this copy is redundant
 
 
 def check_directory(file: Pending) -> None:
-    """See whether a file whose parts are gone was written where it is looked for.
+    """Check that a file with missing parts was written to the directory seen here.
 
     Raises:
-        OutputError: it was written on another machine.
+        OutputError: If the file was written on another machine.
     """
     directory = _directory_of(file.parts[0])
     if fs.directory_id(directory) != file.directory_id:
@@ -196,16 +199,17 @@ def check_directory(file: Pending) -> None:
 def remove_hidden(
     directory: str, sink_id: str, is_later: Callable[[str], bool], kept: Collection[str] = ()
 ) -> None:
-    """Remove what writers of a sink have left in a directory.
+    """Remove the hidden files that a sink's writers left in a directory.
 
     Args:
-        directory: where the hidden files are.
-        sink_id: names the sink.
-        is_later: see `Sink.clean_up`.
-        kept: paths that stay.
+        directory: The directory that contains the hidden files.
+        sink_id: The ID of the sink.
+        is_later: A predicate on attempt IDs. Files of matching attempts are not removed. See
+            `Sink.clean_up`.
+        kept: Paths that must not be removed.
     """
     for name in fs.names(directory or "/"):
-        writer = name.partition(f".inprogress.{sink_id}.")[2]  # the name is made by `hidden_path`
+        writer = name.partition(f".inprogress.{sink_id}.")[2]  # see `hidden_path` for the format
         if name.startswith(".") and writer and not is_later(writer.partition("-")[2]):
             path = fs.join(directory, name)
             if path not in kept:
@@ -213,14 +217,14 @@ def remove_hidden(
 
 
 class PartFileCommitter(Committer):
-    """Gives files their names."""
+    """A committer that renames pending files to their final names."""
 
     def commit(self, committables: Sequence[Any]) -> Sequence[Any]:
-        """Do so; one that was named before is done. HDFS may be away for a while."""
-        later = []
+        """Commit the files idempotently and return any to retry because HDFS is unavailable."""
+        to_retry = []
         for committable in committables:
             try:
                 complete(committable)
             except (ClusterUnreachableError, SafeModeError):
-                later.append(committable)
-        return later
+                to_retry.append(committable)
+        return to_retry

@@ -1,16 +1,16 @@
-"""The easy way to write a source reader: say how one split is read, the rest is done here.
+"""Base classes for building a source reader from a reader of a single split.
 
-A `SplitReader` fetches the next block of records of a split, from a position, and says which
-position follows. `SourceReaderBase` makes of it a `SourceReader`:
+A `SplitReader` fetches the next block of records from a position in a split and reports the
+position after the block. `SourceReaderBase` implements `SourceReader` on top of it:
 
-* it cuts blocks to the size that is asked for, and counts: the state of a split is *the position
-  before the current block, and how many of its records were emitted*. After a restore the block is
-  read again and so many records are dropped. A split reader need not know positions of records;
-* a split reader that blocks runs on a fetcher thread, which reads ahead by a few blocks;
-* splits are read one after the other, or all at once (`concurrent`), and can be paused.
+* It slices blocks to the requested size. The state of a split is the position before the current
+  block plus the number of records emitted from that block. After a restore, the block is read again
+  and those records are skipped, so a split reader does not need per-record positions.
+* It runs a blocking split reader on a fetcher thread, which reads a few blocks ahead.
+* It reads splits sequentially or concurrently (`concurrent`), and can pause them.
 
-The one demand: read from the same position, the same records come in the same order. Where they may
-not (a table that others write to), blocks are `whole`.
+Reading from the same position must return the same records in the same order. If a split reader
+cannot guarantee this, for example for a table with concurrent writers, it must set `Block.whole`.
 """
 
 from __future__ import annotations
@@ -32,31 +32,35 @@ from flowyarn.records.batch import RecordBatch
 
 __all__ = ["Block", "ConvertingReader", "PositionedSplit", "SourceReaderBase", "SplitReader"]
 
-#: The number of blocks that a fetcher thread may be ahead of the task's thread: one is consumed
-#: while the next is read. (Flink's queue holds 2 as well.)
+#: The number of blocks that a fetcher thread may read ahead of the task thread. One block is
+#: consumed while the next is read. Flink's queue also holds 2.
 FETCHED_BLOCKS_MAX: Final = 2
 
-#: Limits of a batch of columns, if all operators behind the source work on columns: this many times
-#: as many records as with rows, since kernels want large batches, but at most the second number, so
-#: that a barrier passes within some milliseconds.
+#: Size limits for a columnar batch when all downstream operators are vectorized. Kernels are more
+#: efficient on large batches, so the row limit is multiplied by the factor. The maximum ensures
+#: that a barrier is delayed by only a few milliseconds.
 COLUMN_ROWS_FACTOR: Final = 64
 COLUMN_ROWS_MAX: Final = 65_536
 
-#: How long a fetcher thread waits for room before it calls `SplitReader.keep_alive` (s).
+#: The time a fetcher thread waits for queue space before it calls `SplitReader.keep_alive`, in
+#: seconds.
 KEEP_ALIVE_S: Final = 1.0
 
-#: How long `close` waits for a fetcher thread that was told to stop, in seconds.
+#: The time that `close` waits for a fetcher thread to stop, in seconds.
 CLOSE_TIMEOUT_S: Final = 0.2
 
 
 @dataclass(frozen=True)
 class PositionedSplit:
-    """Base of splits that `SourceReaderBase` reads. Subclasses add what there is to read.
+    """The base class for splits that `SourceReaderBase` reads.
+
+    Subclasses add fields that describe the data to read.
 
     Attributes:
-        split_id: unique within the source.
-        position: where to read on: None for the beginning, else what `Block.position` was.
-        skip: how many records from `position` on have been emitted already.
+        split_id: An ID that is unique within the source.
+        position: The position to resume from, taken from `Block.position`, or None for the start of
+            the split.
+        skip: The number of records after `position` that have already been emitted.
     """
 
     split_id: str
@@ -68,14 +72,14 @@ P = TypeVar("P", bound=PositionedSplit)
 
 
 class Block(NamedTuple):
-    """What a split reader fetched at one go.
+    """The result of one `SplitReader.fetch` call.
 
     Attributes:
-        batch: the records, or None for none.
-        position: where the split stands after them.
-        finished: the split holds nothing more.
-        whole: the records are given out at one go, so that every snapshot of the split is between
-            two blocks, and its `skip` is 0.
+        batch: The records, or None if there are no records.
+        position: The position in the split after these records.
+        finished: Whether this is the last block of the split.
+        whole: Whether the records must be emitted as one batch. If so, every snapshot of the split
+            falls between two blocks and has a `skip` of 0.
     """
 
     batch: RecordBatch | None
@@ -85,32 +89,43 @@ class Block(NamedTuple):
 
 
 class SplitReader(ABC, Generic[P]):
-    """Reads one split from its position on; made for each split, used by one thread."""
+    """A reader of one split, starting at the split's position.
 
-    #: Whether `fetch` may wait for an outside system; if so, it runs on a fetcher thread.
+    Each split has its own reader, which is used by a single thread.
+    """
+
+    #: Whether `fetch` may block on an external system. If so, it runs on a fetcher thread.
     blocking: bool = False
 
     @abstractmethod
     def fetch(self) -> Block | None:
-        """The next block; None when there is nothing yet (only a reader that blocks may say so).
+        """Fetch the next block of records.
 
-        A reader that blocks waits here, but comes back within some 100 ms, with None, to let
-        `close` through. One that does not block reads a block in a few milliseconds.
+        A blocking reader may wait for data, but must return within a few hundred milliseconds so
+        that it can be closed. A non-blocking reader should read a block in a few milliseconds.
+
+        Returns:
+            The next block, or None if no data is available yet. Only a blocking reader may return
+            None.
         """
 
     def keep_alive(self) -> None:
-        """Called in place of `fetch` every second while blocks wait (if it blocks)."""
+        """Keep the connection alive while fetching is suspended.
+
+        For a blocking reader, this is called every second instead of `fetch` while the queue of
+        fetched blocks is full. The default implementation does nothing.
+        """
 
     def close(self) -> None:
-        """Release what the split holds; also called in the middle of it."""
+        """Release the reader's resources. This may be called before the split is finished."""
 
 
 class ConvertingReader(SplitReader[P]):
-    """Reads a split with another reader, and makes other batches of its batches.
+    """A split reader that applies a conversion to each batch of another reader.
 
     Args:
-        inner: the other reader.
-        convert: gives a batch with as many records.
+        inner: The reader to wrap.
+        convert: A function that converts a batch. It must preserve the number of records.
     """
 
     def __init__(
@@ -121,7 +136,7 @@ class ConvertingReader(SplitReader[P]):
         self.blocking = inner.blocking
 
     def fetch(self) -> Block | None:
-        """The other reader's next block, converted."""
+        """Return the wrapped reader's next block, converted, or None if none is available."""
         block = self._inner.fetch()
         if block is None or block.batch is None:
             return block
@@ -135,7 +150,7 @@ class ConvertingReader(SplitReader[P]):
 
 
 class _Open(Generic[P]):
-    """A split being read: its reader, the blocks fetched, and how far they were emitted."""
+    """A split that is being read, with its reader, current block and progress."""
 
     __slots__ = ("block", "emitted", "paused", "reader", "skip", "split")
 
@@ -143,24 +158,25 @@ class _Open(Generic[P]):
         self.split = split
         self.reader = reader
         self.block: Block | None = None
-        self.emitted = 0  # the number of records of `block` that were given out or dropped
-        self.skip = split.skip  # the number of records to drop, from the next block on
+        self.emitted = 0  # records of `block` that were emitted or skipped
+        self.skip = split.skip  # records to skip, starting with the next block
         self.paused = False
 
     def state(self) -> P:
-        """The split as it stands after the last record that was given out."""
+        """Return the split, positioned after the last emitted record."""
         return replace(self.split, skip=self.skip + self.emitted)
 
 
 class SourceReaderBase(SourceReader[P]):
-    """A source reader over split readers.
+    """A source reader that delegates to one `SplitReader` per split.
 
-    Subclasses say how a split is read (`create_split_reader`); they may override what happens when
-    a split is finished (`on_split_finished`; by default another one is asked for).
+    Subclasses implement `create_split_reader`. They may also override `on_split_finished`, which
+    requests another split by default.
 
     Args:
-        concurrent: read all splits at the same time, a block of each in turn, rather than one
-            after the other. For unbounded splits.
+        context: The runtime context of the source reader.
+        concurrent: Whether to read all splits concurrently, one block from each in turn, instead of
+            sequentially. Use this for unbounded splits.
     """
 
     def __init__(self, context: SourceReaderContext, *, concurrent: bool = False) -> None:
@@ -173,17 +189,32 @@ class SourceReaderBase(SourceReader[P]):
 
     @abstractmethod
     def create_split_reader(self, split: P) -> SplitReader[P]:
-        """How this split is read, from `split.position` on (leave `split.skip` to us)."""
+        """Create a reader for a split.
+
+        Args:
+            split: The split to read. The reader must start at `split.position` and ignore
+                `split.skip`, which this class applies.
+
+        Returns:
+            A new reader for the split.
+        """
 
     def on_split_finished(self, split: P) -> None:
-        """A split was read to its end: ask for the next, unless others (restored ones) wait."""
+        """Handle a split that has been read to its end.
+
+        By default, this requests another split, unless splits are still queued (for example after a
+        restore) or the enumerator has no more splits.
+
+        Args:
+            split: The finished split.
+        """
         if not (self._no_more_splits or self._waiting):
             self.context.send_split_request()
 
-    # -------------------------------------------------------------------- the reader contract
+    # ------------------------------------------------------------------------ SourceReader methods
 
     def start(self) -> None:
-        """Ask for a split, if none was restored."""
+        """Request a split unless splits were restored."""
         if not self._waiting:
             self.context.send_split_request()
 
@@ -191,18 +222,27 @@ class SourceReaderBase(SourceReader[P]):
         self._waiting.extend(splits)
 
     def notify_no_more_splits(self) -> None:
-        """End after the splits at hand."""
+        """Record that the input ends once the assigned splits are finished."""
         self._no_more_splits = True
 
     def snapshot_state(self, checkpoint_id: int) -> list[P]:
-        """Every split at hand, positioned after its last emitted record."""
-        return [one.state() for one in self._open] + list(self._waiting)
+        """Return all unfinished splits, each positioned after its last emitted record.
+
+        Args:
+            checkpoint_id: The ID of the checkpoint.
+        """
+        return [open_split.state() for open_split in self._open] + list(self._waiting)
 
     def pause_or_resume_splits(self, pause: Sequence[str], resume: Sequence[str]) -> None:
-        """Leave splits alone for now, or take them up again."""
-        for one in self._open:
-            one.paused = (one.paused or one.split.split_id in pause) and (
-                one.split.split_id not in resume
+        """Pause or resume reading from open splits.
+
+        Args:
+            pause: The IDs of the splits to pause.
+            resume: The IDs of the splits to resume. This takes precedence over `pause`.
+        """
+        for open_split in self._open:
+            open_split.paused = (open_split.paused or open_split.split.split_id in pause) and (
+                open_split.split.split_id not in resume
             )
 
     def poll_next(self, max_rows: int) -> SplitBatch | InputStatus:
@@ -213,11 +253,11 @@ class SourceReaderBase(SourceReader[P]):
                 InputStatus.END_OF_INPUT if self._no_more_splits else InputStatus.NOTHING_AVAILABLE
             )
         for _ in range(len(self._open)):
-            one = self._open[0]
-            if one.paused or not self._fill(one):
+            open_split = self._open[0]
+            if open_split.paused or not self._fill(open_split):
                 self._open.rotate(-1)
                 continue
-            return self._take(one, max_rows)
+            return self._take(open_split, max_rows)
         return InputStatus.NOTHING_AVAILABLE
 
     def close(self) -> None:
@@ -226,13 +266,13 @@ class SourceReaderBase(SourceReader[P]):
             fetcher.stop()
         for fetcher in self._fetchers.values():
             fetcher.join()
-        for one in self._open:
-            if one.split.split_id not in self._fetchers:
-                one.reader.close()
+        for open_split in self._open:
+            if open_split.split.split_id not in self._fetchers:
+                open_split.reader.close()
         self._open.clear()
         self._fetchers.clear()
 
-    # -------------------------------------------------------------------------------- inside
+    # ----------------------------------------------------------------------------------- internals
 
     def _begin(self, split: P) -> None:
         reader = self.create_split_reader(split)
@@ -243,7 +283,7 @@ class SourceReaderBase(SourceReader[P]):
             fetcher.start()
 
     def _fill(self, one: _Open[P]) -> bool:
-        """Have a block for this split; False if there is none now."""
+        """Ensure that the split has a current block. Return False if none is available."""
         if one.block is not None:
             return True
         fetcher = self._fetchers.get(one.split.split_id)
@@ -254,7 +294,7 @@ class SourceReaderBase(SourceReader[P]):
         return True
 
     def _take(self, one: _Open[P], max_rows: int) -> SplitBatch | InputStatus:
-        """Give out a part of the current block, and step over its end."""
+        """Return the next slice of the current block, and advance if the block is exhausted."""
         block = one.block
         assert block is not None
         batch = block.batch
@@ -280,8 +320,8 @@ class SourceReaderBase(SourceReader[P]):
     def _end_block(
         self, one: _Open[P], block: Block, part: RecordBatch | None
     ) -> SplitBatch | InputStatus:
-        # After a restore, a position may be several blocks ahead, if blocks are smaller now. The
-        # number of records that are still to be dropped stays in the state until then.
+        # If blocks are smaller after a restore, the records to skip may span several blocks. The
+        # remaining count stays in the state until all of them are skipped.
         one.split = replace(one.split, position=block.position, skip=one.skip)
         one.block = None
         one.emitted = 0
@@ -300,7 +340,7 @@ class SourceReaderBase(SourceReader[P]):
 
 
 class _Fetcher(threading.Thread, Generic[P]):
-    """Reads one split ahead, on a thread of its own; closes the split reader when it ends."""
+    """A thread that reads ahead in one split and closes the split reader on exit."""
 
     def __init__(self, split_id: str, reader: SplitReader[P], wake: Any) -> None:
         super().__init__(name=f"fetcher-{split_id}", daemon=True)
@@ -331,7 +371,7 @@ class _Fetcher(threading.Thread, Generic[P]):
             self._reader.close()
 
     def poll(self) -> Block | None:
-        """The next block, if there is one. Raises what `fetch` raised."""
+        """Return the next block or None, and re-raise any error from the fetcher thread."""
         if self._blocks:
             self._room.release()
             return self._blocks.popleft()
@@ -340,7 +380,7 @@ class _Fetcher(threading.Thread, Generic[P]):
         return None
 
     def stop(self) -> None:
-        """Ask the thread to end."""
+        """Signal the thread to stop."""
         self._stopped = True
         self._room.release()
 

@@ -1,4 +1,4 @@
-"""The enumerator of a source whose splits are known at the start: first come, first served."""
+"""A split enumerator for sources whose splits are all known at startup."""
 
 from __future__ import annotations
 
@@ -10,12 +10,14 @@ from flowyarn.io.base import SplitEnumerator, SplitEnumeratorContext
 
 
 class FixedSplitEnumerator(SplitEnumerator[Any]):
-    """Gives each reader that asks the next split, until there is none left.
+    """An enumerator that assigns a fixed list of splits in the order of the requests.
 
     Args:
-        splits: makes the splits; called once, in `start`, unless state is restored. It may take
-            some time (listing a directory) but should not wait for anything.
-        restored: what `snapshot_state` gave.
+        context: The runtime context of the enumerator.
+        splits: A function that returns the splits. It is called once, in `start`, unless state is
+            restored. It may take some time, for example to list a directory, but should not wait
+            for external events.
+        restored: The result of `snapshot_state` to restore from, or None for a fresh start.
     """
 
     def __init__(
@@ -33,7 +35,11 @@ class FixedSplitEnumerator(SplitEnumerator[Any]):
             self._left = deque(self._make())
 
     def handle_split_request(self, subtask_index: int) -> None:
-        """The next split, or the end."""
+        """Assign the next split to a reader, or signal that no splits remain.
+
+        Args:
+            subtask_index: The subtask index of the requesting reader.
+        """
         assert self._left is not None
         if self._left:
             self.context.assign_split(self._left.popleft(), subtask_index)

@@ -1,7 +1,7 @@
-"""Lines of text: the format behind `StreamFormat.text_line_format`.
+"""The text line format that `StreamFormat.text_line_format` returns.
 
-A line ends with "\\n", "\\r\\n" or "\\r"; the last one may have no ending. Bytes that the character
-set does not know become U+FFFD, as in Java.
+A line ends with "\\n", "\\r\\n" or "\\r". The last line may have no terminator. Bytes that are
+invalid in the character set are decoded as U+FFFD, as in Java.
 """
 
 from __future__ import annotations
@@ -32,13 +32,13 @@ if TYPE_CHECKING:
 
 
 class TextLineFormat(StreamFormat):
-    """Every line is a record, a str.
+    """A format that reads each line as one string record.
 
     Args:
-        charset_name: any name that Python or Java knows.
+        charset_name: The Python or Java name of a character set.
 
     Raises:
-        ConfigurationError: there is no such character set.
+        ConfigurationError: If the character set is unknown.
     """
 
     def __init__(self, charset_name: str = "UTF-8") -> None:
@@ -46,9 +46,8 @@ class TextLineFormat(StreamFormat):
             self.charset = codecs.lookup(charset_name).name
         except LookupError as error:
             raise ConfigurationError(f"unknown character set {charset_name!r}") from error
-        # Blocks can be cut before they are decoded if a newline is the byte 10, and that byte is
-        # nothing else. It is not so in UTF-16 and EBCDIC, nor in charsets that begin with a byte
-        # order mark.
+        # Blocks can be split before decoding only if a newline is encoded as byte 10 and that byte
+        # has no other meaning. This excludes UTF-16, EBCDIC and charsets with a byte order mark.
         self._newline_is_a_byte = "\n".encode(self.charset) == b"\n" and self.charset != "utf-7"
 
     def open(self, split: FileSplit, context: SourceReaderContext) -> SplitReader[FileSplit]:
@@ -66,7 +65,7 @@ class TextLineFormat(StreamFormat):
 
 
 def lines_of(data: bytes, charset: str) -> list[str]:
-    """The lines in a block that ends where a line ends."""
+    """Decode a block that ends at a line boundary and return its lines."""
     return _split_lines(data.decode(charset, "replace"))
 
 
@@ -75,12 +74,12 @@ def _split_lines(text: str) -> list[str]:
         text = text.replace("\r\n", "\n").replace("\r", "\n")
     lines = text.split("\n")
     if not lines[-1]:
-        lines.pop()  # the text ended with a newline, or is empty
+        lines.pop()  # the input is empty or ends with a newline
     return lines
 
 
 def line_columns(data: bytes, charset: str) -> pa.RecordBatch:
-    """The lines of such a block as an Arrow column `f0`, made without a Python object a line."""
+    """Return a block's lines as the Arrow column `f0`, without a Python object per line."""
     import numpy as np
     import pyarrow as pa
 
@@ -92,7 +91,7 @@ def line_columns(data: bytes, charset: str) -> pa.RecordBatch:
         data += b"\n"
     ends = np.flatnonzero(np.frombuffer(data, np.uint8) == 10)
     offsets = np.zeros(len(ends) + 1, np.int32)
-    # Before the end of line i there are i newlines, which are not in the data of the column.
+    # The end of line i is preceded by i newlines, which are not part of the column data.
     np.subtract(ends, np.arange(len(ends)), out=offsets[1:], casting="unsafe")
     text = data.replace(b"\n", b"")
     lines = pa.StringArray.from_buffers(len(ends), pa.py_buffer(offsets), pa.py_buffer(text))
@@ -108,7 +107,7 @@ def _is_utf8(data: bytes) -> bool:
 
 
 class _LineReader(FileSplitReader):
-    """Reads blocks of bytes and decodes each at one go."""
+    """A reader that reads blocks of bytes and decodes each block in one call."""
 
     def __init__(self, split: FileSplit, context: SourceReaderContext, charset: str) -> None:
         super().__init__(split, context)
@@ -137,9 +136,10 @@ class _LineReader(FileSplitReader):
 
 
 class _DecodingLineReader(FileSplitReader):
-    """Reads character sets whose newlines cannot be found in bytes.
+    """A reader for character sets whose newlines can only be found after decoding.
 
-    Its position is the number of lines before it; they are read again, and dropped, to get there.
+    The position is the number of lines read. A restored reader reads and discards the first
+    `split.position` lines.
     """
 
     def __init__(self, split: FileSplit, context: SourceReaderContext, charset: str) -> None:

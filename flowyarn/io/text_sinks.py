@@ -1,16 +1,18 @@
-"""`write_as_text` and `write_as_csv`: one file, or one a subtask.
+"""The sinks for `write_as_text` and `write_as_csv`, which write one file per subtask.
 
-One subtask writes the file `path`; several write files `1` to `n` in a directory of that name.
+With parallelism 1, the sink writes the file `path`. Otherwise, it writes the files `1` to `n` in
+the directory `path`.
 
-* A stream that ends is written to hidden files, which get the target's name when the input has
-  ended: what can be seen is whole. Each attempt writes a file of its own; if there were several,
-  they are joined then. A job that starts from another's checkpoint copies what that had written.
-* A stream without an end is written to the target itself, where it can be read as it grows. After a
-  failure it is cut back to the last checkpoint, and goes on from there.
-* Devices and pipes, as /dev/null, are written to directly, by all subtasks.
+* A bounded stream is written to hidden files that are renamed to the target at the end of the
+  input, so a visible file is always complete. Each attempt writes its own file, and the files are
+  concatenated on commit. A job that is restored from another job's checkpoint copies that job's
+  output.
+* An unbounded stream is written directly to the target, which can be read while it grows. After a
+  failure, the file is truncated to its length at the last checkpoint and writing resumes there.
+* All subtasks write directly to devices and pipes, such as /dev/null.
 
-On HDFS, where nothing can be added to a file, with another parallelism, and where the checkpoint is
-another job's, a restored stream without an end goes on at `<path>.<checkpoint>-<job>`.
+A restored unbounded stream continues in `<path>.<checkpoint>-<job>` if the target is on HDFS (where
+the sink cannot append), the parallelism has changed, or the checkpoint belongs to another job.
 """
 
 from __future__ import annotations
@@ -37,15 +39,15 @@ from flowyarn.records.batch import RecordBatch
 if TYPE_CHECKING:
     from flowyarn.common.typeinfo import TypeInformation
 
-#: Turns the records of a batch into text.
+#: A function that formats the records of a batch as a string.
 Format = Callable[[RecordBatch], str]
 
 
 class _OneFileSink(Sink, ABC):
-    """Base: where the file is, and that it is whole.
+    """The base class for sinks that write and commit one file per subtask.
 
-    A local path has to be in a directory that all machines of the cluster share: the job's
-    coordinator process, beside the JobManager, completes the files.
+    A local path must be in a directory that all machines of the cluster share, because the job's
+    coordinator process commits the files on the JobManager's machine.
     """
 
     two_phase = True
@@ -59,15 +61,15 @@ class _OneFileSink(Sink, ABC):
 
     @abstractmethod
     def make_format(self, type_info: TypeInformation | None) -> Format:
-        """How records of that type are written."""
+        """Return a function that formats batches of the given record type."""
 
     def create_writer(
         self, context: SinkWriterContext, recovered: Sequence[Any] = ()
     ) -> SinkWriter:
-        """A writer of this subtask's file.
+        """Create a writer for this subtask's file.
 
         Raises:
-            OutputTargetError: the file exists, and may not be overwritten.
+            OutputTargetError: If the file exists and overwriting is not allowed.
         """
         make_text = self.make_format(context.input_type)
         if fs.is_device(self.path):
@@ -78,13 +80,13 @@ class _OneFileSink(Sink, ABC):
             self._check(target, context)
         replaces = self.overwrite or _is_earlier_trys(context)
         if not context.bounded:
-            known = [one for one in recovered if isinstance(one, CommittedPrefix)]
-            opened = self._open_growing(known, context)
+            prefixes = [state for state in recovered if isinstance(state, CommittedPrefix)]
+            opened = self._open_growing(prefixes, context)
             return _GrowingWriter(*opened, context, make_text, replaces or is_restored)
         if is_restored and (fs.exists(target) or _is_file(target.rpartition("/")[0])):
-            # The existing file belongs to a subtask of another parallelism.
+            # The existing file was written with a different parallelism.
             target = self._target_after_restore(context)
-        parts = [part for one in recovered if isinstance(one, Pending) for part in one.parts]
+        parts = [part for state in recovered if isinstance(state, Pending) for part in state.parts]
         if not all(is_own(part, context.sink_id) for part in parts):
             parts = [copy_of(parts, self.path, context)]
         return _HiddenWriter(self.path, target, parts, context, make_text, replaces)
@@ -92,35 +94,39 @@ class _OneFileSink(Sink, ABC):
     def _open_growing(
         self, known: Sequence[CommittedPrefix], context: SinkWriterContext
     ) -> tuple[str, BinaryIO | None, int]:
-        """The file of a stream without an end: its path, itself if it is there, and its length."""
-        own = [one for one in known if one.sink_id == context.sink_id]
-        for one in own:
-            if fs.exists(one.path):
-                # A writer that is still alive continues in the old file, which has no name any
-                # more.
-                beginning = f"{hidden_path(self.path, context)}.cut"
-                fs.join_beginnings([(one.path, one.length)], beginning)
-                fs.rename(beginning, one.path)
+        """Return the path, open file (None if new) and length for unbounded output."""
+        own_prefixes = [prefix for prefix in known if prefix.sink_id == context.sink_id]
+        for prefix in own_prefixes:
+            if fs.exists(prefix.path):
+                # Replace the file with a copy, so that a writer that is still running only writes
+                # to the unlinked original.
+                truncated_path = f"{hidden_path(self.path, context)}.cut"
+                fs.join_beginnings([(prefix.path, prefix.length)], truncated_path)
+                fs.rename(truncated_path, prefix.path)
         target = fs.resolved(_target(self.path, context))
         if context.restored_checkpoint_id is not None:
-            if [one.parallelism for one in own] == [context.parallelism] and fs.is_local(target):
-                return own[0].path, *fs.append(own[0].path)
+            if [prefix.parallelism for prefix in own_prefixes] == [
+                context.parallelism
+            ] and fs.is_local(target):
+                return own_prefixes[0].path, *fs.append(own_prefixes[0].path)
             target = self._target_after_restore(context)
         elif context.at_once and context.has_run:
-            # A restarted job without checkpoints keeps what it has written.
+            # A job that restarts without checkpoints keeps its earlier output.
             if fs.is_local(target):
                 return target, *fs.append(target)
             target = f"{target}.{context.attempt_number}"
         return target, None, 0
 
     def create_committer(self) -> Committer:
-        """Renames, or joins."""
+        """Create a committer that renames or concatenates the hidden files."""
         return PartFileCommitter()
 
     def clean_up(self, sink_id: str, known: Sequence[Any], is_later: Callable[[str], bool]) -> None:
-        """Remove the hidden files that no checkpoint knows."""
-        kept = [part.path for one in known if isinstance(one, Pending) for part in one.parts]
-        remove_hidden(self.path.rpartition("/")[0], sink_id, is_later, kept)
+        """Remove the hidden files that no checkpoint refers to."""
+        retained_paths = [
+            part.path for state in known if isinstance(state, Pending) for part in state.parts
+        ]
+        remove_hidden(self.path.rpartition("/")[0], sink_id, is_later, retained_paths)
 
     def _target_after_restore(self, context: SinkWriterContext) -> str:
         # Several jobs may be restored from the same checkpoint, so the name includes the job.
@@ -137,7 +143,7 @@ class _OneFileSink(Sink, ABC):
             if context.parallelism > 1:
                 self._make_room(context)
             if context.bounded and context.checkpointed:
-                fs.remove(target)  # after a restore, an existing file was written by this job
+                fs.remove(target)  # so a file found after a restore must be this job's
             return
         if _is_earlier_trys(context):
             return
@@ -145,7 +151,7 @@ class _OneFileSink(Sink, ABC):
             raise _exists(target)
 
     def _make_room(self, context: SinkWriterContext) -> None:
-        """Remove what would be in the way of the directory, or look like part of it."""
+        """Remove a file at the directory's path, or output left by a higher parallelism."""
         if _is_file(self.path):
             fs.remove(self.path)
         elif context.subtask_index == 0 and fs.exists(self.path):
@@ -164,7 +170,7 @@ def _exists(target: str) -> OutputTargetError:
 
 
 def _is_earlier_trys(context: SinkWriterContext) -> bool:
-    """Whether a file that is there is an earlier try's, of this job."""
+    """Return whether an existing file is attributed to an earlier attempt of this job."""
     return context.has_run and not (context.bounded and context.checkpointed)
 
 
@@ -177,18 +183,19 @@ def _is_file(path: str) -> bool:
 
 
 class TextFileSink(_OneFileSink):
-    """Every record's text on a line of its own."""
+    """A sink that writes the string form of each record as one line."""
 
     def make_format(self, type_info: TypeInformation | None) -> Format:
-        """Typed records look as in Java, others as `str()` makes them."""
+        """Return a formatter that uses Java's format for typed records and `str()` otherwise."""
         strings = strings_of(type_info)
         return lambda batch: "\n".join(strings(batch.rows())) + "\n"
 
 
 class CsvFileSink(_OneFileSink):
-    """Tuples and Rows as lines of fields; nothing is quoted, and nothing (None) is empty.
+    """A sink that writes tuples, Rows and lists as CSV lines.
 
-    Records that are no tuples, Rows or lists are lines of one field.
+    Fields are never quoted, and None is written as an empty field. Any other record is written as a
+    line with a single field.
     """
 
     def __init__(
@@ -203,7 +210,7 @@ class CsvFileSink(_OneFileSink):
         self.field_delimiter = field_delimiter
 
     def make_format(self, type_info: TypeInformation | None) -> Format:
-        """Columns of numbers and text are written by Arrow, everything else row by row."""
+        """Return a formatter that uses Arrow for integer and string columns, else rows."""
         row_delimiter, field_delimiter = self.row_delimiter, self.field_delimiter
         format_row = _csv_row(field_delimiter, type_info)
 
@@ -218,7 +225,7 @@ class CsvFileSink(_OneFileSink):
 
 
 def strings_of(type_info: TypeInformation | None) -> Callable[[list[Any]], Iterable[str]]:
-    """How a list of records is made into strings; typed ones look as they do in Java."""
+    """Return a function that converts records to strings, in Java's format if typed."""
     from flowyarn.common.typeinfo import PickledBytesTypeInfo
 
     if type_info is None or isinstance(type_info, PickledBytesTypeInfo):
@@ -240,8 +247,8 @@ def _csv_row(delimiter: str, type_info: TypeInformation | None) -> Callable[[Any
             return "" if row is None else str(row)
         if types is not None and len(types) == len(row):
             return delimiter.join(
-                "" if value is None else to_java_string(value, one)
-                for value, one in zip(row, types, strict=True)
+                "" if value is None else to_java_string(value, field_type)
+                for value, field_type in zip(row, types, strict=True)
             )
         return delimiter.join("" if value is None else str(value) for value in row)
 
@@ -249,7 +256,7 @@ def _csv_row(delimiter: str, type_info: TypeInformation | None) -> Callable[[Any
 
 
 def _csv_of_columns(columns: Any, field_delimiter: str, row_delimiter: str) -> str | None:
-    """The columns as CSV; None where Arrow would write them differently, or not at all."""
+    """Format columns as CSV, or return None if Arrow cannot match the row-based output."""
     import pyarrow as pa
     from pyarrow import csv
 
@@ -267,17 +274,18 @@ def _csv_of_columns(columns: Any, field_delimiter: str, row_delimiter: str) -> s
     try:
         csv.write_csv(columns, sink, options)
     except pa.ArrowInvalid:
-        return None  # a value has a delimiter or a quote in it: such values are written row by row
+        return None  # a value contains a delimiter or a quote, so fall back to rows
     return str(sink.getvalue().to_pybytes().decode())
 
 
 @dataclass(frozen=True)
 class CommittedPrefix(Part):
-    """A file that can be seen, as far as a checkpoint has it.
+    """The checkpointed prefix of a visible file.
 
     Attributes:
-        sink_id: who writes it, see `SinkWriterContext`: another job leaves it alone.
-        parallelism: of its sink.
+        sink_id: The ID of the sink that writes the file (see `SinkWriterContext`). Other jobs do
+            not modify the file.
+        parallelism: The parallelism of that sink.
     """
 
     sink_id: str
@@ -312,13 +320,13 @@ class _TextWriter(SinkWriter):
 
 
 class _HiddenWriter(_TextWriter):
-    """Writes a file that is seen when it is whole.
+    """A writer whose file becomes visible only when it is complete.
 
     Args:
-        path: of the sink; hidden files are beside it.
-        target: what the file is to be called.
-        parts: what earlier attempts have written of it.
-        replaces: a file that has the name by then may go.
+        path: The sink's path. Hidden files are created next to it.
+        target: The final path of the file.
+        parts: The parts that earlier attempts wrote.
+        replaces: Whether the commit may overwrite an existing file at `target`.
     """
 
     def __init__(
@@ -383,16 +391,16 @@ class _HiddenWriter(_TextWriter):
 
 
 class _GrowingWriter(_TextWriter):
-    """Writes a file that can be read while it grows.
+    """A writer whose file can be read while it grows.
 
-    A new one is made when the task runs: so an attempt that fails before has not made it, and what
-    the next one finds there is somebody else's.
+    A new file is created only once the task is running. An attempt that fails earlier leaves no
+    file, so a file that the next attempt finds belongs to another writer.
 
     Args:
-        target: its path.
-        file: the file, open; None: it is to be made.
-        length: how much of it there is.
-        replaces: a file that is there when it is to be made may go.
+        target: The path of the file.
+        file: The open file, or None to create it.
+        length: The current length of the file in bytes.
+        replaces: Whether creating the file may overwrite an existing file.
     """
 
     def __init__(

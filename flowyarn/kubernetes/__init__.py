@@ -1,1 +1,1 @@
-"""Kubernetes: its API server, and what it says of pods."""
+"""The Kubernetes API client and helpers for interpreting pod status."""

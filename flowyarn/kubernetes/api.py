@@ -1,6 +1,6 @@
-"""Kubernetes' API server, by the official client library, which is imported here only.
+"""A wrapper around the official Kubernetes client, which only this module imports.
 
-Objects are dicts, as `kubectl get -o json` shows them.
+Objects are dicts in the format of `kubectl get -o json`.
 """
 
 from __future__ import annotations
@@ -17,32 +17,32 @@ from flowyarn.errors import ClusterError, ClusterUnreachableError, Configuration
 if TYPE_CHECKING:
     from kubernetes.client import ApiClient
 
-#: How long one answer may take (s).
+#: The timeout for one response, in seconds.
 ANSWER_S: Final = 30.0
-#: A watch is restarted after this long (s), since its connection may be dead without a sign of it.
+#: The time after which a watch is restarted, in seconds, because its connection may fail silently.
 WATCH_S: Final = 300
 
-_TIMEOUT: Final = (ANSWER_S, ANSWER_S)  # limits for connecting and for reading
+_TIMEOUT: Final = (ANSWER_S, ANSWER_S)  # connect and read timeouts
 
 Object = dict[str, Any]
 
 
 class KubernetesError(ClusterError):
-    """Kubernetes refuses a request; `status` is HTTP's."""
+    """Kubernetes rejected a request. `status` is the HTTP status code."""
 
     status: int = 0
 
 
 class KubernetesApi:
-    """Objects of one namespace. Every method blocks.
+    """A blocking client for the objects in one Kubernetes namespace.
 
     Args:
-        client: of the official library.
-        namespace: whose objects are meant.
+        client: An API client from the official library.
+        namespace: The namespace of the objects.
 
     Raises:
-        KubernetesError: from every method: the request is refused.
-        ClusterUnreachableError: from every method: the API server does not answer.
+        KubernetesError: From any method, if the request is rejected.
+        ClusterUnreachableError: From any method, if the API server does not respond.
     """
 
     def __init__(self, client: ApiClient, namespace: str) -> None:
@@ -62,10 +62,10 @@ class KubernetesApi:
 
     @classmethod
     def of(cls, values: Mapping[str, str]) -> KubernetesApi:
-        """The API server that kubeconfig names; within a pod without one, that of its cluster.
+        """Create a client from kubeconfig, falling back to the in-cluster configuration.
 
         Raises:
-            ConfigurationError: none is configured, or the client library is not installed.
+            ConfigurationError: If no cluster is configured or the client library is not installed.
         """
         configuration = Configuration(values)
         try:
@@ -93,11 +93,11 @@ class KubernetesApi:
                     hint="`kubectl cluster-info` has to work; KUBECONFIG or "
                     f"{options.KUBERNETES_CONFIG_FILE.key} names another file than ~/.kube/config",
                 ) from error
-        settings.retries = False  # the callers themselves decide whether to try again
+        settings.retries = False  # callers decide whether to retry
         return cls(client.ApiClient(settings), configuration.get(options.KUBERNETES_NAMESPACE))
 
     def get(self, kind: str, name: str) -> Object | None:
-        """An object; None where there is none of that name."""
+        """Return the named object, or None if it does not exist."""
         try:
             return self._ask("read", kind, name, self.namespace)
         except KubernetesError as error:
@@ -106,16 +106,15 @@ class KubernetesApi:
             raise
 
     def create(self, kind: str, body: Object) -> Object:
-        """Make an object; gives it as the server has completed it."""
+        """Create an object and return it with the fields that the server filled in."""
         return self._ask("create", kind, self.namespace, body)
 
     def replace(self, kind: str, body: Object) -> Object:
-        """Put an object in the place of the one that `body` was made of; status 409 if that has
-        changed meanwhile."""
+        """Replace an object. Fails with status 409 if it has changed since `body` was read."""
         return self._ask("replace", kind, body["metadata"]["name"], self.namespace, body)
 
     def delete(self, kind: str, name: str) -> None:
-        """Delete an object and what belongs to it; one that is gone is fine."""
+        """Delete an object and its dependents, ignoring an object that does not exist."""
         try:
             self._ask("delete", kind, name, self.namespace, propagation_policy="Background")
         except KubernetesError as error:
@@ -123,15 +122,16 @@ class KubernetesApi:
                 raise
 
     def list(self, kind: str, selector: str) -> list[Object]:
-        """The objects with certain labels, as "app=x,component=y"."""
+        """Return the objects that match a label selector such as "app=x,component=y"."""
         return list(self._list(kind, selector)["items"])
 
     def watch(self, kind: str, selector: str) -> Iterator[tuple[str, Object]]:
-        """What happens to the objects with certain labels.
+        """Watch the objects that match a label selector.
 
-        Gives first ("LIST", all that there are, in "items"), then ("ADDED" | "MODIFIED" |
-        "DELETED", object). Ends after some minutes, and when the server says that too much was
-        missed: begin again.
+        The first item is ("LIST", a list object with all current objects in "items"). Each later
+        item is ("ADDED" | "MODIFIED" | "DELETED", object). The iterator ends after a few minutes,
+        or when the server reports that the resource version has expired. The caller must then start
+        a new watch.
         """
         from kubernetes.client.exceptions import ApiException
         from kubernetes.watch import Watch
@@ -152,20 +152,20 @@ class KubernetesApi:
                 if event["type"] != "BOOKMARK":
                     yield event["type"], event["raw_object"]
         except ApiException as error:
-            # 410 means that the version to start from is too old: the watch begins anew.
+            # 410 means that the resource version is too old. The caller starts a new watch.
             if error.status != 410:
                 raise _refusal(error.status, str(error.reason)) from error
         except (HTTPError, OSError) as error:
             raise _unreachable(error) from error
 
     def connect(self, pod: str, port: int) -> socket.socket:
-        """A connection to a port of a pod's, as `kubectl port-forward` makes it."""
+        """Open a connection to a port of a pod, like `kubectl port-forward`."""
         from kubernetes.client import ApiClient, CoreV1Api
         from kubernetes.client.exceptions import ApiException
         from kubernetes.stream import portforward
 
-        # A separate client: while it opens the port forwarding, it can send no other requests, on
-        # any thread.
+        # Use a separate client, because no thread can send other requests through a client while it
+        # sets up port forwarding.
         core = CoreV1Api(ApiClient(self._configuration))
         try:
             forward = portforward(
@@ -190,20 +190,20 @@ class KubernetesApi:
 
         method = getattr(self._apis[kind], f"{verb}_namespaced_{kind}")
         try:
-            answer = method(*arguments, _preload_content=False, _request_timeout=_TIMEOUT, **more)
-            status, text = answer.status, answer.data
+            response = method(*arguments, _preload_content=False, _request_timeout=_TIMEOUT, **more)
+            status, text = response.status, response.data
         except ApiException as error:
             status, text = error.status, error.body or str(error.reason)
         except (HTTPError, OSError) as error:
             raise _unreachable(error) from error
         if status >= 400:
             raise _refusal(status, text)
-        found: Object = json.loads(text)
-        return found
+        result: Object = json.loads(text)
+        return result
 
 
 def _refusal(status: int | None, text: str | bytes) -> KubernetesError:
-    """What the server says, which is written for people, with what helps where we know it."""
+    """Create an error from the server's message, with a hint if a remedy is known."""
     if isinstance(text, bytes):
         text = text.decode(errors="replace")
     try:

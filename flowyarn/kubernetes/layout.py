@@ -1,21 +1,21 @@
-"""What the pods of a cluster have in common: names, directories, files, ports."""
+"""Names, directories, files and ports that all pods of a cluster share."""
 
 from __future__ import annotations
 
 from collections.abc import Mapping
 from typing import Any, Final
 
-#: The directory where the cluster's Secret is mounted: flow-conf.yaml and other files of the
+#: The mount point of the cluster's Secret, which contains flow-conf.yaml and other files from the
 #: client.
 CONFIGURATION_DIRECTORY: Final = "/opt/flowyarn/conf"
-#: The directory for files of the processes: logs, the program, and temporary files (unless
-#: `io.tmp.dirs` is set).
+#: The working directory for logs, the program, and temporary files (unless `io.tmp.dirs` is set).
 WORK_DIRECTORY: Final = "/tmp/flowyarn"
-#: The file with the description of a TaskManager's pod, without its name, for the JobManager.
+#: The file with the TaskManager pod template for the JobManager. The template has no pod name.
 TASK_MANAGER_FILE: Final = "taskmanager-pod.json"
-#: The two kinds of clusters: for all jobs that are submitted, or for one program.
+#: The cluster modes. A session cluster runs all submitted jobs, and an application cluster runs one
+#: program.
 SESSION, APPLICATION = "session", "application"
-#: The file with the packed program, and the one with its URL if it is too large for a Secret.
+#: The program archive, and the file with its URL if the archive is too large for a Secret.
 PROGRAM_FILE, PROGRAM_URL_FILE = "program.zip", "program.url"
 #: The directory in the work directory where the program is unpacked.
 PROGRAM_DIRECTORY: Final = "program"
@@ -29,13 +29,13 @@ OWNER_PORT: Final = 18081
 
 
 def options_of(cluster_id: str, namespace: str) -> str:
-    """How a command line names a cluster."""
+    """Return the command-line options that select a cluster."""
     named = f"-t kubernetes-session -Dkubernetes.cluster-id={cluster_id}"
     return named if namespace == "default" else f"{named} -Dkubernetes.namespace={namespace}"
 
 
 def owner_of(deployment: Mapping[str, Any]) -> dict[str, str]:
-    """The ownerReference of what goes when a cluster's Deployment is deleted."""
+    """Return the ownerReference for objects that are deleted with a cluster's Deployment."""
     metadata = deployment["metadata"]
     return {
         "apiVersion": "apps/v1",
@@ -46,16 +46,16 @@ def owner_of(deployment: Mapping[str, Any]) -> dict[str, str]:
 
 
 def labels_of(cluster_id: str, role: str | None = None) -> dict[str, str]:
-    """The labels by which a cluster's objects are found.
+    """Return the labels that identify a cluster's objects.
 
     Args:
-        cluster_id: `kubernetes.cluster-id`.
-        role: "jobmanager" or "taskmanager"; None: all of them.
+        cluster_id: The value of `kubernetes.cluster-id`.
+        role: "jobmanager", "taskmanager", or None for all roles.
     """
     labels = {"app": cluster_id, "type": "flowyarn-native-kubernetes"}
     return labels | ({"component": role} if role else {})
 
 
 def selector_of(cluster_id: str, role: str) -> str:
-    """The same, as a query."""
+    """Return the labels from `labels_of` as a label selector."""
     return ",".join(f"{key}={value}" for key, value in labels_of(cluster_id, role).items())

@@ -1,12 +1,11 @@
-"""What Kubernetes says of a pod, in one line. Pods are dicts, as `kubectl get -o json` has them."""
+"""One-line summaries of pod status. Pods are dicts as in `kubectl get -o json`."""
 
 from __future__ import annotations
 
 from collections.abc import Iterator, Mapping
 from typing import Any
 
-#: The reasons for which a container waits that do not pass by themselves: somebody has to change
-#: something.
+#: The reasons for a waiting container that are not resolved without user action.
 _STUCK = frozenset(
     {
         "ErrImagePull",
@@ -23,7 +22,7 @@ _KILLED = 137  # the exit code of a killed process: 128 + SIGKILL
 
 
 def end_reason(pod: Mapping[str, Any]) -> str:
-    """Why a pod has ended, or will never run; empty while it runs or may yet."""
+    """Return why a pod ended or can never run, or "" if it is running or may still run."""
     status = pod.get("status") or {}
     if status.get("reason"):  # such as "Evicted" or "NodeLost"
         return _joined(status["reason"], status.get("message"))
@@ -42,13 +41,13 @@ def end_reason(pod: Mapping[str, Any]) -> str:
 
 
 def waiting_reason(pod: Mapping[str, Any]) -> str:
-    """What a pod that does not run yet waits for; empty when it runs."""
+    """Return the reason why a pod is not running yet, or "" if it is running."""
     status = pod.get("status") or {}
     for condition in status.get("conditions") or ():
         if condition["type"] == "PodScheduled" and condition["status"] == "False":
             # The first sentence has the reason; the rest is about pods that could be evicted.
-            said = str(condition.get("message") or condition.get("reason") or "")
-            return f"no node for the pod: {_one_line(said.partition('. ')[0])}"
+            message = str(condition.get("message") or condition.get("reason") or "")
+            return f"no node for the pod: {_one_line(message.partition('. ')[0])}"
     if status.get("phase") == "Running" and is_ready(pod):
         return ""
     node = node_of(pod)
@@ -60,23 +59,23 @@ def waiting_reason(pod: Mapping[str, Any]) -> str:
 
 
 def node_of(pod: Mapping[str, Any]) -> str:
-    """The node that a pod is on; empty before it has one."""
+    """Return the name of the pod's node, or "" if the pod is not scheduled yet."""
     return str((pod.get("spec") or {}).get("nodeName") or "")
 
 
 def is_ready(pod: Mapping[str, Any]) -> bool:
-    """Whether a pod runs and can be spoken to."""
+    """Return whether a pod is ready and is not being deleted."""
     return (
         any(
-            one["type"] == "Ready" and one["status"] == "True"
-            for one in (pod.get("status") or {}).get("conditions") or ()
+            condition["type"] == "Ready" and condition["status"] == "True"
+            for condition in (pod.get("status") or {}).get("conditions") or ()
         )
         and "deletionTimestamp" not in pod["metadata"]
     )
 
 
 def _containers(pod: Mapping[str, Any]) -> Iterator[Mapping[str, Any]]:
-    """The states of all containers, those first that run before the others."""
+    """Yield the statuses of init containers that have not succeeded, then of main containers."""
     status = pod.get("status") or {}
     for key in ("initContainerStatuses", "containerStatuses"):
         for container in status.get(key) or ():
@@ -86,22 +85,22 @@ def _containers(pod: Mapping[str, Any]) -> Iterator[Mapping[str, Any]]:
 
 
 def _end(ended: Mapping[str, Any], pod: Mapping[str, Any]) -> str:
-    """How a container has ended."""
+    """Describe how a container terminated."""
     if ended.get("reason") == "OOMKilled":
         limits = [
-            (one.get("resources") or {}).get("limits", {}).get("memory")
-            for one in pod["spec"]["containers"]
+            (container.get("resources") or {}).get("limits", {}).get("memory")
+            for container in pod["spec"]["containers"]
         ]
         limit = next(filter(None, limits), "its limit")
         role = pod["metadata"].get("labels", {}).get("component", "taskmanager")
         return f"killed for memory: the pod may use {limit} ({role}.memory.process.size)"
     code = ended.get("exitCode")
-    how = "killed" if code == _KILLED else f"ended with exit code {code}"
-    return _joined(how, _last_error(str(ended.get("message") or "")))
+    summary = "killed" if code == _KILLED else f"ended with exit code {code}"
+    return _joined(summary, _last_error(str(ended.get("message") or "")))
 
 
 def _last_error(text: str) -> str:
-    """The telling line of a container's last words."""
+    """Return the last error line of a termination message, or else its last line."""
     lines = [line.strip() for line in text.splitlines() if line.strip()]
     errors = [line for line in lines if line.startswith("error: ")]
     return (errors or lines or [""])[-1]

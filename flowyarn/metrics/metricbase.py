@@ -1,4 +1,4 @@
-"""The contracts of metrics; the engine implements them."""
+"""Metric interfaces, which the engine implements."""
 
 from __future__ import annotations
 
@@ -9,69 +9,74 @@ __all__ = ["Counter", "Distribution", "Meter", "Metric", "MetricGroup"]
 
 
 class Metric(ABC):  # noqa: B024
-    """Base of all metrics."""
+    """The base class of all metrics."""
 
 
 class Counter(Metric):
-    """Counts up and down."""
+    """A metric that holds a count that can be incremented and decremented."""
 
     @abstractmethod
     def inc(self, n: int = 1) -> None:
-        """Add `n`."""
+        """Increment the count by `n`."""
 
     @abstractmethod
     def dec(self, n: int = 1) -> None:
-        """Take `n` away."""
+        """Decrement the count by `n`."""
 
     @abstractmethod
     def get_count(self) -> int:
-        """The count now."""
+        """Return the current count."""
 
 
 class Meter(Metric):
-    """Measures events a second."""
+    """A metric that measures the rate of events per second."""
 
     @abstractmethod
     def mark_event(self, value: int = 1) -> None:
-        """That many events happened."""
+        """Record the occurrence of `value` events."""
 
     @abstractmethod
     def get_count(self) -> int:
-        """All events so far."""
+        """Return the total number of recorded events."""
 
 
 class Distribution(Metric):
-    """Reports how values are spread: their number, sum, least, greatest and mean."""
+    """A metric that reports the count, sum, minimum, maximum and mean of values."""
 
     @abstractmethod
     def update(self, value: int) -> None:
-        """Report a value."""
+        """Add a value to the distribution."""
 
 
 class MetricGroup(ABC):
-    """A named place for metrics, and for further groups."""
+    """A named container for metrics and subgroups."""
 
     @abstractmethod
     def add_group(self, name: str, extra: str | None = None) -> MetricGroup:
-        """The group of that name below this one.
+        """Return the subgroup with the given name.
 
         Args:
-            name: of the group; with `extra` it is a key.
-            extra: the key's value: the group is `name.extra`.
+            name: The name of the group, or its key if `extra` is set.
+            extra: The value for the key. If set, the group is `name.extra`.
         """
 
     @abstractmethod
     def counter(self, name: str) -> Counter:
-        """A counter; the same one for the same name."""
+        """Return the counter with the given name, creating it on first use."""
 
     @abstractmethod
     def gauge(self, name: str, obj: Callable[[], int]) -> None:
-        """A value that `obj()` gives whenever somebody looks."""
+        """Register a gauge that calls `obj()` each time its value is read."""
 
     @abstractmethod
     def meter(self, name: str, time_span_in_seconds: int = 60) -> Meter:
-        """A meter whose rate is over that time span; the same one for the same name."""
+        """Return the meter with the given name, creating it on first use.
+
+        Args:
+            name: The name of the meter.
+            time_span_in_seconds: The time span over which the rate is computed.
+        """
 
     @abstractmethod
     def distribution(self, name: str) -> Distribution:
-        """A distribution; the same one for the same name."""
+        """Return the distribution with the given name, creating it on first use."""

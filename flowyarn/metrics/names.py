@@ -2,5 +2,5 @@
 
 from typing import Final
 
-#: Counts the records that an operator drops because event time has passed them; Flink's name.
+#: The number of late records that an operator dropped. The name is the same as in Flink.
 LATE_RECORDS: Final = "numLateRecordsDropped"

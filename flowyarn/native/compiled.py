@@ -1,7 +1,7 @@
-"""The compiled part of flowyarn, where it is there.
+"""Loads flowyarn's compiled extension if it is available.
 
-Python's code does the same, slower: where there was no compiler, and on nodes with another Python
-than the client's, from which the sources come.
+A slower pure Python implementation is used if no compiler was available at installation, and on
+nodes whose Python version differs from that of the client, which ships the package.
 """
 
 from __future__ import annotations
@@ -14,11 +14,11 @@ if TYPE_CHECKING:
     import logging
     from types import ModuleType
 
-#: An environment variable. If it is set, the Python code is used, not the compiled one.
+#: The environment variable that, if set, disables the compiled extension.
 PYTHON_ONLY: Final = "FLOW_PYTHON_ONLY"
 
 kernel: ModuleType | None = None
-#: The reason why there is no compiled module.
+#: The reason why the compiled extension is unavailable, if `kernel` is None.
 missing = f"{PYTHON_ONLY} is set"
 
 if not os.environ.get(PYTHON_ONLY):
@@ -30,7 +30,7 @@ if not os.environ.get(PYTHON_ONLY):
 
 @functools.cache
 def say_if_missing(logger: logging.Logger) -> None:
-    """Tell the log that Python's code runs instead: once a process that runs jobs."""
+    """Warn, once per process that runs jobs, if the pure Python fallback is in use."""
     if kernel is None:
         logger.warning(
             "flowyarn's compiled part is not there (%s): "

@@ -1,1 +1,1 @@
-"""What a record is, and a batch of them: in Python, as Arrow columns, as text."""
+"""Records and record batches, and their Python, Arrow and string representations."""

@@ -1,11 +1,12 @@
-"""Records as Arrow columns, and columns as records, by their type information.
+"""Conversion between records and Arrow columns, based on type information.
 
-A Row becomes one column a field, a tuple likewise (f0, f1, ...), anything else one column `f0`.
-Values survive the way there and back exactly. BIG_INT and BIG_DEC, which have no bound in Python,
-are therefore columns of text; objects of unknown type are pickled one by one into binary ones.
+A Row or a tuple has one column per field (f0, f1, ... for tuples). Any other type has the single
+column `f0`. Values are preserved exactly in a round trip. BIG_INT and BIG_DEC are unbounded in
+Python, so they are stored in string columns. Objects of unknown type are pickled individually into
+binary columns.
 
-Columns that were not made here (a Parquet file's) may be of other Arrow types than these: they are
-read as what they are.
+Columns from other producers, such as Parquet files, may have different Arrow types. They are read
+according to their actual type.
 """
 
 from __future__ import annotations
@@ -40,8 +41,7 @@ from flowyarn.common.types import RowKind, row_maker
 from flowyarn.errors import TypeMismatchError
 from flowyarn.records import conversion
 
-#: The Arrow type of FLOAT. Python's floats may be too large for it; they become infinity then, and
-#: no error.
+#: The Arrow type for FLOAT. A Python float that is too large for it silently becomes infinity.
 _FLOAT = pa.float32()
 
 _BASIC_TYPES: dict[BasicType, pa.DataType] = {
@@ -63,7 +63,7 @@ _BASIC_TYPES: dict[BasicType, pa.DataType] = {
 
 
 def arrow_type(type_info: TypeInformation) -> pa.DataType:
-    """The Arrow type of a column of such values."""
+    """Return the Arrow type for values of the given type."""
     if isinstance(type_info, ExternalTypeInfo):
         return arrow_type(type_info._type_info)
     if isinstance(type_info, BasicTypeInfo):
@@ -92,19 +92,19 @@ def arrow_type(type_info: TypeInformation) -> pa.DataType:
 
 def _fields(type_info: RowTypeInfo | TupleTypeInfo) -> list[pa.Field]:
     pairs = zip(type_info.get_field_names(), type_info.get_field_types(), strict=True)
-    return [pa.field(name, arrow_type(one)) for name, one in pairs]
+    return [pa.field(name, arrow_type(field_type)) for name, field_type in pairs]
 
 
 def arrow_schema(type_info: TypeInformation) -> pa.Schema:
-    """The schema of a batch of such records."""
+    """Return the Arrow schema for records of the given type."""
     return cast(pa.Schema, _plan(type_info).schema)
 
 
 class _Plan:
-    """What follows from a type, worked out once: the schema, and how values enter and leave.
+    """The cached schema and value converters for a record type.
 
-    `to_arrow` and `from_arrow` hold one function a column (of a list of values), or None where
-    pyarrow knows the values as they are.
+    `to_arrow` and `from_arrow` have one entry per column. An entry is a function that converts a
+    list of values, or None if pyarrow needs no conversion.
     """
 
     def __init__(self, type_info: TypeInformation) -> None:
@@ -121,8 +121,8 @@ class _Plan:
             self.schema = pa.schema([pa.field("f0", arrow_type(type_info))])
         self.make_rows = row_maker(self.schema.names)
         self.names: list[str] = self.schema.names
-        self.to_arrow = [_encoder(one) for one in types]
-        self.from_arrow = [_decoder(one) for one in types]
+        self.to_arrow = [_encoder(field_type) for field_type in types]
+        self.from_arrow = [_decoder(field_type) for field_type in types]
 
 
 def _plan(type_info: TypeInformation) -> _Plan:
@@ -138,11 +138,11 @@ def _plan(type_info: TypeInformation) -> _Plan:
 
 
 def columns_from_rows(rows: Sequence[Any], type_info: TypeInformation) -> pa.RecordBatch:
-    """Records as columns; values that are not of their type yet are converted to it.
+    """Convert records to columns, coercing values to the declared type if necessary.
 
     Raises:
-        TypeMismatchError: a record does not have the declared type, or is a change other than an
-            insertion, which columns cannot say.
+        TypeMismatchError: If a record does not match the declared type, or has a row kind other
+            than INSERT, which columns cannot represent.
     """
     plan = _plan(type_info)
     try:
@@ -187,10 +187,10 @@ def _columns(rows: Sequence[Any], plan: _Plan) -> pa.RecordBatch:
 
 
 def cast_column(column: pa.Array, wanted: pa.DataType) -> pa.Array:
-    """The column as one of another type, which may have fewer digits, but has room for all values.
+    """Cast a column to another type, allowing loss of precision but not overflow.
 
     Raises:
-        ArrowInvalid: a value does not fit, or is none of that type.
+        ArrowInvalid: If a value is out of range or invalid for the target type.
     """
     import pyarrow.compute as pc
 
@@ -206,7 +206,7 @@ def cast_column(column: pa.Array, wanted: pa.DataType) -> pa.Array:
 
 
 def _infinities(columns: Iterable[pa.Array], kind: pa.DataType = _FLOAT) -> int:
-    """How many infinite numbers columns have, in nested ones too, of FLOAT or of the given type."""
+    """Count the infinite values of type `kind` in columns, including nested columns."""
     count = 0
     for column in columns:
         if column.type == kind:
@@ -224,9 +224,13 @@ _Values = Callable[[list[Any]], list[Any]]
 
 
 def _encoder(type_info: TypeInformation) -> _Values | None:
-    """Python values -> what pyarrow takes for the Arrow type; None where that is the same."""
-    one = _encode_one(type_info)
-    return None if one is None else lambda values: [None if v is None else one(v) for v in values]
+    """Return a converter from Python values to pyarrow input, or None if none is needed."""
+    encode = _encode_one(type_info)
+    return (
+        None
+        if encode is None
+        else lambda values: [None if v is None else encode(v) for v in values]
+    )
 
 
 def _encode_one(type_info: TypeInformation) -> Callable[[Any], Any] | None:
@@ -289,7 +293,7 @@ def _element_type(type_info: TypeInformation) -> TypeInformation | None:
 
 
 def _is_opaque(type_info: TypeInformation) -> bool:
-    """Whether nothing is known of the values, so that they are pickled."""
+    """Return whether the type is opaque, so that its values are pickled."""
     return arrow_type(type_info) == pa.binary() and not conversion.is_bytes(type_info)
 
 
@@ -297,7 +301,7 @@ def _is_opaque(type_info: TypeInformation) -> bool:
 
 
 def rows_from_columns(columns: pa.RecordBatch, type_info: TypeInformation) -> list[Any]:
-    """Columns as records: Rows, tuples or plain values, as the type says."""
+    """Convert columns to Rows, tuples or plain values, depending on the type."""
     plan = _plan(type_info)
     values = [
         values_of(column) if decode is None else decode(values_of(column))
@@ -311,18 +315,19 @@ def rows_from_columns(columns: pa.RecordBatch, type_info: TypeInformation) -> li
 
 
 def milliseconds_of(column: pa.Array) -> array[int]:
-    """Times without zone as ms since the epoch; NO_TIMESTAMP where there is none."""
-    whole = column.cast(pa.timestamp("ms"), safe=False).cast(pa.int64())
+    """Convert naive timestamps to epoch milliseconds, with NO_TIMESTAMP for nulls."""
+    epoch_ms = column.cast(pa.timestamp("ms"), safe=False).cast(pa.int64())
     times = array("q")
-    times.frombytes(whole.fill_null(NO_TIMESTAMP).to_numpy().tobytes())
+    times.frombytes(epoch_ms.fill_null(NO_TIMESTAMP).to_numpy().tobytes())
     return times
 
 
 def hold_values(type_info: TypeInformation, columns: Iterable[int]) -> bool:
-    """Whether columns of such records hold their fields as they are: not in an encoded form.
+    """Return whether the given columns store their field values without encoding.
 
-    A BigInteger is a string in its column, an Instant or a tuple a struct: who takes values from
-    columns (as keys, say) must take them from rows then, or they differ from those of rows.
+    For example, a BigInteger is stored as a string, and an Instant or a tuple as a struct. Callers
+    must read such values (for example keys) from rows, because the column values differ from the
+    row values.
     """
     plan = _plan(type_info)
     return all(
@@ -332,7 +337,7 @@ def hold_values(type_info: TypeInformation, columns: Iterable[int]) -> bool:
 
 
 def values_of(column: pa.Array) -> list[Any]:
-    """The values of a column as plain Python objects, nulls as None: `to_pylist`, but faster."""
+    """Return a column's values as Python objects, like `to_pylist` but faster."""
     column_type = column.type
     if pa.types.is_null(column_type):
         return [None] * len(column)
@@ -356,9 +361,13 @@ def values_of(column: pa.Array) -> list[Any]:
 
 
 def _decoder(type_info: TypeInformation) -> _Values | None:
-    """What pyarrow gives for the Arrow type -> Python values; None where that is the same."""
-    one = _decode_one(type_info)
-    return None if one is None else lambda values: [None if v is None else one(v) for v in values]
+    """Return a converter from pyarrow output to Python values, or None if none is needed."""
+    decode = _decode_one(type_info)
+    return (
+        None
+        if decode is None
+        else lambda values: [None if v is None else decode(v) for v in values]
+    )
 
 
 def _decode_one(type_info: TypeInformation) -> Callable[[Any], Any] | None:
@@ -397,7 +406,7 @@ def _decode_one(type_info: TypeInformation) -> Callable[[Any], Any] | None:
 def _decode_instant(value: Any) -> Instant:
     if isinstance(value, dict):
         return Instant(value["seconds"], value["nanos"])
-    # The column was not written by us, but is a timestamp.
+    # The column is a timestamp column from another producer.
     return Instant(int(value.replace(microsecond=0).timestamp()), value.microsecond * 1_000)
 
 

@@ -1,26 +1,28 @@
-"""The unit in which records travel: one batch, two faces.
+"""The record batch, the unit in which records are passed between operators.
 
-A batch has a *row* face (a Python list) and a *column* face (a `pyarrow.RecordBatch`). It is made
-with one of them; the other is made when somebody asks for it, and kept. What a row looks like when
-it is made from columns, and which columns rows become, is said by the batch's `type_info`.
+A batch has a *row* representation (a Python list) and a *columnar* representation (a
+`pyarrow.RecordBatch`). It is created with one of them, and the other is computed on demand and
+cached. The batch's `type_info` defines the conversion in both directions.
 
-Beside the records travel, all optional and parallel to them:
+A batch also carries optional metadata that is aligned with its records:
 
-* `timestamps`: event time in ms since the epoch, an `array('q')`; NO_TIMESTAMP watermarks a record
-  that has none, and `None` says that no record of the batch has one;
-* `keys`: the key of every record, computed once by the partitioner so that the keyed operator
-  behind the exchange need not call the user's key selector again;
-* `key_numbers`: what numbers the partitioner gave to the keys of a batch of columns, so that the
-  keyed operator behind the exchange need not look them up again;
-* `watermarks`: watermarks inside the batch, `(offset, timestamp)`: the watermark stands before the
-  record at `offset`. They let a punctuated generator emit without cutting batches.
+* `timestamps`: Event times in epoch milliseconds, as an `array('q')`. NO_TIMESTAMP indicates a
+  record without a timestamp. `None` means that no record has a timestamp.
+* `keys`: The key of each record. The partitioner computes the keys once, so that the downstream
+  keyed operator does not call the user's key selector again.
+* `key_numbers`: The IDs that the partitioner assigned to the keys of a columnar batch, so that the
+  downstream keyed operator does not look them up again.
+* `watermarks`: Watermarks inside the batch, as `(offset, timestamp)` pairs. Each precedes the
+  record at `offset`. They allow a punctuated generator to emit watermarks without splitting
+  batches.
 
-Whoever cuts, chooses, joins or replaces records has a batch do it: it knows what travels with them.
+Always slice, filter, concatenate or replace records through this module, which keeps the metadata
+aligned.
 
-A batch is immutable: whoever received one may keep it, nobody changes it. Its records may be
-changed if the batch is `private`; else others may hold them too, or parts of them, and
-`own_records` gives copies. This module knows nothing of operators or networks, and imports pyarrow
-only when a column face is made.
+A batch is immutable, so a receiver may retain it. Its records may be mutated only if the batch is
+`private`. Otherwise, the records or parts of them may be shared, and `own_records` returns copies.
+This module does not depend on operators or networking, and imports pyarrow only when columns are
+created.
 """
 
 from __future__ import annotations
@@ -41,25 +43,26 @@ if TYPE_CHECKING:
     from flowyarn.common.typeinfo import TypeInformation
 
 
-#: The watermark at the end of the input (Flink's Long.MAX_VALUE): no older record will ever come.
+#: The watermark at the end of the input (Flink's Long.MAX_VALUE). No earlier record can follow it.
 MAX_WATERMARK: Final = 2**63 - 1
 
 Watermarks = tuple[tuple[int, int], ...]
 
 
 class KeyIds(NamedTuple):
-    """Numbers that stand for the keys of records.
+    """Integer IDs for the keys of a batch's records.
 
     Attributes:
-        given_by: an index, known by its identity: what it numbers alike are equal keys.
-        numbers: from 0 on, one a record.
+        given_by: The index that assigned the IDs, compared by identity. Equal IDs from the same
+            index denote equal keys.
+        numbers: One zero-based ID per record.
     """
 
     given_by: object
     numbers: npt.NDArray[np.int32]
 
     def take(self, indices: Sequence[int] | npt.NDArray[np.intp]) -> KeyIds:
-        """Those of the records at `indices`."""
+        """Return the key IDs of the records at `indices`."""
         if isinstance(indices, range):
             chosen = self.numbers[indices.start : indices.stop : indices.step]
         else:
@@ -68,9 +71,10 @@ class KeyIds(NamedTuple):
 
 
 class RecordBatch:
-    """Some records, in order, in one or both of two faces.
+    """An ordered sequence of records, stored as rows, as columns, or as both.
 
-    Make one with `from_rows` or `from_columns`; an operator that changes records makes a new one.
+    Create a batch with `from_rows` or `from_columns`. An operator that changes records creates a
+    new batch.
     """
 
     __slots__ = (
@@ -104,7 +108,8 @@ class RecordBatch:
         self.key_numbers = key_numbers
         self.type_info = type_info
         self.watermarks = watermarks
-        #: Whether nobody else refers to these records. (Rows that are made from columns are new.)
+        #: Whether the batch holds the only references to its records. Rows that are created from
+        #: columns are always new objects.
         self.private = private or rows is None
 
     @classmethod
@@ -116,7 +121,7 @@ class RecordBatch:
         type_info: TypeInformation | None = None,
         private: bool = False,
     ) -> RecordBatch:
-        """A batch of Python objects; `type_info` is needed only where columns will be asked for."""
+        """Create a batch of Python objects. `type_info` is only needed to convert to columns."""
         return cls(rows, None, timestamps, keys, type_info, private=private)
 
     @classmethod
@@ -126,7 +131,7 @@ class RecordBatch:
         type_info: TypeInformation,
         timestamps: array[int] | None = None,
     ) -> RecordBatch:
-        """A batch of Arrow columns; `type_info` says what one row of it is in Python."""
+        """Create a batch of Arrow columns. `type_info` is the Python type of one record."""
         return cls(None, columns, timestamps, None, type_info)
 
     def __len__(self) -> int:
@@ -134,16 +139,16 @@ class RecordBatch:
 
     @property
     def has_rows(self) -> bool:
-        """Whether the row face exists already (asking for it costs nothing)."""
+        """Whether the rows already exist, so that `rows()` needs no conversion."""
         return self._rows is not None
 
     @property
     def has_columns(self) -> bool:
-        """Whether the column face exists already (asking for it costs nothing)."""
+        """Whether the columns already exist, so that `columns()` needs no conversion."""
         return self._columns is not None
 
     def rows(self) -> list[Any]:
-        """The records as Python objects. The list belongs to the batch: do not change it."""
+        """Return the records as Python objects. The caller must not modify the list."""
         if self._rows is None:
             from flowyarn.records.arrow import rows_from_columns
 
@@ -152,10 +157,10 @@ class RecordBatch:
         return self._rows
 
     def columns(self) -> pa.RecordBatch:
-        """The records as Arrow columns.
+        """Return the records as Arrow columns.
 
         Raises:
-            TypeMismatchError: a record does not have the declared type.
+            TypeMismatchError: If a record does not match the declared type.
         """
         if self._columns is None:
             from flowyarn.records.arrow import columns_from_rows
@@ -165,9 +170,10 @@ class RecordBatch:
         return self._columns
 
     def slice(self, offset: int, length: int) -> RecordBatch:
-        """The records `offset` to `offset + length`, with what belongs to them; columns uncopied.
+        """Return up to `length` records from `offset` with their metadata.
 
-        Slices in a row have each mark once: one behind the last record belongs to the last slice.
+        Columns are not copied. Consecutive slices contain each watermark exactly once. A watermark
+        after the last record belongs to the last slice.
         """
         if offset == 0 and length >= self._length:
             return self
@@ -185,7 +191,7 @@ class RecordBatch:
         )
 
     def split_at_watermarks(self) -> Iterator[RecordBatch | int]:
-        """The batch in pieces: records without watermarks, and between them the watermarks."""
+        """Yield the watermarks and the watermark-free slices between them, in order."""
         start, bare = 0, self.with_watermarks()
         for offset, timestamp_ms in self.watermarks:
             if offset > start:
@@ -196,15 +202,16 @@ class RecordBatch:
             yield bare.slice(start, self._length - start)
 
     def take(self, indices: Sequence[int] | npt.NDArray[np.intp]) -> RecordBatch:
-        """The records at `indices`, each once, with what belongs to them, and with all watermarks.
+        """Return the records at `indices` with their metadata and all watermarks.
 
         Args:
-            indices: in any order; ascending if there are watermarks. A range costs least.
+            indices: Distinct indices, which must be ascending if the batch has watermarks. A range
+                is fastest.
         """
         rows, columns, numbers = self._rows, None, self.key_numbers
         if rows is None:
-            # If the batch has rows and columns, only rows are cut; columns are made again if they
-            # are needed.
+            # If the batch has both rows and columns, only rows are selected. Columns are recomputed
+            # on demand.
             assert self._columns is not None, "one of two faces"
             columns = _columns_at(self._columns, indices)
         return RecordBatch(
@@ -219,9 +226,7 @@ class RecordBatch:
         )
 
     def filter(self, chosen: Sequence[Any] | npt.NDArray[np.bool_]) -> RecordBatch:
-        """The records for which `chosen` is true, with what belongs to them, and with all
-        watermarks.
-        """
+        """Return the records where `chosen` is true, with their metadata and all watermarks."""
         if self._rows is None:
             import numpy as np
 
@@ -247,14 +252,15 @@ class RecordBatch:
         private: bool | None = None,
         counts: npt.NDArray[Any] | None = None,
     ) -> RecordBatch:
-        """Other records in the place of these, with what belonged to those.
+        """Return a batch with new records and the metadata of this batch.
 
         Args:
-            rows: one face of the new records, or
-            columns: the other.
-            type_info: theirs.
-            private: see there; None: as these.
-            counts: how many records came of each of these; None: one.
+            rows: The new records as rows, or None if `columns` is set.
+            columns: The new records as columns.
+            type_info: The type of the new records.
+            private: Whether the new records are unshared. None keeps this batch's value.
+            counts: The number of new records for each original record, or None for exactly one
+                each. If set, keys and key IDs are dropped.
         """
         timestamps, keys, watermarks, numbers = (
             self.timestamps,
@@ -274,10 +280,10 @@ class RecordBatch:
         return RecordBatch(rows, columns, timestamps, keys, type_info, watermarks, numbers, private)
 
     def own_records(self, on_columns: bool = False) -> RecordBatch:
-        """The same records, but such as nobody else has or can change.
+        """Return a private batch of the same records, copying them if they may be shared.
 
         Args:
-            on_columns: rows may never be asked for: they are not made for this.
+            on_columns: Whether to avoid creating rows, because they may never be needed.
         """
         if self.private:
             return self
@@ -290,7 +296,7 @@ class RecordBatch:
     def with_timestamps(
         self, timestamps: array[int] | None, watermarks: Watermarks = ()
     ) -> RecordBatch:
-        """The same records with other timestamps (and watermarks)."""
+        """Return a batch of the same records with the given timestamps and watermarks."""
         return RecordBatch(
             self._rows,
             self._columns,
@@ -303,7 +309,7 @@ class RecordBatch:
         )
 
     def with_watermarks(self, watermarks: Watermarks = ()) -> RecordBatch:
-        """The same records with these watermarks, or with none."""
+        """Return a batch of the same records with the given watermarks (none by default)."""
         return (
             self
             if watermarks == self.watermarks
@@ -311,7 +317,7 @@ class RecordBatch:
         )
 
     def with_keys(self, keys: list[Any] | None, numbers: KeyIds | None = None) -> RecordBatch:
-        """The same records with these keys and their numbers, or with none."""
+        """Return a batch of the same records with the given keys and key IDs, or without any."""
         if keys is self.keys and numbers is self.key_numbers:
             return self
         return RecordBatch(
@@ -326,17 +332,18 @@ class RecordBatch:
         )
 
     def __repr__(self) -> str:
-        faces = "rows" if self._rows is not None else "columns"
+        representations = "rows" if self._rows is not None else "columns"
         if self._rows is not None and self._columns is not None:
-            faces = "rows+columns"
-        return f"RecordBatch({self._length} records, {faces})"
+            representations = "rows+columns"
+        return f"RecordBatch({self._length} records, {representations})"
 
 
 def join(batches: Sequence[RecordBatch]) -> RecordBatch:
-    """The records of batches, one after the other, as one batch.
+    """Concatenate batches into one batch.
 
     Args:
-        batches: of one type and face; all have keys, or none.
+        batches: Batches with the same type and representation. Either all or none of them must have
+            keys.
     """
     first = batches[0]
     if len(batches) == 1:
@@ -370,13 +377,15 @@ def join(batches: Sequence[RecordBatch]) -> RecordBatch:
 
 
 def _joined_numbers(batches: Sequence[RecordBatch]) -> KeyIds | None:
-    """Their numbers, if all have some of the same index."""
-    given = [batch.key_numbers for batch in batches if batch.key_numbers is not None]
-    if len(given) < len(batches) or any(one.given_by is not given[0].given_by for one in given):
+    """Concatenate the key IDs, or return None unless all batches have IDs from one index."""
+    key_ids = [batch.key_numbers for batch in batches if batch.key_numbers is not None]
+    if len(key_ids) < len(batches) or any(
+        ids.given_by is not key_ids[0].given_by for ids in key_ids
+    ):
         return None
     import numpy as np
 
-    return KeyIds(given[0].given_by, np.concatenate([one.numbers for one in given]))
+    return KeyIds(key_ids[0].given_by, np.concatenate([ids.numbers for ids in key_ids]))
 
 
 def _joined_timestamps(batches: Sequence[RecordBatch]) -> array[int] | None:
@@ -418,7 +427,7 @@ def _columns_at(
 
 
 def _moved(watermarks: Watermarks, counts: Iterable[int]) -> Watermarks:
-    """Watermarks where every record became `counts` records."""
+    """Return the watermarks with offsets adjusted for record i becoming `counts[i]` records."""
     if not watermarks:
         return ()
     before = [0, *accumulate(counts)]

@@ -1,8 +1,8 @@
-"""Elements of a collection that are not quite what was declared, as PyFlink takes them.
+"""PyFlink-compatible coercion of collection elements to their declared type.
 
-Where text is declared anything becomes its text (1000 is "1000"), and where a map is, an object is
-a map of its attributes. This is for `from_collection` only, which reads values through Java; what a
-function returns must be what was declared.
+Any value declared as a string is converted to one (1000 becomes "1000"). An object declared as a
+map becomes a map of its attributes. This applies only to `from_collection`, whose values PyFlink
+reads through Java. The results of user functions must match their declared type.
 """
 
 from __future__ import annotations
@@ -23,7 +23,7 @@ from flowyarn.common.types import Row
 
 
 def coerced(value: Any, type_info: TypeInformation) -> Any:
-    """The value with texts and maps where the type has them; what else is wrong stays wrong."""
+    """Coerce the strings and maps in a value to `type_info`, leaving other mismatches as is."""
     if value is None:
         return None
     if type_info == Types.STRING():
@@ -33,7 +33,7 @@ def coerced(value: Any, type_info: TypeInformation) -> Any:
         if entries is None:
             return value
         keys, values = type_info._key_type_info, type_info._value_type_info
-        return {coerced(key, keys): coerced(one, values) for key, one in entries.items()}
+        return {coerced(key, keys): coerced(item, values) for key, item in entries.items()}
     if isinstance(type_info, ListTypeInfo | _ArrayTypeInfo) and isinstance(value, list):
         element = (
             type_info.elem_type if isinstance(type_info, ListTypeInfo) else type_info._element_type

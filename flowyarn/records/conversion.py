@@ -1,11 +1,12 @@
-"""Records checked against a declared type, and made values of it, batch by batch.
+"""Batchwise validation and conversion of records to a declared type.
 
-FLOAT keeps 32 bits of a number, tuples, lists, dicts and objects become the declared Row or tuple;
-None passes everywhere. What cannot be such a value, as a number for which the type has no room, is
-a TypeMismatchError that names it: no number becomes another one.
+FLOAT values are narrowed to 32 bits. Tuples, lists, dicts and objects are converted to the declared
+Row or tuple. None is valid for every type. A value that cannot be converted raises a
+TypeMismatchError that names the value. This includes out-of-range numbers, which never overflow
+silently.
 
-`converter` builds a tree of column functions once; each works on a whole list, nested fields as
-columns, and returns *the same list* when every value was right already.
+`converter` builds a tree of column functions once. Each function processes a whole list, treats
+nested fields as columns, and returns *the same list* if no value needed conversion.
 """
 
 from __future__ import annotations
@@ -54,7 +55,7 @@ _NONE = type(None)
 
 
 class _Mismatch(Exception):
-    """A value of the wrong type, or too large for it, at a position of the list being converted."""
+    """A mistyped or out-of-range value at an index of the list being converted."""
 
     def __init__(
         self, index: int, path: str, value: Any, expected: str, too_large: bool = False
@@ -66,7 +67,7 @@ class _Mismatch(Exception):
         self.too_large = too_large
 
     def within(self, index: int, step: str) -> _Mismatch:
-        """The same, seen from the value that holds it."""
+        """Return this mismatch with its index and path relative to the enclosing value."""
         path = f"{step}{self.path}"
         return _Mismatch(index, path, self.value, self.expected, self.too_large)
 
@@ -74,12 +75,13 @@ class _Mismatch(Exception):
 def converter(
     type_info: TypeInformation, report: Callable[[TypeMismatchError], None] | None = None
 ) -> Callable[..., list[Any]] | None:
-    """A function that converts a list of records to the type; None where nothing needs doing.
+    """Return a function that converts a list of records, or None if the type needs none.
 
-    The function returns the list it was given when all records were right. One that cannot be of
-    the type raises TypeMismatchError, which names the record, the field, the value and the expected
-    type. With `report` such records stay as they are, and it is told of the first one. Called with
-    `private=True`, for records that nobody else has, it names Rows without names in their place.
+    The function returns its input list if all records already match the type. For a record that
+    cannot be converted, it raises a TypeMismatchError that names the record, the field, the value
+    and the expected type. If `report` is set, such records are left unchanged instead, and `report`
+    receives the error for the first of them. Call the function with `private=True` if the records
+    are not shared. It then sets the field names of unnamed Rows in place.
     """
     column = _column(type_info)
     if column is None:
@@ -113,10 +115,10 @@ def _converted_or_not(column: Column, record: Any) -> Any:
 def _error(mismatch: _Mismatch, records: list[Any], declared: TypeInformation) -> TypeMismatchError:
     value = mismatch.value
     field = f" in {mismatch.path.lstrip('.')}" if mismatch.path else ""
-    what = f"{short(value)} ({type(value).__name__}){field} is not of type {mismatch.expected}"
+    message = f"{short(value)} ({type(value).__name__}){field} is not of type {mismatch.expected}"
     hint = "declare the type that the function returns, or return what was declared"
     if mismatch.too_large:
-        what = f"{short(value)}{field} does not fit into the type {mismatch.expected}"
+        message = f"{short(value)}{field} does not fit into the type {mismatch.expected}"
         hint = (
             "declare Types.DOUBLE()"
             if mismatch.expected == "Float"
@@ -124,7 +126,7 @@ def _error(mismatch: _Mismatch, records: list[Any], declared: TypeInformation) -
         )
     record = short(records[mismatch.index])
     return TypeMismatchError(
-        what,
+        message,
         detail=f"record {mismatch.index} of the batch: {record}\ndeclared type: {declared}",
         hint=hint,
     )
@@ -158,11 +160,11 @@ def _column(type_info: TypeInformation) -> Column | None:
         return _scalars("timestamp", {datetime.datetime}, None)
     if isinstance(type_info, TimeIntervalTypeInfo):
         return _scalars("interval", {datetime.timedelta}, None)
-    return None  # nothing is known about a type of the user's own
+    return None  # user-defined types cannot be checked
 
 
 def is_bytes(type_info: TypeInformation) -> bool:
-    """Whether the type's values are `bytes` in Python: PRIMITIVE_ARRAY(BYTE)."""
+    """Return whether the type is PRIMITIVE_ARRAY(BYTE), whose Python values are `bytes`."""
     return (
         isinstance(type_info, PrimitiveArrayTypeInfo)
         and getattr(type_info._element_type, "_basic_type", None) is BasicType.BYTE
@@ -170,13 +172,12 @@ def is_bytes(type_info: TypeInformation) -> bool:
 
 
 def check_readable(type_info: RowTypeInfo) -> None:
-    """See to it that what others have written can be read as records of a type.
+    """Check that records of this type can be read safely from untrusted files.
 
-    Whoever writes a pickle chooses what runs where it is read. So nothing that comes from files is
-    ever unpickled.
+    Unpickling can run arbitrary code, so data from files is never unpickled.
 
     Raises:
-        ConfigurationError: some of the values would be pickles.
+        ConfigurationError: If a column would contain pickled values.
     """
     pairs = zip(type_info.get_field_names(), type_info.get_field_types(), strict=True)
     for name, declared in pairs:
@@ -189,7 +190,7 @@ def check_readable(type_info: RowTypeInfo) -> None:
 
 
 def _holds_objects(type_info: TypeInformation) -> bool:
-    """Whether anything in such values is of no known type, and so would be pickled."""
+    """Return whether any part of the type is unknown and would therefore be pickled."""
     if isinstance(type_info, ExternalTypeInfo):
         return _holds_objects(type_info._type_info)
     if isinstance(type_info, RowTypeInfo | TupleTypeInfo):
@@ -209,10 +210,10 @@ def _holds_objects(type_info: TypeInformation) -> bool:
 
 
 def _scalars(name: str, right: set[type], convert: Callable[[Any], Any] | None) -> Column:
-    """A column of plain values: those of a `right` type pass, others go through `convert`.
+    """Return a column function that passes values of the `right` types and converts others.
 
-    `convert` raises TypeError or ValueError for what it does not take; None takes subclasses of
-    the right types only.
+    `convert` raises TypeError or ValueError for an unsupported value. If `convert` is None, only
+    the `right` types and their subclasses are accepted.
     """
     passing = frozenset(right | {_NONE})
     bases = tuple(right)
@@ -235,13 +236,13 @@ def _scalars(name: str, right: set[type], convert: Callable[[Any], Any] | None) 
 
 
 def all_are(kind: type, values: Values) -> bool:
-    """Whether all values are of exactly that type. (Counting types is the fastest way.)"""
+    """Return whether all values have exactly this type. Counting types is the fastest check."""
     kinds = list(map(type, values))
     return kinds.count(kind) == len(kinds)
 
 
 def _each(values: Values, convert: Callable[[Any], Any], name: str) -> list[Any]:
-    """Convert value by value: the slow way, which also finds the wrong one."""
+    """Convert values one at a time. This slow path also locates an invalid value."""
     converted: list[Any] = []
     for index, value in enumerate(values):
         try:
@@ -253,9 +254,9 @@ def _each(values: Values, convert: Callable[[Any], Any], name: str) -> list[Any]
 
 
 def all_fit(code: str, numbers: Values) -> bool:
-    """Whether values are numbers for which a type of C, given by its struct code, has room.
+    """Return whether all numbers fit into the C type with the `struct` format `code`.
 
-    Nothing finds out faster for many at once.
+    Packing is the fastest way to check many numbers at once.
     """
     # `struct` checks the range of floats only with an explicit byte order.
     order = "<" if code == "f" else ""
@@ -267,17 +268,17 @@ def all_fit(code: str, numbers: Values) -> bool:
 
 
 def wrapped(number: int, bits: int) -> int:
-    """What is left of a sum in an integer type of so many bits."""
+    """Wrap a number around to a signed integer of `bits` bits, as an overflow does."""
     half = 1 << (bits - 1)
     return ((number + half) & ((1 << bits) - 1)) - half
 
 
 def _integers(name: str, bits: int, code: str) -> Callable[[], Column]:
-    """A column of whole numbers of at most `bits`; `code` is the struct type's."""
+    """Return a column function factory for `bits`-bit integers with `struct` format `code`."""
     limit = 1 << (bits - 1)
 
     def one(value: Any) -> int:
-        number = operator.index(value)  # accepts int, bool and integers of numpy, but no float
+        number = operator.index(value)  # accepts int, bool and NumPy integers, but not float
         if not -limit <= number < limit:
             raise OverflowError
         return number
@@ -336,7 +337,7 @@ def _to_char(value: Any) -> str:
 
 def _to_decimal(value: Any) -> Decimal:
     if isinstance(value, float):
-        # `repr` gives the short form: 0.1, not the 55 digits of its binary value.
+        # `repr` returns the short form: 0.1, not the 55 digits of its binary value.
         return Decimal(repr(float(value)))
     return value if isinstance(value, Decimal) else Decimal(operator.index(value))
 
@@ -345,8 +346,8 @@ def _to_bytes(value: Any) -> bytes:
     if isinstance(value, bytearray | memoryview):
         return bytes(value)
     if isinstance(value, list | tuple | array):
-        # Java's bytes are signed, those of Python are not.
-        return bytes(one + 256 if -128 <= one < 0 else one for one in value)
+        # Java's bytes are signed, and Python's are unsigned.
+        return bytes(byte + 256 if -128 <= byte < 0 else byte for byte in value)
     raise TypeError
 
 
@@ -388,9 +389,9 @@ _BASIC: dict[BasicType, Callable[[], Column]] = {
 def _fields(
     columns: Sequence[Column | None], names: Sequence[str], fields: Sequence[Values]
 ) -> list[Values] | None:
-    """Convert fields, each all records' values of it.
+    """Convert fields that are passed as columns, with one value per record in each.
 
-    Returns the converted ones, or None where every one was right already.
+    Return the converted columns, or None if no column changed.
     """
     changed = False
     converted: list[Values] = []
@@ -407,7 +408,7 @@ def _fields(
 
 
 def _transposed(values: Sequence[Values], width: int) -> list[Values] | None:
-    """Rows of values as fields; None where some row has another number of values."""
+    """Transpose rows into columns, or return None if a row does not have `width` values."""
     try:
         fields: list[Values] = list(zip(*values, strict=True))
     except ValueError:
@@ -455,50 +456,54 @@ def _row_column(type_info: RowTypeInfo) -> Callable[..., Values]:
         return values
 
     def usual(rows: Values) -> tuple[Values, bool]:
-        """The values of tuples, and of Rows with the right names or none; whether all is right."""
+        """Return the values of the rows, and whether all are Rows with the declared names.
+
+        This fast path handles tuples, unnamed Rows and Rows with the declared names. It returns no
+        values for any other batch.
+        """
         if all_are(tuple, rows):
             return rows, False
         if not all_are(Row, rows):
             return (), False
-        given = [row._fields for row in rows]
-        right = given.count(names) == len(given)
-        if right or given.count(None) == len(given):
-            return [row._values for row in rows], right
+        row_names = [row._fields for row in rows]
+        has_declared_names = row_names.count(names) == len(row_names)
+        if has_declared_names or row_names.count(None) == len(row_names):
+            return [row._values for row in rows], has_declared_names
         return (), False
 
     def convert(rows: Values, private: bool = False) -> Values:
         if not rows:
             return rows
-        values, right = usual(rows)
+        values, has_declared_names = usual(rows)
         fields = _transposed(values, len(names)) if values else None
-        lack_names = fields is not None and not right and type(rows[0]) is Row
+        lack_names = fields is not None and not has_declared_names and type(rows[0]) is Row
         if fields is None:
             if None in rows:
                 return _around_nulls(convert, rows)
-            right = False
+            has_declared_names = False
             values = _each(rows, as_values, expected)
             fields = _transposed(values, len(names))
             assert fields is not None
         converted = _fields(columns, names, fields)
-        if converted is None and right:
+        if converted is None and has_declared_names:
             return rows
         if converted is None and lack_names and private:
             for row in rows:
-                # All rows share one list of names, as those that `row_maker` makes.
+                # All rows share one list of names, like the rows that `row_maker` creates.
                 row._fields = names
             return rows
-        made_rows = make(values if converted is None else zip(*converted, strict=True))
+        new_rows = make(values if converted is None else zip(*converted, strict=True))
         if any([isinstance(row, Row) and row._row_kind is not RowKind.INSERT for row in rows]):
-            for row, given in zip(made_rows, rows, strict=True):
-                if isinstance(given, Row) and given._row_kind is not RowKind.INSERT:
-                    row._row_kind = given._row_kind
-        return made_rows
+            for row, original in zip(new_rows, rows, strict=True):
+                if isinstance(original, Row) and original._row_kind is not RowKind.INSERT:
+                    row._row_kind = original._row_kind
+        return new_rows
 
     return convert
 
 
 def _values_by_names(value: Any, names: list[str], named: bool) -> Sequence[Any]:
-    """A record's values in the order of the declared names; TypeError where they do not fit."""
+    """Return a record's values in declared field order, or raise TypeError on a mismatch."""
     if isinstance(value, Row):
         fields = value._fields
         if fields is None or fields == names:
@@ -507,7 +512,7 @@ def _values_by_names(value: Any, names: list[str], named: bool) -> Sequence[Any]
             return value.get_fields_by_names(names)
         if named:
             raise TypeError
-        return value._values  # the declared type has no field names, so positions count
+        return value._values  # the declared type has no field names, so match by position
     if isinstance(value, tuple | list):
         return value
     if isinstance(value, dict):
@@ -521,14 +526,14 @@ def _values_by_names(value: Any, names: list[str], named: bool) -> Sequence[Any]
 
 
 def _around_nulls(convert: Column, values: Values) -> Values:
-    """Convert what is not None and leave None where it was."""
+    """Convert the values that are not None, and leave each None in its position."""
     positions = [index for index, value in enumerate(values) if value is not None]
-    given = [values[index] for index in positions]
+    non_null = [values[index] for index in positions]
     try:
-        converted = convert(given)
+        converted = convert(non_null)
     except _Mismatch as mismatch:
         raise mismatch.within(positions[mismatch.index], "") from None
-    if converted is given:
+    if converted is non_null:
         return values
     result = [None] * len(values)
     for index, value in zip(positions, converted, strict=True):
@@ -540,7 +545,7 @@ def _list_column(element: TypeInformation, expected: str) -> Column:
     elements = _column(element)
 
     def as_list(value: Any) -> list[Any]:
-        if hasattr(value, "tolist"):  # arrays of numpy, and `array.array`
+        if hasattr(value, "tolist"):  # NumPy arrays and `array.array`
             return list(value.tolist())
         if isinstance(value, list | tuple):
             return list(value)
@@ -558,12 +563,12 @@ def _list_column(element: TypeInformation, expected: str) -> Column:
         try:
             converted = elements(flat)
         except _Mismatch as mismatch:
-            holder = bisect_right(ends, mismatch.index)
-            inner = mismatch.index - (ends[holder - 1] if holder else 0)
-            raise mismatch.within(holder, f"[{inner}]") from None
+            list_index = bisect_right(ends, mismatch.index)
+            inner = mismatch.index - (ends[list_index - 1] if list_index else 0)
+            raise mismatch.within(list_index, f"[{inner}]") from None
         if converted is flat:
             return lists
-        return [converted[e - len(one) : e] for e, one in zip(ends, lists, strict=True)]
+        return [converted[e - len(items) : e] for e, items in zip(ends, lists, strict=True)]
 
     return convert
 
@@ -583,10 +588,10 @@ def _map_column(type_info: MapTypeInfo) -> Column:
             if None in maps:
                 return _around_nulls(convert, maps)
             maps = _each(maps, as_dict, expected)
-        given_keys = [list(one) for one in maps]
-        given_values = [list(one.values()) for one in maps]
-        new_keys, new_values = keys(given_keys), values(given_values)
-        if new_keys is given_keys and new_values is given_values:
+        old_keys = [list(mapping) for mapping in maps]
+        old_values = [list(mapping.values()) for mapping in maps]
+        new_keys, new_values = keys(old_keys), values(old_values)
+        if new_keys is old_keys and new_values is old_values:
             return maps
         pairs = zip(new_keys, new_values, strict=True)
         return [dict(zip(k, v, strict=True)) for k, v in pairs]

@@ -1,7 +1,7 @@
-"""Data types by their SQL names: what CSV, Parquet and other formats say about their columns.
+"""SQL data types, which describe the columns of CSV, Parquet and other formats.
 
-A data type is a name with parameters (`DECIMAL(10, 2)`); `to_type_info` gives the type information
-of the values that a record has for it.
+A data type is a name with parameters, such as `DECIMAL(10, 2)`. `to_type_info` returns the type
+information of the corresponding values in a record.
 """
 
 from __future__ import annotations
@@ -16,18 +16,18 @@ from flowyarn.common.typeinfo import TimeIntervalTypeInfo, TypeInformation, Type
 __all__ = ["DataType", "DataTypes", "RowField", "RowType"]
 
 
-#: The context of exact arithmetic: wide enough for a product of two numbers with 38 digits.
+#: The context for exact decimal arithmetic. It can hold the product of two 38-digit numbers.
 EXACT: Final = Context(prec=80, rounding=ROUND_HALF_UP)
 
 
 @dataclass(frozen=True)
 class DataType:
-    """A type by its SQL name.
+    """A SQL data type. Use `DataTypes` to create instances.
 
     Attributes:
-        name: as SQL calls it: "INT", "ARRAY".
-        parameters: precision and scale, or length; element, key and value types.
-        nullable: whether a value may be absent.
+        name: The SQL name of the type, such as "INT" or "ARRAY".
+        parameters: The precision and scale, the length, or the element, key and value types.
+        nullable: Whether values may be NULL.
     """
 
     name: str
@@ -35,15 +35,20 @@ class DataType:
     nullable: bool = True
 
     def not_null(self) -> DataType:
-        """The same, of which no value is absent."""
+        """Return a copy of this type that does not allow NULL."""
         return replace(self, nullable=False)
 
     def bridged_to(self, conversion_class: str) -> DataType:
-        """The same: there are no Java classes to choose from. Kept for programs that say so."""
+        """Return this type unchanged. The method exists for compatibility with PyFlink.
+
+        Args:
+            conversion_class: The name of a Java class. Ignored, because values are never converted
+                to Java objects.
+        """
         return self
 
     def to_type_info(self) -> TypeInformation:
-        """The type information of such values."""
+        """Return the type information for values of this type."""
         if self.name == "ARRAY":
             return Types.LIST(self.parameters[0].to_type_info())
         if self.name == "MAP":
@@ -85,13 +90,13 @@ _TYPE_INFOS: dict[str, Any] = {
     "INTERVAL_YEAR_MONTH": Types.INT,
 }
 
-#: The largest length of Flink's character and byte types.
+#: The maximum length of Flink's character string and binary string types.
 LENGTH_MAX = 2**31 - 1
 
 
 @dataclass(frozen=True)
 class Resolution:
-    """A unit in which an interval is told."""
+    """The unit of an interval type."""
 
     unit: str
     in_months: bool = False
@@ -110,7 +115,12 @@ class RowField:
 
 
 class RowType(DataType):
-    """A row of named fields."""
+    """A row type, which is a sequence of named fields.
+
+    Args:
+        fields: The fields, in order.
+        nullable: Whether the row itself may be NULL.
+    """
 
     def __init__(self, fields: Sequence[RowField] = (), nullable: bool = True) -> None:
         super().__init__("ROW", tuple(fields), nullable)
@@ -126,15 +136,15 @@ class RowType(DataType):
         return [field.name for field in self.fields]
 
     def field_names(self) -> list[str]:
-        """The names of the fields, in order."""
+        """Return the names of the fields, in order."""
         return self.names
 
     def field_types(self) -> list[DataType]:
-        """The types of the fields, in order."""
+        """Return the types of the fields, in order."""
         return [field.data_type for field in self.fields]
 
     def not_null(self) -> DataType:
-        """The same, of which no value is absent."""
+        """Return a copy of this row type that does not allow the row itself to be NULL."""
         return RowType(self.fields, False)
 
     def to_type_info(self) -> TypeInformation:
@@ -143,11 +153,17 @@ class RowType(DataType):
         )
 
     def add(self, field: RowField | str, data_type: DataType | None = None) -> RowType:
-        """Add a field to this row, as PyFlink does, which changes it.
+        """Append a field to this row type in place, as PyFlink does.
 
         Args:
-            field: or its name.
-            data_type: of a field that is given by its name.
+            field: The field, or its name.
+            data_type: The type of the field. Used only if `field` is a name.
+
+        Returns:
+            This row type.
+
+        Raises:
+            ValueError: If `field` is a name and `data_type` is None.
         """
         if isinstance(field, str):
             if data_type is None:
@@ -157,7 +173,7 @@ class RowType(DataType):
         return self
 
     def __getitem__(self, key: str | int | slice) -> Any:
-        """A field by its name or position; a slice is a row of some fields."""
+        """Return a field by name or position, or a row type of the fields in a slice."""
         if isinstance(key, str):
             return dict(zip(self.names, self.fields, strict=True))[key]
         return RowType(self.fields[key]) if isinstance(key, slice) else self.fields[key]
@@ -170,7 +186,7 @@ class RowType(DataType):
 
 
 class DataTypes:
-    """Where programs get data types from: `DataTypes.INT()`, `DataTypes.ROW([...])`."""
+    """Factory methods for SQL data types, such as `DataTypes.INT()` and `DataTypes.ROW([...])`."""
 
     @staticmethod
     def _atomic(name: str, nullable: bool, *parameters: int) -> DataType:
@@ -178,151 +194,271 @@ class DataTypes:
 
     @staticmethod
     def TINYINT(nullable: bool = True) -> DataType:
-        """An integer of 8 bits."""
+        """Return the type of 8-bit signed integers.
+
+        Args:
+            nullable: Whether values may be NULL.
+        """
         return DataTypes._atomic("TINYINT", nullable)
 
     @staticmethod
     def SMALLINT(nullable: bool = True) -> DataType:
-        """An integer of 16 bits."""
+        """Return the type of 16-bit signed integers.
+
+        Args:
+            nullable: Whether values may be NULL.
+        """
         return DataTypes._atomic("SMALLINT", nullable)
 
     @staticmethod
     def INT(nullable: bool = True) -> DataType:
-        """An integer of 32 bits."""
+        """Return the type of 32-bit signed integers.
+
+        Args:
+            nullable: Whether values may be NULL.
+        """
         return DataTypes._atomic("INT", nullable)
 
     @staticmethod
     def BIGINT(nullable: bool = True) -> DataType:
-        """An integer of 64 bits."""
+        """Return the type of 64-bit signed integers.
+
+        Args:
+            nullable: Whether values may be NULL.
+        """
         return DataTypes._atomic("BIGINT", nullable)
 
     @staticmethod
     def FLOAT(nullable: bool = True) -> DataType:
-        """A floating-point number of 32 bits."""
+        """Return the type of 32-bit floating-point numbers.
+
+        Args:
+            nullable: Whether values may be NULL.
+        """
         return DataTypes._atomic("FLOAT", nullable)
 
     @staticmethod
     def DOUBLE(nullable: bool = True) -> DataType:
-        """A floating-point number of 64 bits."""
+        """Return the type of 64-bit floating-point numbers.
+
+        Args:
+            nullable: Whether values may be NULL.
+        """
         return DataTypes._atomic("DOUBLE", nullable)
 
     @staticmethod
     def DECIMAL(precision: int, scale: int, nullable: bool = True) -> DataType:
-        """A decimal number of so many digits, `scale` of them behind the point."""
+        """Return a decimal type with a fixed precision and scale.
+
+        Args:
+            precision: The total number of digits.
+            scale: The number of digits after the decimal point.
+            nullable: Whether values may be NULL.
+        """
         return DataTypes._atomic("DECIMAL", nullable, precision, scale)
 
     @staticmethod
     def BOOLEAN(nullable: bool = True) -> DataType:
-        """A truth value."""
+        """Return the boolean type.
+
+        Args:
+            nullable: Whether values may be NULL.
+        """
         return DataTypes._atomic("BOOLEAN", nullable)
 
     @staticmethod
     def CHAR(length: int, nullable: bool = True) -> DataType:
-        """Text of a fixed length."""
+        """Return a fixed-length string type.
+
+        Args:
+            length: The length in characters.
+            nullable: Whether values may be NULL.
+        """
         return DataTypes._atomic("CHAR", nullable, length)
 
     @staticmethod
     def VARCHAR(length: int, nullable: bool = True) -> DataType:
-        """Text up to a length."""
+        """Return a variable-length string type.
+
+        Args:
+            length: The maximum length in characters.
+            nullable: Whether values may be NULL.
+        """
         return DataTypes._atomic("VARCHAR", nullable, length)
 
     @staticmethod
     def STRING(nullable: bool = True) -> DataType:
-        """Text."""
+        """Return the string type, which is `VARCHAR` with the maximum length.
+
+        Args:
+            nullable: Whether values may be NULL.
+        """
         return DataTypes._atomic("VARCHAR", nullable, LENGTH_MAX)
 
     @staticmethod
     def BINARY(length: int, nullable: bool = True) -> DataType:
-        """Bytes of a fixed length."""
+        """Return a fixed-length binary type.
+
+        Args:
+            length: The length in bytes.
+            nullable: Whether values may be NULL.
+        """
         return DataTypes._atomic("BINARY", nullable, length)
 
     @staticmethod
     def VARBINARY(length: int, nullable: bool = True) -> DataType:
-        """Bytes up to a length."""
+        """Return a variable-length binary type.
+
+        Args:
+            length: The maximum length in bytes.
+            nullable: Whether values may be NULL.
+        """
         return DataTypes._atomic("VARBINARY", nullable, length)
 
     @staticmethod
     def BYTES(nullable: bool = True) -> DataType:
-        """Bytes."""
+        """Return the binary type, which is `VARBINARY` with the maximum length.
+
+        Args:
+            nullable: Whether values may be NULL.
+        """
         return DataTypes._atomic("VARBINARY", nullable, LENGTH_MAX)
 
     @staticmethod
     def DATE(nullable: bool = True) -> DataType:
-        """A day."""
+        """Return the type of calendar dates.
+
+        Args:
+            nullable: Whether values may be NULL.
+        """
         return DataTypes._atomic("DATE", nullable)
 
     @staticmethod
     def TIME(precision: int = 0, nullable: bool = True) -> DataType:
-        """A time of day."""
+        """Return a type for the time of day.
+
+        Args:
+            precision: The number of digits of fractional seconds. Defaults to 0.
+            nullable: Whether values may be NULL.
+        """
         return DataTypes._atomic("TIME", nullable, precision)
 
     @staticmethod
     def TIMESTAMP(precision: int = 6, nullable: bool = True) -> DataType:
-        """Day and time without zone."""
+        """Return a type for a date and time without a time zone.
+
+        Args:
+            precision: The number of digits of fractional seconds. Defaults to 6.
+            nullable: Whether values may be NULL.
+        """
         return DataTypes._atomic("TIMESTAMP", nullable, precision)
 
     @staticmethod
     def TIMESTAMP_LTZ(precision: int = 6, nullable: bool = True) -> DataType:
-        """A point on the time line."""
+        """Return a timestamp type with local time zone, which represents an instant in time.
+
+        Args:
+            precision: The number of digits of fractional seconds. Defaults to 6.
+            nullable: Whether values may be NULL.
+        """
         return DataTypes._atomic("TIMESTAMP_LTZ", nullable, precision)
 
     TIMESTAMP_WITH_LOCAL_TIME_ZONE = TIMESTAMP_LTZ
 
     @staticmethod
     def NULL() -> DataType:
-        """The type of NULL where nothing says another."""
+        """Return the type of an untyped NULL."""
         return DataType("NULL")
 
     @staticmethod
     def ARRAY(element_type: DataType, nullable: bool = True) -> DataType:
-        """A list of one type."""
+        """Return an array type, whose values are Python lists.
+
+        Args:
+            element_type: The type of the elements.
+            nullable: Whether the array itself may be NULL.
+        """
         return DataType("ARRAY", (element_type,), nullable)
 
     @staticmethod
     def MAP(key_type: DataType, value_type: DataType, nullable: bool = True) -> DataType:
-        """A dict of one type of keys and one of values."""
+        """Return a map type, whose values are Python dicts.
+
+        Args:
+            key_type: The type of the keys.
+            value_type: The type of the values.
+            nullable: Whether the map itself may be NULL.
+        """
         return DataType("MAP", (key_type, value_type), nullable)
 
     @staticmethod
     def MULTISET(element_type: DataType, nullable: bool = True) -> DataType:
-        """Values of one type, each with how often it is there: a dict."""
+        """Return a multiset type, whose values are dicts that map each element to its count.
+
+        Args:
+            element_type: The type of the elements.
+            nullable: Whether the multiset itself may be NULL.
+        """
         return DataType("MULTISET", (element_type,), nullable)
 
     @staticmethod
     def SECOND(fractional_precision: int = 6) -> Resolution:
-        """Seconds, for `INTERVAL`."""
+        """Return the resolution of seconds, for use with `INTERVAL`.
+
+        Args:
+            fractional_precision: Ignored. Accepted for compatibility with PyFlink.
+        """
         return Resolution("SECOND")
 
     @staticmethod
     def MINUTE() -> Resolution:
-        """Minutes, for `INTERVAL`."""
+        """Return the resolution of minutes, for use with `INTERVAL`."""
         return Resolution("MINUTE")
 
     @staticmethod
     def HOUR() -> Resolution:
-        """Hours, for `INTERVAL`."""
+        """Return the resolution of hours, for use with `INTERVAL`."""
         return Resolution("HOUR")
 
     @staticmethod
     def DAY(precision: int = 2) -> Resolution:
-        """Days, for `INTERVAL`."""
+        """Return the resolution of days, for use with `INTERVAL`.
+
+        Args:
+            precision: Ignored. Accepted for compatibility with PyFlink.
+        """
         return Resolution("DAY")
 
     @staticmethod
     def MONTH() -> Resolution:
-        """Months, for `INTERVAL`."""
+        """Return the resolution of months, for use with `INTERVAL`."""
         return Resolution("MONTH", in_months=True)
 
     @staticmethod
     def YEAR(precision: int = 2) -> Resolution:
-        """Years, for `INTERVAL`."""
+        """Return the resolution of years, for use with `INTERVAL`.
+
+        Args:
+            precision: Ignored. Accepted for compatibility with PyFlink.
+        """
         return Resolution("YEAR", in_months=True)
 
     @staticmethod
     def INTERVAL(
         upper_resolution: Resolution, lower_resolution: Resolution | None = None
     ) -> DataType:
-        """A span of time: a timedelta, or a number of months."""
+        """Return a day-time or year-month interval type.
+
+        Values of a day-time interval are `timedelta` objects. Values of a year-month interval are
+        numbers of months.
+
+        Args:
+            upper_resolution: The largest unit, such as `DataTypes.DAY()`.
+            lower_resolution: The smallest unit. Defaults to `upper_resolution`.
+
+        Raises:
+            ValueError: If a year-month unit is combined with a day-time unit.
+        """
         last = lower_resolution or upper_resolution
         if last.in_months != upper_resolution.in_months:
             raise ValueError(f"no interval is in {upper_resolution.unit} and {last.unit}")
@@ -330,20 +466,40 @@ class DataTypes:
 
     @staticmethod
     def LIST_VIEW(element_type: DataType) -> DataType:
-        """A list in the accumulator of an aggregate function."""
+        """Return the type of a list view in the accumulator of an aggregate function.
+
+        Args:
+            element_type: The type of the elements.
+        """
         return DataType("ARRAY", (element_type,))
 
     @staticmethod
     def MAP_VIEW(key_type: DataType, value_type: DataType) -> DataType:
-        """A map in the accumulator of an aggregate function."""
+        """Return the type of a map view in the accumulator of an aggregate function.
+
+        Args:
+            key_type: The type of the keys.
+            value_type: The type of the values.
+        """
         return DataType("MAP", (key_type, value_type))
 
     @staticmethod
     def FIELD(name: str, data_type: DataType, description: str | None = None) -> RowField:
-        """A field of a row."""
+        """Return a field definition, for use with `ROW`.
+
+        Args:
+            name: The name of the field.
+            data_type: The type of the field.
+            description: An optional description of the field.
+        """
         return RowField(name, data_type, description)
 
     @staticmethod
     def ROW(row_fields: Sequence[RowField] = (), nullable: bool = True) -> RowType:
-        """A row of fields."""
+        """Return a row type with named fields.
+
+        Args:
+            row_fields: The fields in order, as created by `FIELD`.
+            nullable: Whether the row itself may be NULL.
+        """
         return RowType(row_fields, nullable)

@@ -1,7 +1,7 @@
-"""A call of a user's function that failed in a job: what is known of it, to read, mask and keep.
+"""Failed calls of user functions, in a form that can be inspected, masked and saved.
 
-`flow debug` gets the text of such a call from a cluster, or reads it from a file or a test. It is a
-Python literal (`flowyarn.records.literals`): to read it runs nothing.
+`flow debug` fetches a failed call from a cluster, or reads it from a file or a test. The call is
+stored as a Python literal (see `flowyarn.records.literals`), so parsing it runs no code.
 """
 
 from __future__ import annotations
@@ -67,30 +67,36 @@ class _Schema(msgspec.Struct, forbid_unknown_fields=True):
 
 
 class FailedCall:
-    """See the module's text.
+    """A recorded call of a user function that failed in a job.
+
+    The call contains the error, the arguments and the state. You can inspect it, mask confidential
+    fields, and replay it in a test with `run`.
 
     Args:
-        text: the literal, or what it stands for.
+        text: The call as the source text of a Python literal, or as the parsed dict.
 
     Raises:
-        InputError: it is none, or not of a failed call.
+        InputError: If `text` is not a valid literal or does not describe a failed call.
     """
 
     def __init__(self, text: str | dict[str, Any]) -> None:
         try:
-            said = read_literals(text) if isinstance(text, str) else text
-            msgspec.convert(said, _Schema)
-            check_literals(said)
+            data = read_literals(text) if isinstance(text, str) else text
+            msgspec.convert(data, _Schema)
+            check_literals(data)
         except (ValueError, msgspec.ValidationError, RecursionError) as error:
             raise InputError("this is no failed call", detail=str(error)) from error
-        self.said: dict[str, Any] = said
+        self.said: dict[str, Any] = data
 
     @classmethod
     def of_file(cls, path: Path) -> FailedCall:
-        """The call whose literal is in a file.
+        """Return the failed call that is stored in a file.
+
+        Args:
+            path: The file that contains the call as a Python literal.
 
         Raises:
-            InputError: it cannot be read, or is no failed call.
+            InputError: If the file cannot be read or does not contain a failed call.
         """
         try:
             return cls(path.read_text())
@@ -98,97 +104,117 @@ class FailedCall:
             raise InputError(f"{path} cannot be read", detail=str(error)) from error
 
     def summary(self) -> str:
-        """The call in a line."""
-        said = self.said
-        when = datetime.fromtimestamp(said.get("at_ms", 0) / 1000).strftime("%d.%m.%Y %H:%M:%S")
-        key = f", key {shown(said['key'])}" if "key" in said else ""
-        return f"{when}  {said['operator']}{key}: {said['error'].partition(chr(10))[0]}"
+        """Return a one-line summary with the time, the operator, the key and the error."""
+        data = self.said
+        failed_at = datetime.fromtimestamp(data.get("at_ms", 0) / 1000).strftime(
+            "%d.%m.%Y %H:%M:%S"
+        )
+        key = f", key {shown(data['key'])}" if "key" in data else ""
+        return f"{failed_at}  {data['operator']}{key}: {data['error'].partition(chr(10))[0]}"
 
     @property
     def text(self) -> str:
-        """The literal, over as many lines as it needs."""
+        """The call as a pretty-printed Python literal."""
         return pformat(self.said, width=_WIDTH, sort_dicts=False)
 
     def describe(self) -> Iterator[str]:
-        """The call for people, line by line."""
-        said = self.said
-        yield said["error"]
-        if said.get("line"):
-            yield "  line      {}, line {}".format(*said["line"])
-        yield f"  operator  {said['operator']}"
-        for name, value in [*zip(said["names"], said["arguments"], strict=False)]:
+        """Return an iterator over the lines of a human-readable description of the call."""
+        data = self.said
+        yield data["error"]
+        if data.get("line"):
+            yield "  line      {}, line {}".format(*data["line"])
+        yield f"  operator  {data['operator']}"
+        for name, value in [*zip(data["names"], data["arguments"], strict=False)]:
             if not (type(value) is dict and "$part" in value):
-                changed = " (as the function left it)" if name in said.get("changed", ()) else ""
+                changed = " (as the function left it)" if name in data.get("changed", ()) else ""
                 yield f"  {name:9} {shown(value)}{changed}"
-        if "key" in said:
-            yield f"  key       {shown(said['key'])}"
-        for name, _, _, value in said.get("state", ()):
+        if "key" in data:
+            yield f"  key       {shown(data['key'])}"
+        for name, _, _, value in data.get("state", ()):
             yield f"  state     {name} = {shown(value)}"
-        if said.get("state") and not said.get("state_is_before"):
+        if data.get("state") and not data.get("state_is_before"):
             yield "            (as the function left it; the next failure has it as it was before)"
-        for name, timers in said.get("timers", {}).items():
+        for name, timers in data.get("timers", {}).items():
             if timers:
                 yield f"  timers    {name.rpartition('/')[2]}: {[time for time, _ in timers]}"
 
     def masked(self, fields: tuple[str, ...]) -> FailedCall:
-        """Return the call with placeholders for these fields and arguments, wherever they occur.
+        """Return a copy of the call in which confidential values are replaced by placeholders.
+
+        The values are replaced wherever they occur in the call's data. The error message is
+        removed, because it may quote them.
+
+        Args:
+            fields: The names of the fields, attributes and arguments to mask.
 
         Raises:
             UsageError: If the call has no such field.
             OutputError: If a masked value would remain in the call.
         """
-        mask, said = self._apply(fields)
+        mask, data = self._apply(fields)
         if missing := set(fields) - mask.met:
             raise UsageError(f"the call has no field {', '.join(sorted(missing))}")
         for name in (*_DATA, "job", "operator", "error"):
-            _check_clean(mask, said.get(name), f"the call's {name}")
-        return FailedCall(said)
+            _check_clean(mask, data.get(name), f"the call's {name}")
+        return FailedCall(data)
 
     def check_masked(self, fields: tuple[str, ...], literals: Any) -> None:
-        """Raise `OutputError` if literals contain the value that one of these fields has here."""
+        """Check that other data does not contain the values of this call's masked fields.
+
+        Args:
+            fields: The names of the masked fields, attributes and arguments.
+            literals: The data to check, in the format of `flowyarn.records.literals`.
+
+        Raises:
+            OutputError: If `literals` contains the value that one of the fields has in this call.
+        """
         _check_clean(self._apply(fields)[0], literals, "the function's result or the arguments")
 
     def _apply(self, fields: tuple[str, ...]) -> tuple[Mask, dict[str, Any]]:
-        mask, said = Mask(fields), self.said
-        parts: dict[str, Any] = {name: said[name] for name in _DATA if name in said}
+        mask, data = Mask(fields), self.said
+        parts: dict[str, Any] = {name: data[name] for name in _DATA if name in data}
         # Arguments beyond the named ones belong to *args.
-        names = [*said["names"], *map(str, range(len(said["arguments"])))]
-        masked = mask.put_on({**parts, "arguments": [{"$Row": said["arguments"], "names": names}]})
+        names = [*data["names"], *map(str, range(len(data["arguments"])))]
+        masked = mask.put_on({**parts, "arguments": [{"$Row": data["arguments"], "names": names}]})
         masked["arguments"] = masked["arguments"][0]["$Row"]
         # A message can quote a value in any format, or only a part of it.
-        error = f"{said['error'].partition(':')[0]}: (message removed by --mask)"
-        return mask, {**said, **masked, "error": error}
+        error = f"{data['error'].partition(':')[0]}: (message removed by --mask)"
+        return mask, {**data, **masked, "error": error}
 
-    # ----------------------------------------------------------------------------- call it again
+    # -------------------------------------------------------------------------------------- replay
 
     def run(self, program: str | Path, *arguments: str, allow: Sequence[str] = ()) -> Any:
-        """Call the function as a program has it now, for tests.
+        """Replay the call against the current code of a program. Intended for tests.
+
+        The function runs in a subprocess, through `flow debug`.
 
         Args:
-            program: a file, or what else `flow run` takes.
-            arguments: the program's own.
+            program: The path of the program, or any other target that `flow run` accepts.
+            arguments: The program's command-line arguments.
             allow: The targets that are exempt from read-only mode, as with `--allow`.
 
         Returns:
-            What the function gives, as a list where it gives one by one. A Row, or an object of a
-            class of the program's, is the dict that stands for it in literals.
+            The function's result, or a list of the results if the function yields them. A Row or an
+            instance of one of the program's classes is returned as the dict that represents it in
+            literals.
 
         Raises:
-            AssertionError: it still fails, or the program cannot be run; with what was printed.
+            AssertionError: If the call still fails or the program cannot be run. The message
+                contains the output of the subprocess.
         """
         with tempfile.TemporaryDirectory(prefix="flowyarn-call-") as directory:
             case, result = Path(directory, "call"), Path(directory, "result")
             case.write_text(self.text)
             options = [f"--allow={target}" for target in allow]
             options += ["--case", str(case), "--result", str(result), str(program), *arguments]
-            done = subprocess.run(
+            process = subprocess.run(
                 [sys.executable, "-P", "-m", "flowyarn.cli.main", "debug", *options],
                 stdin=subprocess.DEVNULL,
                 capture_output=True,
                 text=True,
                 check=False,
             )
-            assert result.exists(), f"{done.stdout}{done.stderr}"
+            assert result.exists(), f"{process.stdout}{process.stderr}"
             return read_literals(result.read_text())
 
 

@@ -1,11 +1,12 @@
-"""Types inferred from the annotations of a user's function.
+"""Type inference from the annotations of user functions.
 
-`int` is LONG, `float` DOUBLE, `str` STRING, `tuple[str, int]` a TUPLE, `list[...]` a LIST,
-`dict[...]` a MAP, `X | None` is X (every type takes None). Whatever says less, or more than our
-types can (a namedtuple, a class of the user's, a union), infers nothing.
+`int` maps to LONG, `float` to DOUBLE, `str` to STRING, `tuple[str, int]` to TUPLE, `list[...]` to
+LIST and `dict[...]` to MAP. `X | None` maps to X, because every type accepts None. No type is
+inferred from an annotation that is incomplete or has no equivalent type, such as a namedtuple, a
+user class or a union.
 
-An inferred type makes columns possible; it does not check or narrow records, which only a declared
-one does: Python's ints have no width, and an annotation is no promise that they fit.
+An inferred type enables columnar processing. Unlike a declared type, it is not used to check or
+narrow records. Python ints have no fixed width, so an annotation does not guarantee that they fit.
 """
 
 from __future__ import annotations
@@ -22,7 +23,7 @@ from typing import Any
 from flowyarn.common.time import Instant
 from flowyarn.common.typeinfo import TypeInformation, Types
 
-#: Stands for the result of a function, where other values of `position` are parameters.
+#: The value of `position` that selects a function's return value instead of a parameter.
 RETURN = -1
 
 _PLAIN: dict[Any, Callable[[], TypeInformation]] = {
@@ -53,16 +54,17 @@ _ITERABLES = {
 def type_from_hints(
     function: Callable[..., Any], position: int = RETURN, *, element: bool = False
 ) -> TypeInformation | None:
-    """The type of a parameter (by position, `self` not counted) or of the result.
+    """Infer the type of a function's parameter or return value from its annotation.
 
     Args:
-        function: a function, a bound method, or an object that is called.
-        position: 0 for the first parameter ..., RETURN for the result.
-        element: the annotation is of an iterable whose elements are meant (a flat_map's result,
-            a process function's generator).
+        function: A function, a bound method or a callable object.
+        position: The zero-based index of the parameter, not counting `self`, or RETURN for the
+            return value.
+        element: Whether to infer the element type of an annotated iterable, such as the result of a
+            flat_map or process function.
 
     Returns:
-        None where nothing is annotated, or nothing follows from it.
+        The type, or None if there is no annotation or no type can be inferred from it.
     """
     hint = _hint(function, position)
     if hint is None:
@@ -73,7 +75,7 @@ def type_from_hints(
 
 
 def type_from_hint(hint: Any) -> TypeInformation | None:
-    """The type that an annotation says, or None."""
+    """Return the type that corresponds to an annotation, or None if there is no such type."""
     if isinstance(hint, TypeInformation):
         return hint
     if hint in _PLAIN:
@@ -83,15 +85,15 @@ def type_from_hint(hint: Any) -> TypeInformation | None:
         rest = [argument for argument in arguments if argument is not type(None)]
         return type_from_hint(rest[0]) if len(rest) == 1 else None
     inner = [type_from_hint(argument) for argument in arguments]
-    if not inner or any(one is None for one in inner):
+    if not inner or any(inner_type is None for inner_type in inner):
         return None
-    known = typing.cast("list[TypeInformation]", inner)
+    inner_types = typing.cast("list[TypeInformation]", inner)
     if origin is tuple:
-        return Types.TUPLE(known)
+        return Types.TUPLE(inner_types)
     if origin is list:
-        return Types.LIST(known[0])
+        return Types.LIST(inner_types[0])
     if origin is dict:
-        return Types.MAP(known[0], known[1])
+        return Types.MAP(inner_types[0], inner_types[1])
     return None
 
 

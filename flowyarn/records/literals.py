@@ -1,9 +1,10 @@
-"""Values as Python literals: text that people read, and that runs nothing when it is read.
+"""Encoding of values as Python literals, which are readable and run no code when parsed.
 
-Numbers, texts, lists, tuples and dicts stand as they are. Any other value is a dict whose first key
-begins with "$" and says what it is: `{"$Decimal": "0.10"}`. An object of a class has its class by
-name and its attributes; it is made again without a call of the class. What has neither, such as an
-open file, is kept as its text only, and comes back as a `OpaqueValue`.
+Numbers, strings, lists, tuples and dicts represent themselves. Any other value is encoded as a dict
+whose first key is a tag that starts with "$" and names the type, such as `{"$Decimal": "0.10"}`. An
+object is encoded as its class name and attributes, and is restored without calling its constructor.
+A value that cannot be encoded this way, such as an open file, is reduced to its `repr` and restored
+as an `OpaqueValue`.
 """
 
 from __future__ import annotations
@@ -22,15 +23,15 @@ from typing import Any, Final
 from flowyarn.common.types import Row, RowKind
 from flowyarn.system.text import short
 
-#: Deeper values, and values that contain themselves, are cut off at this depth.
+#: The depth at which deeply nested and self-referential values are truncated.
 DEPTH_MAX: Final = 40
 NO_PARTS: Final[Mapping[str, Any]] = {}
-#: The default number of values that are looked at.
+#: The default limit on the number of values to traverse.
 VALUES_MAX: Final = 100_000
 
 _AS_THEY_ARE: Final = frozenset({type(None), bool, int, str, bytes})
 
-#: Type -> how its values become a text or number, and are restored from it.
+#: Type -> the functions that encode its values as literals and decode them.
 _BY_TEXT: Final[dict[type[Any], tuple[Callable[[Any], Any], Callable[[Any], Any]]]] = {
     datetime.datetime: (datetime.datetime.isoformat, datetime.datetime.fromisoformat),
     datetime.date: (datetime.date.isoformat, datetime.date.fromisoformat),
@@ -45,20 +46,20 @@ _BY_TEXT: Final[dict[type[Any], tuple[Callable[[Any], Any], Callable[[Any], Any]
     complex: (repr, complex),
     bytearray: (bytes, bytearray),
 }
-_TYPES_BY_NAME: Final = {made.__name__: made for made in _BY_TEXT}
+_TYPES_BY_NAME: Final = {cls.__name__: cls for cls in _BY_TEXT}
 
 #: Names of types that are restored from their elements, in order.
-_OF_ELEMENTS: Final = {made.__name__: made for made in (set, frozenset, deque)}
+_OF_ELEMENTS: Final = {cls.__name__: cls for cls in (set, frozenset, deque)}
 
 #: Names of the default factories of a defaultdict that can be restored.
-_DEFAULTS: Final = {made.__name__: made for made in (int, float, str, list, dict, set)}
+_DEFAULTS: Final = {cls.__name__: cls for cls in (int, float, str, list, dict, set)}
 
-#: Builtin types with content of their own, which user classes may be derived from.
+#: Built-in base classes that store content in addition to an object's attributes.
 _BASES: Final = (dict, list, tuple, set, frozenset, str, bytes, int, float)
 
 
 class OpaqueValue:
-    """Stands for a value of which only a text was kept."""
+    """A placeholder for a value of which only the string representation was recorded."""
 
     def __init__(self, text: str) -> None:
         self.text = text
@@ -68,23 +69,24 @@ class OpaqueValue:
 
 
 def plain(value: Any, values_max: int = VALUES_MAX, parts: Mapping[str, Any] = NO_PARTS) -> Any:
-    """A value as literals, see the module's text. Runs no code of the user's but `repr`.
+    """Encode a value as literals. The only user code that this calls is `repr`.
 
     Args:
-        value: anything.
-        values_max: of more values, one within the other, the last ones are kept as text only.
-        parts: objects that are there again when the value is restored, by name: of them only what
-            they say of themselves in public attributes is kept.
+        value: The value to encode.
+        values_max: The maximum number of nested values to traverse, not counting primitives.
+            Further values are reduced to their string representation.
+        parts: Objects that will also exist when the value is restored, by name. Only their public
+            attributes are recorded.
     """
     return _Writer(values_max, {id(part): name for name, part in parts.items()}).plain(value, 0)
 
 
 class _Writer:
-    """Makes literals of one value.
+    """An encoder that converts one value to literals.
 
     Args:
-        left: how many values may still be looked at.
-        parts: the names of objects that are there again, by id.
+        left: The number of values that may still be traversed.
+        parts: The names of the objects that will also exist at restore time, by object ID.
     """
 
     def __init__(self, left: int, parts: Mapping[int, str]) -> None:
@@ -92,7 +94,7 @@ class _Writer:
         self._parts = parts
 
     def plain(self, value: Any, depth: int) -> Any:
-        """The literals of a value that is `depth` others deep."""
+        """Encode a value at nesting level `depth`."""
         kind = type(value)
         if kind in _AS_THEY_ARE or (kind is float and math.isfinite(value)):
             return value
@@ -124,24 +126,28 @@ class _Writer:
         return [self.plain(value, depth + 1) for value in values]
 
     def _part(self, value: Any, depth: int) -> dict[str, Any]:
-        said = {name: held for name, held in vars(value).items() if name[0] != "_"}
-        kept = zip(said, self._all(said.values(), depth), strict=True)
-        attributes = {name: tree for name, tree in kept if not is_text(tree)}
+        public = {name: attribute for name, attribute in vars(value).items() if name[0] != "_"}
+        encoded = zip(public, self._all(public.values(), depth), strict=True)
+        attributes = {name: tree for name, tree in encoded if not is_text(tree)}
         return {"$part": self._parts[id(value)], "attributes": attributes}
 
     def _row(self, row: Row, depth: int) -> dict[str, Any]:
-        made: dict[str, Any] = {"$Row": self._all(row, depth)}
+        tree: dict[str, Any] = {"$Row": self._all(row, depth)}
         if row._fields is not None:
-            made["names"] = list(row._fields)
+            tree["names"] = list(row._fields)
         if row.get_row_kind() is not RowKind.INSERT:
-            made["kind"] = row.get_row_kind().name
-        return made
+            tree["kind"] = row.get_row_kind().name
+        return tree
 
     def _object(self, value: Any, depth: int) -> dict[str, Any]:
-        """An object of a class that a module has: its attributes, and what its base holds."""
+        """Encode an object as its class name, its attributes and its built-in base's content."""
         kind = type(value)
         # A generic class stores `__orig_class__` in its instances.
-        attributes = {name: held for name, held in _attributes_of(value) if not name.endswith("__")}
+        attributes = {
+            name: attribute_value
+            for name, attribute_value in _attributes_of(value)
+            if not name.endswith("__")
+        }
         base = next((base for base in _BASES if isinstance(value, base)), None)
         is_data = attributes or base is not None or hasattr(value, "__dict__")
         if (
@@ -151,32 +157,32 @@ class _Writer:
             or not is_data
         ):
             return {"$text": short(value)}
-        held = self._all(attributes.values(), depth)
-        made = {
+        attribute_value = self._all(attributes.values(), depth)
+        tree = {
             "$object": _class_name(kind),
-            "attributes": dict(zip(attributes, held, strict=True)),
+            "attributes": dict(zip(attributes, attribute_value, strict=True)),
         }
         if base is not None:
-            made["holds"] = self.plain(_held(value, base), depth + 1)
+            tree["holds"] = self.plain(_held(value, base), depth + 1)
         if isinstance(value, defaultdict) and value.default_factory in _DEFAULTS.values():
-            made["default"] = value.default_factory.__name__  # type: ignore[union-attr]
-        return made
+            tree["default"] = value.default_factory.__name__  # type: ignore[union-attr]
+        return tree
 
 
 def is_text(tree: Any) -> bool:
-    """Whether only a text was kept of a value."""
+    """Return whether the encoded value was reduced to its string representation."""
     return type(tree) is dict and "$text" in tree
 
 
 def has_text(tree: Any) -> bool:
-    """Return whether any value within literals was reduced to its text."""
+    """Return whether any nested value was reduced to its string representation."""
     if type(tree) is dict:
         return is_text(tree) or any(map(has_text, tree.values()))
     return type(tree) in (list, tuple) and any(map(has_text, tree))
 
 
 def _plain_columns(value: Any) -> dict[str, Any]:
-    """Values of numpy, pandas and pyarrow: in Arrow's format, where they have columns."""
+    """Encode a NumPy, pandas or PyArrow value, using the Arrow format for tabular data."""
     name = f"{type(value).__module__.partition('.')[0]}.{type(value).__name__}"
     if name.startswith("numpy.") and hasattr(value, "dtype") and not value.dtype.hasobject:
         return {"$numpy": value.tolist(), "dtype": value.dtype.str}
@@ -197,7 +203,7 @@ def _plain_columns(value: Any) -> dict[str, Any]:
 
 
 def _held(value: Any, base: type[Any]) -> Any:
-    """What an object holds as one of its builtin base class."""
+    """Return an object's content as an instance of its built-in base class."""
     if base is dict:
         return dict(dict.items(value))
     if base in (str, bytes, int, float):
@@ -206,7 +212,7 @@ def _held(value: Any, base: type[Any]) -> Any:
 
 
 def _attributes_of(value: Any) -> Iterator[tuple[str, Any]]:
-    """The attributes of an object: in its `__dict__`, and in the slots of its classes."""
+    """Yield the names and values of an object's attributes, from its slots and `__dict__`."""
     for ancestor in type(value).__mro__:
         slots = ancestor.__dict__.get("__slots__", ())
         for name in (slots,) if isinstance(slots, str) else slots:
@@ -219,7 +225,7 @@ def _class_name(kind: type[Any]) -> str:
     return f"{kind.__module__}:{kind.__qualname__}"
 
 
-# -------------------------------------------------------------------------------------- and back
+# ---------------------------------------------------------------------------------------- decoding
 
 
 #: Tag -> the types of the keys of a tagged literal. Only the tag and `_REQUIRED_KEYS` must occur.
@@ -282,7 +288,7 @@ def set_attribute(target: Any, name: str, value: Any) -> None:
 
 
 def no_class(module: str, name: str) -> Any:
-    """Finds no class: for who only reads."""
+    """Reject every class lookup. This is the `find_class` for callers that only inspect data."""
     raise LookupError(f"{module}.{name} is not to be looked for")
 
 
@@ -291,18 +297,22 @@ def restored(
     find_class: Callable[[str, str], Any] = no_class,
     parts: Mapping[str, Any] = NO_PARTS,
 ) -> Any:
-    """The value that `plain` has made these literals of.
+    """Decode a value from the literals that `plain` produced.
 
     Args:
-        tree: the literals.
-        find_class: gives a class by its module and qualified name. What it raises, this does.
-        parts: see `plain`; they are told what was kept of them.
+        tree: The literals.
+        find_class: A function that returns the class for a module and a qualified name. Its
+            exceptions propagate to the caller.
+        parts: Existing objects by name, as in `plain`. Their recorded attributes are set on them.
     """
     return _Reader(find_class, parts).restored(tree)
 
 
 def shown(tree: Any) -> str:
-    """Literals for people: the value, where that needs no class of the program's; cut if long."""
+    """Format literals for display, truncating long output.
+
+    The value is decoded first, unless that requires a class of the user's program.
+    """
     try:
         return short(restored(tree))
     except (LookupError, ValueError, TypeError, ArithmeticError):
@@ -310,7 +320,7 @@ def shown(tree: Any) -> str:
 
 
 class _Reader:
-    """Makes values of literals."""
+    """A decoder that converts literals to values."""
 
     def __init__(self, find_class: Callable[[str, str], Any], parts: Mapping[str, Any]) -> None:
         self._find_class = find_class
@@ -327,7 +337,7 @@ class _Reader:
         return kind
 
     def restored(self, tree: Any) -> Any:
-        """The value of some literals."""
+        """Decode a value from literals."""
         if type(tree) is list or type(tree) is tuple:
             return type(tree)(map(self.restored, tree))
         if type(tree) is not dict:
@@ -370,32 +380,32 @@ class _Reader:
         return row
 
     def _object(self, kind: Any, tree: dict[str, Any]) -> Any:
-        # Instances of msgspec's structs can only be made by their constructor.
+        # Instances of msgspec structs can only be created by their constructor.
         if hasattr(kind, "__struct_fields__"):
             return kind(**self.restored(tree["attributes"]))
         if "holds" not in tree:
             return self._told(kind.__new__(kind), tree)
-        held = self.restored(tree["holds"])
-        if not isinstance(held, dict | list | set):
-            return self._told(type(held).__new__(kind, held), tree)
-        made = kind.__new__(kind)
-        (made.extend if isinstance(made, list) else made.update)(held)
+        content = self.restored(tree["holds"])
+        if not isinstance(content, dict | list | set):
+            return self._told(type(content).__new__(kind, content), tree)
+        instance = kind.__new__(kind)
+        (instance.extend if isinstance(instance, list) else instance.update)(content)
         if "default" in tree:
-            made.default_factory = _DEFAULTS[tree["default"]]
-        return self._told(made, tree)
+            instance.default_factory = _DEFAULTS[tree["default"]]
+        return self._told(instance, tree)
 
     def _told(self, value: Any, tree: dict[str, Any]) -> Any:
-        """An object with the attributes that were kept."""
-        for name, held in tree["attributes"].items():
-            set_attribute(value, name, self.restored(held))
+        """Set the recorded attributes on an object, and return the object."""
+        for name, literal in tree["attributes"].items():
+            set_attribute(value, name, self.restored(literal))
         return value
 
 
 def _restored_numpy(content: Any, dtype: str) -> Any:
     import numpy as np
 
-    made = np.array(content, dtype=dtype)
-    return made if made.ndim else made[()]
+    array = np.array(content, dtype=dtype)
+    return array if array.ndim else array[()]
 
 
 def _restored_arrow(content: str, name: str) -> Any:
@@ -412,10 +422,10 @@ def _restored_arrow(content: str, name: str) -> Any:
 
 
 def read_literals(text: str) -> Any:
-    """The literals of a text.
+    """Parse a string as a Python literal.
 
     Raises:
-        ValueError: there is something else in it.
+        ValueError: If the string is not a valid literal.
     """
     try:
         return ast.literal_eval(text)

@@ -41,17 +41,17 @@ class Mask:
         self.met: set[str] = set()
 
     def put_on(self, parts: Mapping[str, Any]) -> dict[str, Any]:
-        """Return named literals with placeholders. The names are not fields."""
+        """Return `parts` with masked values replaced. Its keys are not treated as field names."""
         masked = {name: self._mask_fields(tree) for name, tree in parts.items()}
         self._compile()
         return {name: self._replace(tree, is_key=name == "key") for name, tree in masked.items()}
 
     def put_on_text(self, text: str) -> str:
-        """Return a string without the values that `put_on` has masked."""
+        """Replace the values that `put_on` has masked wherever they occur in a string."""
         return self._pattern.sub(lambda match: self._spellings.get(match[0].lower(), "*"), text)
 
     def occurs_in(self, tree: Any) -> bool:
-        """Return whether literals still contain a masked value, in any form that is known."""
+        """Return whether literals still contain a masked value in any known spelling."""
         for value in _scalars(tree, self._fields):
             text = value.decode("latin-1") if isinstance(value, bytes) else str(value)
             if value is _MASKED_COLUMN or self.put_on_text(text).lower() != text.lower():
@@ -67,8 +67,8 @@ class Mask:
 
         # Placeholders replace themselves, so a value that is part of one does not count.
         self._spellings |= {text.lower(): text for text in self._strings.values()}
-        texts = sorted(self._spellings, key=len, reverse=True)
-        patterns = [pattern(text) for text in texts if len(text) >= _WORD_LENGTH_MIN]
+        spellings = sorted(self._spellings, key=len, reverse=True)
+        patterns = [pattern(text) for text in spellings if len(text) >= _WORD_LENGTH_MIN]
         self._pattern = re.compile("|".join(patterns) or "(?!)", re.IGNORECASE)
 
     def _mask_fields(self, tree: Any) -> Any:
@@ -132,7 +132,7 @@ class Mask:
                 self._replace(key, is_key=False): self._replace(value, is_key=is_key)
                 for key, value in tree.items()
             }
-        # The content of other tags, such as a date, has a format. `occurs_in` checks it.
+        # Other tags, such as dates, have a fixed content format. `occurs_in` checks their content.
         replaceable = (*_CONTAINERS, "attributes", "holds")
         return {
             key: self._replace(value, is_key=is_key) if key in replaceable else value
@@ -147,7 +147,7 @@ class _Placeholder:
         self.value = value
 
 
-#: Stands for a masked field that is a column of a data frame, where it cannot be replaced.
+#: A sentinel for a masked field that is a data frame column, which cannot be replaced.
 _MASKED_COLUMN: Final = object()
 
 
@@ -168,7 +168,7 @@ def _scalars(tree: Any, fields: frozenset[str], *, with_field_names: bool = True
     if type(tree) is dict:
         is_tagged = _is_tagged(tree)
         for key, value in tree.items():
-            # The keys of a mapping are data. Only plain words are taken for field names.
+            # The keys of a mapping are data. Only plain words are treated as field names.
             if not is_tagged and (with_field_names or not str(key).replace("_", "").isalpha()):
                 yield key
             if not (is_tagged and key in _TYPE_KEYS):

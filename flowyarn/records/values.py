@@ -1,9 +1,10 @@
-"""Which values never change, and copies of those that may.
+"""Immutability checks and defensive copies of values.
 
-Whatever is kept, queued or given to several consumers can be shared as long as nobody changes it.
-Most records cannot be changed (numbers, texts, tuples of them). A test for a whole list looks at
-the *types* of its values, as a set, so it costs a few nanoseconds a value. Everything else is
-copied, as deeply as it can change: `own` is the one place where that happens.
+A value that is stored, queued or sent to several consumers can be shared as long as it is not
+mutated. Most records are immutable (numbers, strings and tuples of them). The check for a whole
+list only compares the set of its values' *types*, so it costs a few nanoseconds per value. All
+other values are copied as deeply as they are mutable. `own` is the only place that creates these
+copies.
 """
 
 from __future__ import annotations
@@ -50,50 +51,51 @@ IMMUTABLE_TYPES: Final[set[type]] = {
     RowKind,
 }
 
-#: Types whose instances consist of items only, and change only if these do. Named tuples are added
-#: when they are first seen.
+#: Types whose instances consist only of items, and are immutable if the items are. Named tuples are
+#: added when they are first seen.
 TUPLE_TYPES: Final[set[type]] = {tuple}
 
-#: Frozen dataclasses, whose instances change only if their attributes do. They are added when they
-#: are first seen.
+#: Frozen dataclasses, whose instances are immutable if their attributes are. They are added when
+#: they are first seen.
 FROZEN_TYPES: Final[set[type]] = set()
 
-#: Numpy's classes whose instances never change. From numpy 2 on `bool_` is another name of `bool`.
+#: The names of NumPy's immutable classes. Since NumPy 2, `bool_` is an alias of `bool`.
 _NUMPY_SCALARS: Final = {"number", "bool", "bool_", "datetime64"}
 
-#: Tuples that are nested deeper than this count as mutable: to check them would cost more than a
-#: copy.
+#: Tuples nested deeper than this are treated as mutable, because checking them would cost more than
+#: copying them.
 _DEPTH_MAX: Final = 4
 
-#: Up to this many entries a loop over a dict is faster than making sets of types.
+#: The maximum dict size at which a loop is faster than building sets of types.
 _FEW: Final = 10
 
 C = TypeVar("C", bound=type)
 
 
 def immutable(kind: C) -> C:
-    """Decorates a class whose instances are never changed, nor copied with what they hold."""
+    """Register a class as immutable, so that its instances are shared instead of copied."""
     IMMUTABLE_TYPES.add(kind)
     return kind
 
 
 def _all_immutable(values: Collection[Any], depth: int = _DEPTH_MAX) -> bool:
-    """Whether every value is known never to change: plain values, and what holds only such."""
+    """Return whether all values, including their nested values, are known to be immutable."""
     if IMMUTABLE_TYPES.issuperset(map(type, values)):
         return True
     kinds = set(map(type, values)) - IMMUTABLE_TYPES
     if depth == 0 or not all(map(_may_be_immutable, kinds)):
         return False
-    holders = [value for value in values if type(value) not in IMMUTABLE_TYPES]
+    containers = [value for value in values if type(value) not in IMMUTABLE_TYPES]
     if not FROZEN_TYPES.isdisjoint(kinds):
-        holders = [
-            vars(holder).values() if type(holder) in FROZEN_TYPES else holder for holder in holders
+        containers = [
+            vars(container).values() if type(container) in FROZEN_TYPES else container
+            for container in containers
         ]
-    return all_immutable(list(itertools.chain.from_iterable(holders)), depth - 1)
+    return all_immutable(list(itertools.chain.from_iterable(containers)), depth - 1)
 
 
 def _is_immutable(value: Any, depth: int = _DEPTH_MAX) -> bool:
-    """Whether this one value is known never to change."""
+    """Return whether a value is known to be immutable."""
     value_class = type(value)
     if value_class in IMMUTABLE_TYPES:
         return True
@@ -109,14 +111,14 @@ def _is_immutable(value: Any, depth: int = _DEPTH_MAX) -> bool:
 
 @functools.lru_cache(1024)
 def _may_be_immutable(kind: type) -> bool:
-    """Whether instances hold items and nothing else, or are found to be of an immutable type."""
+    """Return whether instances can be immutable, and register the type in the matching set."""
     if issubclass(kind, tuple) and not kind.__dictoffset__:
         TUPLE_TYPES.add(kind)
     if kind in TUPLE_TYPES or kind is frozenset:
         return True
     # Classes are compared by name: while another thread imports numpy, its module in `sys.modules`
     # is incomplete.
-    names = {one.__name__ for one in kind.__mro__ if one.__module__ == "numpy"}
+    names = {base.__name__ for base in kind.__mro__ if base.__module__ == "numpy"}
     if issubclass(kind, Enum | type) or not names.isdisjoint(_NUMPY_SCALARS):
         IMMUTABLE_TYPES.add(kind)
     parameters = vars(kind).get("__dataclass_params__")
@@ -126,9 +128,9 @@ def _may_be_immutable(kind: type) -> bool:
 
 
 def _own(value: Any) -> Any:
-    """The value as it is now: itself if it can never change, else a copy that nobody else has.
+    """Return the value itself if it is immutable, and a private copy otherwise.
 
-    What cannot be copied (a lock, a connection) can only be shared.
+    A value that cannot be copied, such as a lock or a connection, is returned as is.
     """
     value_class: type = type(value)
     if value_class in TUPLE_TYPES:
@@ -148,28 +150,28 @@ def _own(value: Any) -> Any:
 
 
 def as_it_is(value: Any) -> Any:
-    """What stands in place of `own` where nothing has to be copied."""
+    """Return the value unchanged. Used instead of `own` where no copy is needed."""
     return value
 
 
 def _own_all(values: list[Any]) -> list[Any]:
-    """Values as they are now, each by itself; the same list if none can ever change."""
+    """Apply `own` to each value, or return the same list if all values are immutable."""
     return values if all_immutable(values) else list(map(own, values))
 
 
 def _deep_copy(value: Any) -> Any:
-    """Pickling is several times faster than `deepcopy`, where it works."""
+    """Copy a value by pickling if possible, which is several times faster than `deepcopy`."""
     try:
         return pickle.loads(pickle.dumps(value, 5))
-    except Exception:  # `__reduce__` and similar methods of the user's may raise anything
+    except Exception:  # user-defined methods such as `__reduce__` may raise anything
         try:
             return copy.deepcopy(value)
-        except Exception:  # `__reduce__` and similar methods of the user's may raise anything
+        except Exception:  # user-defined methods such as `__reduce__` may raise anything
             return value
 
 
 def _own_tuple(value: tuple[Any, ...]) -> tuple[Any, ...]:
-    """A tuple often holds one value that can change, as `(tag, record)` does."""
+    """Copy a tuple, with a fast path for a single mutable item, as in `(tag, record)`."""
     mutable_at = -1
     for index, part in enumerate(value):
         part_class = type(part)
@@ -219,7 +221,7 @@ def _own_row(value: Row) -> Any:
 
 
 def _holds_attributes(kind: type) -> bool:
-    """Whether instances are no more than their `__dict__`, and pickled as that, as dataclasses."""
+    """Return whether instances consist only of their `__dict__` and use default pickling."""
     return (
         kind.__dictoffset__ != 0
         and kind.__basicsize__ <= _Plain.__basicsize__
@@ -230,25 +232,25 @@ def _holds_attributes(kind: type) -> bool:
 
 
 class _Plain:
-    """What a class without slots is."""
+    """A class without slots, used as a reference for the instance size."""
 
 
-#: Methods that create, pickle and restore an object. Only a class that has those of `object` can be
-#: copied by its `__dict__`.
+#: Methods that create and pickle an object. Instances can be copied through their `__dict__` only
+#: if the class inherits all of these methods from `object`.
 _MADE_BY: Final = ("__new__", "__reduce_ex__", "__reduce__", "__getstate__")
 
 
 def _own_object(value: Any) -> Any:
-    held = value.__dict__
-    for item in held.values():
+    attributes = value.__dict__
+    for item in attributes.values():
         if type(item) not in IMMUTABLE_TYPES and not is_immutable(item):
             return _deep_copy(value)
     copied = object.__new__(type(value))
-    copied.__dict__.update(held)
+    copied.__dict__.update(attributes)
     return copied
 
 
-#: Type -> the function that copies its values. Flat ones are copied without pickling.
+#: Type -> the function that copies its values. Flat values are copied without pickling.
 _COPIERS: Final[dict[type, Callable[[Any], Any]]] = {
     list: _own_list,
     dict: _own_dict,
@@ -258,7 +260,7 @@ _COPIERS: Final[dict[type, Callable[[Any], Any]]] = {
 
 
 def _classified(kind: type) -> int:
-    """What `kernel.pyx` is to know of a class: one of the numbers there."""
+    """Return the category of a class, as one of the numeric constants in `kernel.pyx`."""
     if kind in _COPIERS and _COPIERS[kind] is not _own_object:
         return 0
     if kind in IMMUTABLE_TYPES or _may_be_immutable(kind):

@@ -1,8 +1,8 @@
-"""The state of jobs as tables: read out of savepoints, and written into them.
+"""Read and write the state in savepoints as tables.
 
     from flowyarn.state import SavepointReader, SavepointWriter
 
-It is what Flink's State Processor API is for. See docs/guides/savepoints.md.
+This package is the equivalent of Flink's State Processor API. See docs/guides/savepoints.md.
 """
 
 from flowyarn.state.savepoint_reader import SavepointReader

@@ -1,9 +1,9 @@
-"""Values of state as Arrow columns: of what type these are is found out by looking at all values.
+"""Conversion of state values to Arrow columns, with types inferred from all values.
 
-Numbers, texts, dates and times are what they are; what has no bound in Arrow (Decimal, numbers of
-more than 64 bits) is text, as elsewhere in flowyarn. Objects, tuples and Rows are structs of their
-fields. A dict is a struct if all have the same keys, as records do, else a map. Where values of
-several kinds stand in one place they are text.
+Numbers, strings, dates and times map to the matching Arrow types. Values of unbounded precision
+(Decimal, integers wider than 64 bits) become strings, as elsewhere in flowyarn. Objects, tuples and
+Rows become structs of their fields. Dicts become structs if they all have the same keys, and are
+usually maps otherwise. Values of incompatible types in the same position become strings.
 """
 
 from __future__ import annotations
@@ -49,29 +49,31 @@ _Convert = Callable[[Any], Any]
 
 
 class Column:
-    """What stands in one place of all values: first it looks at them, then it makes arrays.
+    """Infers the Arrow type of a column or nested field.
+
+    Pass all values to `look`, then call `make` to get the type and the converter.
 
     Args:
-        maps: dicts are maps, whatever their keys.
+        maps: Whether to always treat dicts as maps, regardless of their keys.
     """
 
     def __init__(self, *, maps: bool = False) -> None:
         self._scalars: set[pa.DataType] = set()
         self._holds_records = False
         self._items: Column | None = None
-        #: For objects: name of an attribute -> its column.
+        #: For objects: attribute name -> column.
         self._fields: dict[str, Column] = {}
-        #: For dicts: the columns of their keys and of their values. As long as they may be records,
-        #: there is a column for each key, too.
+        #: For dicts: the columns of the keys and of the values. While the dicts can still become
+        #: structs, each key also has its own column.
         self._keys: Column | None = None
         self._by_key: dict[str, Column] | None = None if maps else {}
         self._values: Column | None = None
         self._alike = True
 
-    # ------------------------------------------------------------------------------------- looking
+    # ------------------------------------------------------------------------------ type inference
 
     def look(self, values: Collection[Any]) -> None:
-        """Take note of values."""
+        """Update the inferred type with more values."""
         kinds = set(map(type, values))
         kinds.discard(NoneType)
         for value_class in kinds:
@@ -80,7 +82,7 @@ class Column:
                 self._scalars.add(_scalar_type(value_class, same))
             elif issubclass(value_class, Record):
                 self._holds_records = True
-                self.look([one.value() for one in same])
+                self.look([element.value() for element in same])
             elif issubclass(value_class, tuple):
                 self._look_at_fields(list(map(numbered, same)))
             elif issubclass(value_class, Fields):
@@ -89,17 +91,17 @@ class Column:
                 self._look_at_dicts(same)
             elif issubclass(value_class, _LISTS):
                 self._items = self._items or Column()
-                self._items.look([item for one in same for item in one])
+                self._items.look([item for element in same for item in element])
             else:
                 self._scalars.add(pa.string())
 
     def _look_at_fields(self, objects: list[Fields]) -> None:
-        for name in dict.fromkeys(name for one in objects for name in one):
+        for name in dict.fromkeys(name for fields in objects for name in fields):
             column = self._fields.setdefault(name, Column())
-            column.look([one[name] for one in objects if name in one])
+            column.look([fields[name] for fields in objects if name in fields])
 
     def _look_at_dicts(self, dicts: list[dict[Any, Any]]) -> None:
-        names = dict.fromkeys(name for one in dicts for name in one)
+        names = dict.fromkeys(name for mapping in dicts for name in mapping)
         self._keys = self._keys or Column()
         self._keys.look(names)
         if not all(type(name) is str for name in names):
@@ -108,20 +110,20 @@ class Column:
             self._take_for_maps()
         if self._by_key is None:
             self._values = self._values or Column()
-            self._values.look([value for one in dicts for value in one.values()])
+            self._values.look([value for mapping in dicts for value in mapping.values()])
             return
         before = self._by_key.keys() or names.keys()
-        self._alike = self._alike and all(one.keys() == before for one in dicts)
+        self._alike = self._alike and all(mapping.keys() == before for mapping in dicts)
         for name in names:
             column = self._by_key.setdefault(name, Column())
-            column.look([one[name] for one in dicts if name in one])
+            column.look([mapping[name] for mapping in dicts if name in mapping])
 
     def _take_for_maps(self) -> None:
         self._values = self._any_value()
         self._by_key = None
 
     def _any_value(self) -> Column:
-        """What the values of dicts are, whatever their keys."""
+        """Return a column that merges the dict values of all keys."""
         merged = Column()
         for column in (self._values, *(self._by_key or {}).values()):
             if column is not None:
@@ -150,12 +152,12 @@ class Column:
         for name, column in other._by_key.items():
             self._by_key.setdefault(name, Column()).add(column)
 
-    # -------------------------------------------------------------------------------------- making
+    # ---------------------------------------------------------------------------------- conversion
 
     def make(self) -> tuple[pa.DataType, _Convert | None]:
-        """The type of arrays of such values, and what makes a value one that pyarrow takes.
+        """Return the Arrow type and a function that converts a value for pyarrow.
 
-        None: it takes them as they are.
+        The function is None if the values need no conversion.
         """
         arrow_type, convert = self._make()
         if not self._holds_records:
@@ -194,7 +196,7 @@ class Column:
 
 
 def to_array(values: Sequence[Any], kind: pa.DataType, convert: _Convert | None) -> pa.Array:
-    """An array of values, given what `Column.make` said."""
+    """Build an Arrow array with the type and converter returned by `Column.make`."""
     return pa.array(values if convert is None else _each(convert)(values), kind)
 
 
@@ -222,7 +224,9 @@ def _if_any(convert: _Convert, value: Any) -> Any:
 
 
 def _pairs(key: _Convert, value: _Convert) -> _Convert:
-    return lambda entries: [(key(one), _if_any(value, held)) for one, held in entries.items()]
+    return lambda entries: [
+        (key(entry_key), _if_any(value, entry_value)) for entry_key, entry_value in entries.items()
+    ]
 
 
 def _struct(fields: dict[str, Column]) -> tuple[pa.DataType, _Convert]:
@@ -231,30 +235,30 @@ def _struct(fields: dict[str, Column]) -> tuple[pa.DataType, _Convert]:
     def convert(value: Any) -> dict[str, Any]:
         value = _opened(value)
         return {
-            name: change(one) if change is not None else one
+            name: change(field_value) if change is not None else field_value
             for name, (_, change) in columns.items()
-            if (one := value.get(name)) is not None
+            if (field_value := value.get(name)) is not None
         }
 
     return pa.struct([(name, arrow_type) for name, (arrow_type, _) in columns.items()]), convert
 
 
 def _opened(value: Any) -> Any:
-    """What `Column.look` has seen of a value."""
+    """Unwrap records and convert tuples to numbered fields, as `Column.look` does."""
     while isinstance(value, Record):
         value = value.value()
     return numbered(value) if isinstance(value, tuple) else value
 
 
 def plain(value: Any) -> Any:
-    """A value as JSON has it."""
+    """Convert a value to JSON-compatible types."""
     value = _opened(value)
     if isinstance(value, dict):
-        return {text(key): plain(one) for key, one in value.items()}
+        return {text(key): plain(item) for key, item in value.items()}
     if isinstance(value, _LISTS):
         return list(map(plain, value))
     if isinstance(value, float) and not isfinite(value):
-        return str(value)  # JSON has neither infinite numbers nor NaN
+        return str(value)  # JSON cannot represent infinity or NaN
     if value is None or isinstance(value, int | float | str):
         return value
     if isinstance(value, bytes | bytearray):
@@ -263,6 +267,6 @@ def plain(value: Any) -> Any:
 
 
 def text(value: Any) -> str:
-    """A value as text."""
+    """Convert a value to a string, using JSON for nested values."""
     value = plain(value)
     return value if isinstance(value, str) else json.dumps(value, ensure_ascii=False)

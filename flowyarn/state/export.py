@@ -1,4 +1,4 @@
-"""State into files."""
+"""Export of savepoint state to Parquet, CSV and JSON Lines files."""
 
 from __future__ import annotations
 
@@ -15,15 +15,15 @@ from flowyarn.system.read_only import reject_write
 if TYPE_CHECKING:
     from flowyarn.state.savepoint_state import SavepointState
 
-#: Text is written in portions of this many characters.
+#: Buffered text is flushed when it reaches this many characters.
 _TEXT_CHARACTERS: Final = 1 << 20
 
 
 def write(state: SavepointState, path: str) -> None:
-    """Write a state into the kind of file that the path's ending says; it is whole, or not there.
+    """Write a state in the format of the path's extension, leaving no partial file on failure.
 
     Raises:
-        FlowyarnError: its ending is another one, or it cannot be written.
+        FlowyarnError: If the extension is not supported or the file cannot be written.
     """
     ending = path.rpartition(".")[2].lower()
     if ending not in _WRITERS:
@@ -36,7 +36,7 @@ def write(state: SavepointState, path: str) -> None:
 
 
 def json_lines(state: SavepointState) -> Iterator[str]:
-    """A JSON object for each row."""
+    """Yield each row as a JSON string."""
     for row in state.rows():
         yield json.dumps(row, ensure_ascii=False)
 
@@ -58,7 +58,7 @@ def _write_json(state: SavepointState, file: BinaryIO) -> None:
 
 
 def _write_csv(state: SavepointState, file: BinaryIO) -> None:
-    """Values that consist of several stand there as JSON."""
+    """Write a state as CSV, with nested values encoded as JSON."""
     text = io.StringIO()
     writer = csv.writer(text, lineterminator="\n")
     writer.writerow(state.column_names)

@@ -1,4 +1,4 @@
-"""Tables as pieces of state: what a snapshot would have of a job that had put the rows in."""
+"""Conversion of tables to state pieces, in the format of a job's snapshot."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ from flowyarn_engine.state.table import PIECE_ENTRIES
 if TYPE_CHECKING:
     import pyarrow as pa
 
-#: The number of rows that are in memory as Python values at a time.
+#: The maximum number of rows that are converted to Python values at a time.
 _ROWS_MAX: Final = 65_536
 
 #: Keyed state is written in at most this many ranges of key groups. A restored task skips the
@@ -34,12 +34,12 @@ Make = Callable[[Any], Any]
 
 @dataclass(frozen=True)
 class Place:
-    """Which columns hold the keys, or the values, and what these are to become.
+    """The columns that contain a state's keys or values, and their conversion.
 
     Attributes:
-        columns: one, or several that make up a tuple or Row.
-        type_info: what the values have to be; None: any.
-        make: makes them; gets dicts of structs, and of several columns.
+        columns: A single column, or several columns that form a tuple or Row.
+        type_info: The required type of the values, or None to accept any type.
+        make: Creates each value. Receives a dict for a struct or for several columns.
     """
 
     columns: Sequence[str]
@@ -49,16 +49,16 @@ class Place:
 
 @dataclass(frozen=True)
 class NewState:
-    """State that is yet to be written.
+    """A state that has not been written yet.
 
     Attributes:
-        name: the state's.
-        distribution: how it belongs to subtasks.
-        content: what its entries are, see `StateInfo`.
-        table: whatever has an Arrow stream.
-        value: where its values are, or of timers their times.
-        key: where its keys are; None: it has none.
-        type: what it is declared as, see `StateInfo`.
+        name: The state name.
+        distribution: The distribution of the state across subtasks.
+        content: The kind of entries. See `StateInfo`.
+        table: Any object that exports an Arrow stream.
+        value: The value columns, or the timestamp column for timers.
+        key: The key columns, or None if the state has no keys.
+        type: The declared type. See `StateInfo`.
     """
 
     name: str
@@ -70,10 +70,11 @@ class NewState:
     type: str = ""
 
     def open(self) -> pa.RecordBatchReader:
-        """The table, whose columns are there.
+        """Open the table and check its columns.
 
         Raises:
-            StateError: it is none, or lacks a column.
+            StateError: If the table does not export an Arrow stream, lacks a required column, or
+                contains window state.
         """
         import pyarrow as pa
 
@@ -84,8 +85,8 @@ class NewState:
             )
         reader = pa.RecordBatchReader.from_stream(self.table)
         names = reader.schema.names
-        wanted = [*(self.key.columns if self.key else ()), *self.value.columns]
-        missing = [one for one in wanted if one not in names]
+        required = [*(self.key.columns if self.key else ()), *self.value.columns]
+        missing = [column for column in required if column not in names]
         if missing:
             raise StateError(
                 f"the table of state {self.name!r} has no column {missing[0]!r}",
@@ -100,10 +101,10 @@ class NewState:
         return reader
 
     def pieces(self, reader: pa.RecordBatchReader, max_parallelism: int) -> Iterator[Piece]:
-        """The state in pieces.
+        """Yield the serialized pieces of the state.
 
         Raises:
-            TypeMismatchError: a value is not of its type, or cannot be a key.
+            TypeMismatchError: If a value does not match its type or cannot be used as a key.
         """
         for batch in reader:
             for start in range(0, batch.num_rows, _ROWS_MAX):
@@ -131,7 +132,7 @@ class NewState:
             for key, time, index in zip(keys, values, grouped, strict=True):
                 ranges[index].append((time, key, None))
         else:
-            # Empty lists and maps count as no state, and are left out.
+            # Skip empty lists and maps, which are equivalent to no state.
             is_collection = self.content in ("list", "map")
             for key, value, index in zip(keys, values, grouped, strict=True):
                 if value is None or (is_collection and not value):
@@ -149,13 +150,13 @@ class NewState:
 
     def _written(self, info: StateInfo, entries: Any) -> Iterator[Piece]:
         rest = iter(entries)
-        while some := list(islice(rest, PIECE_ENTRIES)):
+        while chunk := list(islice(rest, PIECE_ENTRIES)):
             pairs = info.distribution == "broadcast" or info.content not in (TIMERS, "items")
-            data = tuple(map(list, zip(*some, strict=True))) if pairs else some
-            yield Piece(info, len(some), pickling.dumps(data, f"state {self.name!r}"))
+            data = tuple(map(list, zip(*chunk, strict=True))) if pairs else chunk
+            yield Piece(info, len(chunk), pickling.dumps(data, f"state {self.name!r}"))
 
     def _values(self, batch: pa.RecordBatch, place: Place, *, is_key: bool = False) -> list[Any]:
-        """The keys or values of a batch."""
+        """Return the keys or values of a batch as Python objects."""
         convert = None if place.type_info is None else converter(place.type_info)
         as_dicts = place.make is not None or (convert is None and not is_key)
         values = _read(batch.select(place.columns), as_dicts=as_dicts)
@@ -169,14 +170,14 @@ class NewState:
             is_usable = not is_key or PLAIN_KEYS.issuperset(map(type, values))
             return values if is_usable else list(map(_key, values))
         except TypeMismatchError as error:
-            what = "a key of state" if is_key else "state"
-            error.message = f"{what} {self.name!r}: {error.message}"
+            subject = "a key of state" if is_key else "state"
+            error.message = f"{subject} {self.name!r}: {error.message}"
             error.hint = "cast the column, or declare the type that it has"
             raise
 
 
 def _read(columns: pa.RecordBatch, *, as_dicts: bool) -> list[Any]:
-    """The values of a column, or a Row for each row of several; Rows can be had as dicts."""
+    """Return the values of a single column, or a Row (or dict) per row of several columns."""
     import pyarrow as pa
 
     from flowyarn.common.typeinfo import Types
@@ -184,7 +185,7 @@ def _read(columns: pa.RecordBatch, *, as_dicts: bool) -> list[Any]:
     from flowyarn_engine.operators.arrow_types import type_of
 
     arrays = [
-        # Pandas has timestamps in nanoseconds, savepoints have microseconds.
+        # Pandas timestamps are in nanoseconds, but savepoints use microseconds.
         column.cast(pa.timestamp("us", column.type.tz), safe=False)
         if pa.types.is_timestamp(column.type)
         else column
@@ -203,7 +204,7 @@ def _read(columns: pa.RecordBatch, *, as_dicts: bool) -> list[Any]:
 
 
 def _key(key: Any) -> Any:
-    """A key as a job has it: of several fields it is a tuple, unless these have names."""
+    """Normalize a key as a job would. A Row without field names becomes a tuple."""
     if isinstance(key, Row) and key._fields == [f"f{index}" for index in range(len(key))]:
         key = tuple(key)
     return usable(key)

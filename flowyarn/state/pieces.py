@@ -1,4 +1,4 @@
-"""What is in the files of a savepoint."""
+"""Reading of state pieces from the files of a savepoint."""
 
 from __future__ import annotations
 
@@ -21,10 +21,10 @@ _CONTENTS: Final = frozenset(("value", "list", "map", "reducing", "aggregating",
 
 
 def check_readable(directory: str, sections: Iterable[StateSection]) -> None:
-    """See that state is there entry by entry, as in all savepoints.
+    """Check that the state is stored as individual entries, as it is in every savepoint.
 
     Raises:
-        StateError: it is a checkpoint that has a state backend's own files.
+        StateError: If the sections belong to a checkpoint in a state backend's native format.
     """
     for section in sections:
         if section.content not in _CONTENTS:
@@ -35,24 +35,24 @@ def check_readable(directory: str, sections: Iterable[StateSection]) -> None:
 
 
 def pieces_of(directory: str, sections: Iterable[StateSection]) -> Iterator[Piece]:
-    """The pieces of some sections, one after the other, as they are in the files.
+    """Yield the raw pieces of the sections, in order.
 
-    Tasks read theirs by other ways, on which pickles are loaded: whoever looks at a savepoint must
-    not get there, whatever its metadata says.
+    Tasks restore state through a separate code path that loads pickles. Inspecting a savepoint must
+    never reach that path, regardless of the savepoint's metadata.
 
     Raises:
-        FlowyarnError: a file cannot be read, or is damaged.
+        FlowyarnError: If a file cannot be read or is corrupt.
     """
-    for name, own in groupby(sections, attrgetter("file")):
+    for name, file_sections in groupby(sections, attrgetter("file")):
         path = join(directory, name or METADATA)
         try:
             if not name:
-                for section in own:
+                for section in file_sections:
                     yield from read_pieces(BytesIO(section.inline), from_message(section, ""))
                 continue
             with files_of(path).open(path) as file:
                 check_header(file)
-                for section in own:
+                for section in file_sections:
                     yield from read_pieces(file, from_message(section, ""))
         except StateError as error:
             error.detail = "\n".join(filter(None, (f"the file is {path}", error.detail)))

@@ -1,4 +1,4 @@
-"""Savepoints and checkpoints, and the states that are in them."""
+"""Reader for the state in savepoints and checkpoints."""
 
 from __future__ import annotations
 
@@ -19,17 +19,24 @@ from flowyarn_engine.checkpoint.savepoint_directory import find_savepoint
 
 
 class SavepointReader:
-    """A savepoint, or a checkpoint, whose state can be read without the program that wrote it.
+    """Reads the state in a savepoint or checkpoint without the program that wrote it.
+
+    Create a reader with `read`:
 
         from flowyarn.state import SavepointReader
 
         savepoint = SavepointReader.read("/tmp/savepoints/savepoint-0c1f2e-...")
         table = savepoint.state("counts", "count").to_table()
 
-    None of the code runs that a savepoint refers to: one from a stranger does no harm.
+    The reader never executes code that a savepoint refers to, so it is safe to use on untrusted
+    savepoints.
+
+    Args:
+        path: The savepoint directory.
+        content: The parsed metadata of the savepoint.
 
     Attributes:
-        path: its directory.
+        path: The savepoint directory.
     """
 
     def __init__(self, path: str, content: CheckpointMetadata) -> None:
@@ -38,21 +45,28 @@ class SavepointReader:
 
     @classmethod
     def read(cls, path: str) -> SavepointReader:
-        """Open a savepoint, given as `flow run -s` takes it: a path, or a URL of HDFS or S3.
+        """Open a savepoint or checkpoint.
+
+        Args:
+            path: A local path or an HDFS or S3 URL, as accepted by `flow run -s`.
+
+        Returns:
+            A reader for the savepoint.
 
         Raises:
-            FlowyarnError: there is none, it is not whole, or a newer flowyarn wrote it.
+            FlowyarnError: If the savepoint does not exist, is incomplete, or was written by a newer
+                version of flowyarn.
         """
         return cls(*find_savepoint(absolute(path)))
 
     def describe(self) -> dict[str, Any]:
-        """What is in it, as `flow savepoint inspect --json` prints it."""
+        """Return a summary of the savepoint, as printed by `flow savepoint inspect --json`."""
         from flowyarn_engine.entrypoint.savepoint_content import describe
 
         return describe(self.path)
 
     def states(self) -> list[SavepointState]:
-        """All states of all operators."""
+        """Return all states of all operators."""
         return [
             SavepointState(self.path, operator, sections)
             for operator in self._content.operators
@@ -62,48 +76,52 @@ class SavepointReader:
     def state(
         self, operator: str | None = None, name: str | None = None, kind: str | None = None
     ) -> SavepointState:
-        """One state.
+        """Return the single state that matches the arguments.
 
         Args:
-            operator: its uid; its name or its id, if it has none. Needed only where several
-                operators have such a state.
-            name: that of the state's descriptor; needed only where the operator has several.
-            kind: "keyed", "list", "union" or "broadcast", where states of one name differ in it.
+            operator: The operator's uid, or its name or ID if it has no uid. Required only if
+                several operators have a matching state.
+            name: The name in the state descriptor. Required only if the operator has several
+                states.
+            kind: "keyed", "list", "union" or "broadcast". Required only to distinguish states with
+                the same name.
 
         Raises:
-            StateError: there is no such state, or there are several.
+            StateError: If no state matches or several states match.
         """
         matching = self.states()
         if operator is not None:
-            wanted = find_operator(self._content, operator)
-            matching = [one for one in matching if one.operator_id == wanted.id]
+            operator_metadata = find_operator(self._content, operator)
+            matching = [
+                candidate for candidate in matching if candidate.operator_id == operator_metadata.id
+            ]
         if name is not None:
             states = matching
-            matching = [one for one in states if one.name == name]
+            matching = [candidate for candidate in states if candidate.name == name]
             if not matching:
                 for state in states:
                     state.check()
-                known = [one.name for one in states]
-                of = "" if operator is None else f" of {operator}"
-                raise _unknown(f"{self.path} has no state {name!r}{of}", name, known)
+                state_names = [candidate.name for candidate in states]
+                suffix = "" if operator is None else f" of {operator}"
+                raise _unknown(f"{self.path} has no state {name!r}{suffix}", name, state_names)
         if kind is not None:
-            matching = [one for one in matching if one.kind == kind]
+            matching = [candidate for candidate in matching if candidate.kind == kind]
         if len(matching) == 1:
             return matching[0]
         if not matching:
             raise StateError(f"{self.path} has no such state")
         raise StateError(
             f"{len(matching)} states of {self.path} could be meant",
-            detail="\n".join(str(one) for one in matching[:10]),
+            detail="\n".join(str(candidate) for candidate in matching[:10]),
             hint="name operator and state",
         )
 
 
 def find_operator(content: CheckpointMetadata, name: str) -> OperatorMetadata:
-    """The operator of that uid, or of that name or id if it has no uid.
+    """Find an operator by its ID or uid, or by its name if it has no uid.
 
     Raises:
-        StateError: there is none, or there are several.
+        StateError: If no operator matches or several operators match.
     """
     matching = [
         operator
@@ -113,11 +131,11 @@ def find_operator(content: CheckpointMetadata, name: str) -> OperatorMetadata:
     if len(matching) == 1:
         return matching[0]
     if not matching:
-        known = [operator.uid or operator.name for operator in content.operators]
-        raise _unknown(f"the savepoint has no operator {name!r}", name, known)
+        operator_names = [operator.uid or operator.name for operator in content.operators]
+        raise _unknown(f"the savepoint has no operator {name!r}", name, operator_names)
     raise StateError(
         f"{len(matching)} operators are called {name!r}, and have no uid",
-        detail=f"their ids: {', '.join(one.id for one in matching)}",
+        detail=f"their ids: {', '.join(candidate.id for candidate in matching)}",
         hint="give the id in place of the name",
     )
 
@@ -133,13 +151,13 @@ def _unknown(message: str, name: str, known: list[str]) -> StateError:
 
 
 def _by_state(operator: OperatorMetadata) -> Iterator[list[StateSection]]:
-    """The sections of each state, from all subtasks."""
+    """Yield the sections of each state, collected from all subtasks."""
     by_state: dict[tuple[str, int], list[StateSection]] = {}
     for subtask in operator.subtasks:
-        own: dict[tuple[str, int], list[StateSection]] = {}
+        subtask_sections: dict[tuple[str, int], list[StateSection]] = {}
         for section in subtask.sections:
-            own.setdefault((section.name, section.distribution), []).append(section)
-        for identity, sections in own.items():
+            subtask_sections.setdefault((section.name, section.distribution), []).append(section)
+        for identity, sections in subtask_sections.items():
             if identity not in by_state:
                 by_state[identity] = sections
             elif identity[1] != BROADCAST:

@@ -1,4 +1,4 @@
-"""One state of a savepoint: as Arrow, or row by row."""
+"""Access to a single state of a savepoint, as Arrow data or as rows."""
 
 from __future__ import annotations
 
@@ -23,27 +23,34 @@ from flowyarn_engine.state.snapshot import Piece, StateInfo
 if TYPE_CHECKING:
     import pyarrow as pa
 
-#: A batch of state is complete with the piece that reaches this number of rows.
+#: A batch ends with the first piece that brings it to at least this many rows.
 BATCH_ROWS: Final = 65_536
 _BATCH_BYTES: Final = 16 << 20
 
-#: Name of a column -> its values.
+#: Column name -> values.
 Columns = dict[str, list[Any]]
 
 
 class SavepointState:
-    """One state of a savepoint: a table, read a part at a time.
+    """A single state of a savepoint, exposed as a table that is read in batches.
 
-    It has a row for each key, or each item of a list that belongs to no key. What takes Arrow takes
-    it as it is: `pyarrow.table(state)`, `polars.DataFrame(state)`, `SavepointWriter.with_state`.
+    Get instances from `SavepointReader.state` or `SavepointReader.states`. The table has one row
+    per key, or one row per item for non-keyed list state. It can be passed to anything that accepts
+    an Arrow stream, such as `pyarrow.table(state)`, `polars.DataFrame(state)` or
+    `SavepointWriter.with_state`.
+
+    Args:
+        directory: The savepoint directory.
+        operator: The metadata of the operator that owns the state.
+        sections: The sections of the savepoint that contain the state.
 
     Attributes:
-        operator: the uid of its operator; its name, if it has none.
-        operator_id: its id.
-        name: the state's.
-        kind: how it belongs to subtasks: "keyed", "list", "union" or "broadcast".
-        entries: how many rows there are.
-        column_names: what its columns are called, see `schema`.
+        operator: The operator's uid, or its name if it has no uid.
+        operator_id: The operator ID.
+        name: The state name.
+        kind: The distribution across subtasks: "keyed", "list", "union" or "broadcast".
+        entries: The number of rows.
+        column_names: The column names. See `schema`.
     """
 
     def __init__(
@@ -63,30 +70,36 @@ class SavepointState:
         return f"{self.name} ({self.kind}) of {self.operator}"
 
     def check(self) -> None:
-        """See that it can be read.
+        """Check that the state is in a readable format.
 
         Raises:
-            StateError: it is of a checkpoint that has a state backend's own files.
+            StateError: If the state belongs to a checkpoint in a state backend's native format.
         """
         check_readable(self._directory, self._sections)
 
     @property
     def schema(self) -> pa.Schema:
-        """Names and types of the columns; to know them all of the state is read once.
+        """The column names and types. The first access reads the entire state to infer them.
 
-        Keyed state has the columns `key` and `value`, and `window` between them if it belongs to
-        windows too. Broadcast state has `key` and `value`, lists have `value`. Timers have
-        `timestamp` (ms), `key` and `window`.
+        Keyed state has the columns `key` and `value`, with `window` between them for window state.
+        Broadcast state has `key` and `value`. List and union state have only `value`. Timers have
+        `timestamp` (in milliseconds), `key` and `window`.
         """
         import pyarrow as pa
 
         return pa.schema([(name, arrow_type) for name, (arrow_type, _) in self._types().items()])
 
     def to_batches(self) -> Iterator[pa.RecordBatch]:
-        """The state as Arrow, a part at a time: it may be larger than memory.
+        """Read the state as Arrow record batches.
+
+        Use this method for state that does not fit in memory.
+
+        Yields:
+            Record batches that match `schema`.
 
         Raises:
-            FlowyarnError: a file cannot be read, or is damaged.
+            FlowyarnError: If a file cannot be read or is corrupt, or a value cannot be converted to
+                Arrow.
         """
         import pyarrow as pa
 
@@ -95,7 +108,9 @@ class SavepointState:
         types, schema = self._types(), self.schema
         for columns in self.columns():
             try:
-                arrays = [to_array(columns[name], *made) for name, made in types.items()]
+                arrays = [
+                    to_array(columns[name], *conversion) for name, conversion in types.items()
+                ]
             except (pa.ArrowException, TypeError, ValueError, OverflowError) as error:
                 raise StateError(
                     f"{self} has values that Arrow does not take",
@@ -105,7 +120,7 @@ class SavepointState:
             yield pa.RecordBatch.from_arrays(arrays, schema=schema)
 
     def to_table(self) -> pa.Table:
-        """All of the state as a table."""
+        """Return the entire state as an in-memory Arrow table."""
         import pyarrow as pa
 
         return pa.Table.from_batches(self.to_batches(), self.schema)
@@ -117,24 +132,28 @@ class SavepointState:
         return reader.__arrow_c_stream__(requested_schema)
 
     def _types(self) -> Any:
-        """Of each column, what `Column.make` says."""
+        """Return the cached result of `Column.make` for each column."""
         from flowyarn.state.columns import Column
 
         if self._made is None:
             is_map = self._sections[0].content == "map"
-            looked = {name: Column(maps=is_map and name == "value") for name in self.column_names}
+            inferred = {name: Column(maps=is_map and name == "value") for name in self.column_names}
             for columns in self.columns():
                 with self._without_cycles():
                     for name, values in columns.items():
-                        looked[name].look(values)
-            self._made = {name: column.make() for name, column in looked.items()}
+                        inferred[name].look(values)
+            self._made = {name: column.make() for name, column in inferred.items()}
         return self._made
 
     def rows(self) -> Iterator[dict[str, Any]]:
-        """The state row by row, as JSON has it: objects are dicts of their fields.
+        """Read the state row by row as JSON-compatible values.
+
+        Yields:
+            A dict from column name to value for each row. Objects are converted to dicts of their
+            fields.
 
         Raises:
-            FlowyarnError: a file cannot be read, or is damaged.
+            FlowyarnError: If a file cannot be read or is corrupt.
         """
         from flowyarn.state.columns import plain
 
@@ -152,20 +171,26 @@ class SavepointState:
             raise StateError(f"{self} has objects that hold themselves") from error
 
     def write(self, path: str) -> None:
-        """Write the state into a file: Parquet, CSV, or JSON with an object a line.
+        """Export the state to a Parquet, CSV or JSON Lines file.
 
         Args:
-            path: a path or URL that ends in .parquet, .csv, .json or .jsonl; what is there goes.
+            path: A path or URL that ends in .parquet, .csv, .json or .jsonl. An existing file is
+                overwritten.
 
         Raises:
-            FlowyarnError: its ending is another one, or it cannot be written.
+            FlowyarnError: If the extension is not supported or the file cannot be written.
         """
         from flowyarn.state.export import write
 
         write(self, path)
 
     def columns(self) -> Iterator[Columns]:
-        """The state as Python values, a part at a time. Objects are `Record`s."""
+        """Read the state in batches of Python values.
+
+        Yields:
+            A dict from column name to a list of values for each batch. Objects are represented as
+            `Record` instances.
+        """
         self.check()
         names = self.column_names
         gathered: Columns = {name: [] for name in names}
@@ -195,14 +220,14 @@ def _column_names(section: StateSection) -> tuple[str, ...]:
 
 
 def _parts(piece: Piece) -> Iterator[tuple[list[Any], ...]]:
-    """The columns that a piece's entries are of."""
+    """Yield the entries of a piece as tuples of columns."""
     state = piece.state
     for read in records_in(piece.data):
         if state.distribution in ("list", "union"):
             yield (list(map(_split, read)) if state.name == SPLITS_STATE else read,)
         elif state.content == TIMERS:
             for timer in read:
-                yield tuple([one] for one in timer)
+                yield tuple([field] for field in timer)
         else:
             keys, values = read
             if state.with_ttl:
@@ -216,7 +241,7 @@ def _parts(piece: Piece) -> Iterator[tuple[list[Any], ...]]:
 
 
 def _split(data: Any) -> Any:
-    """A source's split, of which its operator knows only bytes; most sources pickle them."""
+    """Decode a source split if it is pickled, as most are. Otherwise return the raw bytes."""
     try:
         [[split]] = records_in(data)
     except (StateError, TypeError, ValueError):
@@ -225,9 +250,9 @@ def _split(data: Any) -> Any:
 
 
 def _without_stamps(state: StateInfo, value: Any) -> Any:
-    """A value without the time of its last access."""
+    """Remove the TTL last-access timestamps from a value."""
     if state.content == "list":
-        return [one for one, _ in value]
+        return [item for item, _ in value]
     if state.content == "map":
-        return {key: one for key, (one, _) in value.items()}
+        return {key: item for key, (item, _) in value.items()}
     return value[0]

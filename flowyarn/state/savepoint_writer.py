@@ -1,4 +1,4 @@
-"""Savepoints made of tables: jobs start from them as from any other."""
+"""Writer that creates savepoints from tables, to bootstrap or modify a job's state."""
 
 from __future__ import annotations
 
@@ -39,7 +39,7 @@ from flowyarn_engine.state.snapshot import Distribution, Section, encode_snapsho
 from flowyarn_engine.state.timers import EVENT_TIMERS, PROCESSING_TIMERS
 from flowyarn_engine.state.types import following
 
-#: Class of a state descriptor -> the kind of content that its table has.
+#: State descriptor class -> content kind of the state.
 _CONTENTS: Final[dict[type[StateDescriptor], str]] = {
     ValueStateDescriptor: "value",
     ListStateDescriptor: "list",
@@ -52,7 +52,9 @@ _Columns = str | Sequence[str]
 
 
 class SavepointWriter:
-    """Makes a savepoint of tables, or of another savepoint in which some state is to be changed.
+    """Creates a savepoint from tables, or a modified copy of an existing savepoint.
+
+    Create a writer with `new_savepoint` or `from_existing_savepoint`:
 
         from flowyarn.state import SavepointWriter
 
@@ -61,8 +63,13 @@ class SavepointWriter:
         writer.with_state("counts", count, table, key="user", value="clicks")
         writer.write("/tmp/savepoints/begin")
 
-    Then `flow run -s /tmp/savepoints/begin job.py` starts a job whose operator `.uid("counts")` has
-    that state.
+    `flow run -s /tmp/savepoints/begin job.py` then starts a job in which the operator with
+    `.uid("counts")` has this state.
+
+    Args:
+        directory: The directory of the existing savepoint, or "" for a new savepoint.
+        content: The savepoint metadata to start from.
+        max_parallelism: The maximum parallelism of operators that the writer adds.
     """
 
     def __init__(self, directory: str, content: CheckpointMetadata, max_parallelism: int) -> None:
@@ -74,13 +81,16 @@ class SavepointWriter:
 
     @classmethod
     def new_savepoint(cls, max_parallelism: int = MAX_PARALLELISM_DEFAULT_MIN) -> Self:
-        """A savepoint that is to hold what it is given, and nothing else.
+        """Create a writer for a new, empty savepoint.
 
         Args:
-            max_parallelism: the highest parallelism that jobs which begin there can ever have.
+            max_parallelism: The maximum parallelism of jobs that start from the savepoint.
+
+        Returns:
+            A writer without any state.
 
         Raises:
-            StateError: there can be no such.
+            StateError: If `max_parallelism` is out of range.
         """
         if not 1 <= max_parallelism <= MAX_PARALLELISM_MAX:
             raise StateError(
@@ -94,17 +104,23 @@ class SavepointWriter:
 
     @classmethod
     def from_existing_savepoint(cls, path: str) -> Self:
-        """A savepoint that is to hold all that another holds, but for what is changed.
+        """Create a writer for a modified copy of an existing savepoint.
+
+        Args:
+            path: The local path or the HDFS or S3 URL of the existing savepoint.
+
+        Returns:
+            A writer that starts with all state of the existing savepoint.
 
         Raises:
-            FlowyarnError: there is none, or it cannot be read.
+            FlowyarnError: If the savepoint does not exist or cannot be read.
         """
         directory, content = find_savepoint(absolute(path))
         subtasks = (subtask for operator in content.operators for subtask in operator.subtasks)
         check_readable(directory, (section for subtask in subtasks for section in subtask.sections))
         content.savepoint = True
-        known = [operator.max_parallelism for operator in content.operators]
-        return cls(directory, content, max(known, default=MAX_PARALLELISM_DEFAULT_MIN))
+        max_parallelisms = [operator.max_parallelism for operator in content.operators]
+        return cls(directory, content, max(max_parallelisms, default=MAX_PARALLELISM_DEFAULT_MIN))
 
     # ------------------------------------------------------------------------------------- changes
 
@@ -120,23 +136,28 @@ class SavepointWriter:
         make_value: Make | None = None,
         kind: Distribution = "keyed",
     ) -> Self:
-        """Give an operator a state, in place of one of that name.
+        """Add a state to an operator, replacing any state with the same name and kind.
 
         Args:
-            operator: its uid.
-            descriptor: that of the function: it says name, kind and type of the state.
-            table: a row for each key; of several rows with one key the last counts. Anything that
-                gives an Arrow stream: `pyarrow.Table` and `RecordBatchReader` (of a file that is
-                larger than memory, say), a DataFrame, a `SavepointState`.
-            key: the column with the keys; several, if a key is a tuple.
-            value: the column with the values; several, if a value is a Row.
-            make_key: makes a key of what is in the column. Structs come as dicts.
-            make_value: makes a value, an object of yours: `lambda row: Account(**row)`.
-            kind: "keyed". Or state that belongs to no key: "broadcast" of a MapStateDescriptor, a
-                row for each entry; "list" or "union" of a ListStateDescriptor, a row for each item.
+            operator: The operator's uid.
+            descriptor: The state descriptor that the operator's function uses. It defines the name,
+                kind and type of the state.
+            table: A table with one row per key. If a key occurs more than once, the last row wins.
+                Any object that exports an Arrow stream is accepted: a `pyarrow.Table`, a
+                `RecordBatchReader` (for example, for a file that does not fit in memory), a
+                DataFrame or a `SavepointState`.
+            key: The key column, or several columns for a tuple key.
+            value: The value column, or several columns for a Row value.
+            make_key: A function that creates a key from a column value. Structs are passed as
+                dicts.
+            make_value: A function that creates a state value from a column value, for example
+                `lambda row: Account(**row)`.
+            kind: "keyed" for keyed state. For non-keyed state, use "broadcast" with a
+                `MapStateDescriptor` and one row per entry, or "list" or "union" with a
+                `ListStateDescriptor` and one row per item.
 
         Raises:
-            StateError: there is no such state for that descriptor.
+            StateError: If the descriptor does not support `kind`.
         """
         content, types = _described(descriptor, kind)
         keys = None if kind in ("list", "union") else Place(_listed(key), types[0], make_key)
@@ -155,15 +176,15 @@ class SavepointWriter:
         make_key: Make | None = None,
         time_domain: TimeDomain = TimeDomain.EVENT_TIME,
     ) -> Self:
-        """Give an operator timers, in place of those that it has in that time domain.
+        """Set an operator's timers, replacing its existing timers in the same time domain.
 
         Args:
-            operator: its uid.
-            table: a row for each timer.
-            key: the column with the keys; several, if a key is a tuple.
-            timestamp: the column with the times, in ms.
-            make_key: see `with_state`.
-            time_domain: which time they wait for.
+            operator: The operator's uid.
+            table: A table with one row per timer.
+            key: The key column, or several columns for a tuple key.
+            timestamp: The column with the timer timestamps, in milliseconds.
+            make_key: A function that creates a key from a column value. See `with_state`.
+            time_domain: Whether the timers fire in event time or in processing time.
         """
         from flowyarn.common.typeinfo import Types
 
@@ -173,49 +194,60 @@ class SavepointWriter:
         return self._add(operator, NewState(name, "keyed", TIMERS, table, times, keys))
 
     def _add(self, operator: str, state: NewState) -> Self:
-        known = [one for one in self._content.operators if operator in (one.uid, one.id)]
-        if known:
-            self._drop(known[0], state.name, state.distribution)
+        matches = [
+            candidate
+            for candidate in self._content.operators
+            if operator in (candidate.uid, candidate.id)
+        ]
+        if matches:
+            self._drop(matches[0], state.name, state.distribution)
         else:
-            known = [self._content.operators.add()]
-            known[0].CopyFrom(_new_operator(operator, self._max_parallelism))
-        self._new[known[0].id, state.name, state.distribution] = state
+            matches = [self._content.operators.add()]
+            matches[0].CopyFrom(_new_operator(operator, self._max_parallelism))
+        self._new[matches[0].id, state.name, state.distribution] = state
         return self
 
     def _drop(self, operator: OperatorMetadata, name: str, kind: Distribution) -> None:
         for subtask in operator.subtasks:
-            kept = [section for section in subtask.sections if not _is(section, name, kind)]
+            remaining = [section for section in subtask.sections if not _is(section, name, kind)]
             del subtask.sections[:]
-            subtask.sections.extend(kept)
+            subtask.sections.extend(remaining)
 
     def remove_operator(self, operator: str) -> Self:
-        """Leave out all that an operator has.
+        """Remove an operator and all of its state.
+
+        Args:
+            operator: The operator's uid, or its name or ID if it has no uid.
 
         Raises:
-            StateError: there is none of that uid.
+            StateError: If no operator matches or several operators match.
         """
-        found = find_operator(self._content, operator)
-        self._new = {one: state for one, state in self._new.items() if one[0] != found.id}
-        self._content.operators.remove(found)
+        target = find_operator(self._content, operator)
+        self._new = {
+            state_key: state for state_key, state in self._new.items() if state_key[0] != target.id
+        }
+        self._content.operators.remove(target)
         return self
 
     def change_operator_identifier(self, operator: str, uid: str) -> Self:
-        """Give what an operator has to the one that has another uid now, or got its first.
+        """Assign a new uid to an operator's state.
+
+        Use this method after changing an operator's uid or setting it for the first time.
 
         Args:
-            operator: the uid that it had; its name or id, if it had none.
-            uid: the new one.
+            operator: The operator's previous uid, or its name or ID if it had no uid.
+            uid: The new uid.
 
         Raises:
-            StateError: there is no such operator, or another one has that uid.
+            StateError: If the operator is not found, or another operator already has `uid`.
         """
-        found = find_operator(self._content, operator)
-        before, found.uid, found.id = found.id, uid, operator_id_from_uid(uid)
-        if sum(one.id == found.id for one in self._content.operators) > 1:
+        target = find_operator(self._content, operator)
+        old_id, target.uid, target.id = target.id, uid, operator_id_from_uid(uid)
+        if sum(entry.id == target.id for entry in self._content.operators) > 1:
             raise StateError(f"two operators would have the uid {uid}")
         self._new = {
-            (found.id if one[0] == before else one[0], *one[1:]): state
-            for one, state in self._new.items()
+            (target.id if entry[0] == old_id else entry[0], *entry[1:]): state
+            for entry, state in self._new.items()
         }
         return self
 
@@ -224,15 +256,18 @@ class SavepointWriter:
     def write(self, path: str) -> str:
         """Write the savepoint.
 
+        If writing fails, the partial savepoint is removed.
+
         Args:
-            path: its own directory, which is made; a path, or a URL of HDFS or S3.
+            path: The savepoint directory, as a local path or an HDFS or S3 URL. The directory is
+                created if necessary and must be empty.
 
         Returns:
-            the path, as `flow run -s` takes it from any directory.
+            The absolute path of the savepoint, which can be passed to `flow run -s`.
 
         Raises:
-            FlowyarnError: there is something already, a table does not fit its state, or it cannot
-                be written. Then nothing is left of it.
+            FlowyarnError: If the directory is not empty, a table does not match its state, or the
+                savepoint cannot be written.
         """
         path = absolute(path).rstrip("/")
         tables = [(operator, state, state.open()) for (operator, *_), state in self._new.items()]
@@ -249,11 +284,13 @@ class SavepointWriter:
         directory.make()
         try:
             for operator_id, state, table in tables:
-                [operator] = [one for one in content.operators if one.id == operator_id]
+                [operator] = [
+                    candidate for candidate in content.operators if candidate.id == operator_id
+                ]
                 operator.subtasks[0].sections.extend(_written(operator, state, table, path))
             source = files_of(self._directory or path)
-            kept = _files_of(self._content)
-            directory.write(source, self._directory, metadata.write(content), kept)
+            existing_files = _files_of(self._content)
+            directory.write(source, self._directory, metadata.write(content), existing_files)
             if not self._directory or source.exists(join(self._directory, COMMITTED)):
                 directory.mark_committed()
         except BaseException:
@@ -265,7 +302,7 @@ class SavepointWriter:
 def _described(
     descriptor: StateDescriptor, kind: Distribution
 ) -> tuple[str, tuple[TypeInformation | None, TypeInformation]]:
-    """What a state's entries are; the types of its keys and values."""
+    """Return the content kind of a state, and its key and value types."""
     if kind == "keyed" and type(descriptor) in _CONTENTS:
         return _CONTENTS[type(descriptor)], (None, descriptor.type_info)
     if kind == "broadcast" and isinstance(descriptor, MapStateDescriptor):
@@ -306,7 +343,7 @@ def _files_of(content: CheckpointMetadata) -> list[str]:
 def _written(
     operator: OperatorMetadata, state: NewState, table: Any, directory: str
 ) -> list[StateSection]:
-    """Write a state into a file of its own; gives its sections."""
+    """Write a state to a new file and return its sections."""
     name = f"{token_hex(16)}.state"
     path = join(directory, name)
     written: list[Section] = []
@@ -314,7 +351,7 @@ def _written(
     with writing(path), files_of(path).open_new(path) as file:
         for part in encode_snapshot(pieces, written):
             write_all(file, part)
-    messages = [sections.to_message(one) for one in written]
+    messages = [sections.to_message(written_section) for written_section in written]
     for message, section in zip(messages, written, strict=True):
         message.file, message.offset = name, section.offset
     return messages

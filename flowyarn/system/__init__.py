@@ -1,1 +1,1 @@
-"""What a process gets from its machine and its user: clock, directories, streams, addresses."""
+"""Access to the process environment: clocks, directories, streams and addresses."""

@@ -1,4 +1,4 @@
-"""What can be said of a host by its name or address alone."""
+"""Parsing and classification of host names and addresses, without DNS lookups."""
 
 from __future__ import annotations
 
@@ -6,7 +6,7 @@ import ipaddress
 
 
 def is_loopback(host: str) -> bool:
-    """Whether a name or address means this machine only."""
+    """Return whether a host name or address refers to the loopback interface."""
     if host == "localhost" or host.endswith(".localhost"):
         return True
     try:
@@ -16,14 +16,14 @@ def is_loopback(host: str) -> bool:
 
 
 def host_of(netloc: str) -> str:
-    """`host:port` without the port, in lower case; brackets of IPv6 addresses are dropped."""
+    """Return the host of `host:port` in lower case, without IPv6 brackets."""
     if netloc.startswith("["):
         return netloc[1:].partition("]")[0].lower()
     return netloc.partition(":")[0].lower()
 
 
 def is_address(host: str) -> bool:
-    """Whether this is an IP address, which no name server can have made up."""
+    """Return whether `host` is a literal IP address, which cannot be spoofed through DNS."""
     try:
         ipaddress.ip_address(host)
     except ValueError:

@@ -1,4 +1,4 @@
-"""Where this user's processes keep what is expensive to make, and can be made again."""
+"""Per-user cache directory for data that is expensive to compute but reproducible."""
 
 from __future__ import annotations
 
@@ -12,14 +12,14 @@ from flowyarn.system.user import is_safe_place
 
 
 def cache_directory(name: str) -> Path:
-    """A directory below `$XDG_CACHE_HOME` or `~/.cache`; it exists, and only this user can write
-    it.
+    """Return a private directory under `$XDG_CACHE_HOME` or `~/.cache`, creating it if needed.
 
-    Where there is no home, or it is another user's (`sudo` may leave HOME as it is), the directory
-    lies among the temporary files.
+    Only the current user can write to the directory. If the home directory is missing or belongs to
+    another user (`sudo` may leave HOME unchanged), the system's temporary directory is used
+    instead.
 
     Raises:
-        ClusterError: there somebody else has taken its place.
+        ClusterError: If the fallback directory is owned or writable by another user.
     """
     base = _in_home()
     if base is None:
@@ -44,9 +44,9 @@ def _in_home() -> Path | None:
 
 
 def _make_private(directory: Path) -> bool:
-    """Make a directory unless it exists; False if anybody else could have put files there."""
+    """Create a directory if needed. Return False if other users could have written to it."""
     directory.mkdir(mode=0o700, exist_ok=True)
-    status = directory.lstat()  # not `stat`, which would follow a link of somebody else's
+    status = directory.lstat()  # `stat` would follow a symlink planted by another user
     return (
         stat.S_ISDIR(status.st_mode)
         and status.st_uid == os.getuid()

@@ -1,7 +1,8 @@
-"""What time it is: the only place where the wall clock is read.
+"""Clocks. This is the only module that reads the wall clock.
 
-Every component takes a `Clock` in its constructor; tests and the simulator pass their own. What
-measures durations to tune itself, and waits of the network, read the monotonic clock directly.
+Every component takes a `Clock` in its constructor, so that tests and the simulator can substitute
+their own. Network timeouts and code that measures durations for self-tuning read the monotonic
+clock directly.
 """
 
 from __future__ import annotations
@@ -11,48 +12,59 @@ from typing import Protocol
 
 
 class Clock(Protocol):
-    """Tells the time, in milliseconds."""
+    """A source of the current time, in milliseconds."""
 
     def now_ms(self) -> int:
-        """Milliseconds since the epoch (processing time)."""
+        """Return the processing time, in milliseconds since the epoch."""
         ...
 
     def monotonic_ms(self) -> float:
-        """Milliseconds since some fixed point; never goes back. For durations and deadlines."""
+        """Return monotonic time in milliseconds, for durations and deadlines."""
         ...
 
 
 class SystemClock:
-    """The machine's clocks."""
+    """A `Clock` backed by the system clocks."""
 
     def now_ms(self) -> int:
-        """Milliseconds since the epoch."""
+        """Return the time in milliseconds since the epoch."""
         return time.time_ns() // 1_000_000
 
     def monotonic_ms(self) -> float:
-        """Milliseconds of the monotonic clock."""
+        """Return the time of the monotonic clock, in milliseconds."""
         return time.monotonic_ns() / 1_000_000
 
 
 class ManualClock:
-    """A clock that stands until it is moved: for tests.
+    """A clock for tests that moves only when `advance` is called.
 
     Args:
-        now_ms: where it starts.
+        now_ms: The initial time, in milliseconds since the epoch.
+
+    Example:
+        >>> from flowyarn.testing import ManualClock
+        >>> clock = ManualClock(1_000)
+        >>> clock.advance(500)
+        >>> clock.now_ms()
+        1500
     """
 
     def __init__(self, now_ms: int = 0) -> None:
         self._now_ms = now_ms
 
     def now_ms(self) -> int:
-        """Where the clock stands."""
+        """Return the clock's current time, in milliseconds since the epoch."""
         return self._now_ms
 
     def monotonic_ms(self) -> float:
-        """Where the clock stands."""
+        """Return the same time as `now_ms`, as a float."""
         return float(self._now_ms)
 
     def advance(self, by_ms: int) -> None:
-        """Move the clock forward by `by_ms` milliseconds."""
+        """Move the clock forward.
+
+        Args:
+            by_ms: The duration in milliseconds. Must not be negative.
+        """
         assert by_ms >= 0, "time does not go back"
         self._now_ms += by_ms

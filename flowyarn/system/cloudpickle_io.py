@@ -1,7 +1,8 @@
-"""Objects of the user's as bytes, and back.
+"""Serialization of user objects with cloudpickle.
 
-Functions, lambdas and classes of `__main__` travel by value, everything importable by name. What
-cannot travel is named, with the place where it was captured: a pickle error alone says neither.
+Lambdas and the functions and classes of `__main__` are pickled by value. Importable objects are
+pickled by reference. Unlike a plain pickle error, the error raised here names the unpicklable
+object and the place where it was captured.
 """
 
 from __future__ import annotations
@@ -21,17 +22,16 @@ from typing import Any
 from flowyarn.errors import SerializationError
 from flowyarn.system.moved_modules import home_of
 
-#: The pickle protocol of everything that is sent or stored (out-of-band buffers; Python 3.8 and
-#: later).
+#: The pickle protocol for all data that is sent or stored. It supports out-of-band buffers and
+#: requires Python 3.8 or later.
 PROTOCOL = 5
 
-#: Unpickling imports the user's modules, on one thread at a time. Otherwise Python could report a
-#: deadlock, when one thread imports a package and another one a module of it that the package
-#: imports, too.
+#: Unpickling imports user modules, so only one thread unpickles at a time. Otherwise Python could
+#: report a deadlock when one thread imports a package while another imports a submodule that the
+#: package also imports.
 _loading = threading.RLock()
 
-#: The search for the object that cannot be pickled stops at this depth, and names the one it has
-#: reached.
+#: The search for the unpicklable object stops at this depth and reports the last object it reached.
 _SEARCH_DEPTH_MAX = 8
 
 _HINT = (
@@ -48,18 +48,18 @@ def dumps(
     purpose: str = "shipped to the tasks",
     hint: str = _HINT,
 ) -> bytes:
-    """The object's bytes.
+    """Pickle an object.
 
     Args:
-        obj: what to ship.
-        what: how to call it to the user, as in "the function of 'Map'".
-        pickler: made instead of the usual one: of a subclass of `pickler_class()`.
-        purpose: what becomes of the bytes, for the error.
-        hint: the error's.
+        obj: The object to pickle.
+        what: A description of the object for error messages, such as "the function of 'Map'".
+        pickler: A factory for a custom pickler, which must subclass `pickler_class()`.
+        purpose: The intended use of the bytes, completing "cannot be ..." in error messages.
+        hint: The hint for error messages.
 
     Raises:
-        SerializationError: it cannot be shipped; the error names what inside it cannot, and where
-            it is held.
+        SerializationError: If the object cannot be pickled. The error names the nested object that
+            failed and the path to it.
     """
     try:
         return _pickled(obj, pickler)
@@ -75,9 +75,10 @@ def dumps(
 
 
 def pickled_plain(obj: Any) -> bytes | None:
-    """Pickle without memo, which takes a quarter of the time where nothing occurs twice.
+    """Pickle without the memo, which is four times as fast if no object occurs twice.
 
-    What is not plain after all is pickled rightly, too; None if it refers to itself.
+    Data with shared references is still pickled correctly. Return None if pickling fails, for
+    example because of a circular reference.
     """
     file = io.BytesIO()
     pickler = pickle.Pickler(file, PROTOCOL)
@@ -91,7 +92,7 @@ def pickled_plain(obj: Any) -> bytes | None:
 
 
 def loads(data: bytes | memoryview) -> Any:
-    """The object of `dumps`, of this release or an older one."""
+    """Unpickle data written by `dumps` in this release or an earlier one."""
     with _loading:
         with suppress(ImportError, AttributeError):
             return pickle.loads(data)
@@ -99,7 +100,7 @@ def loads(data: bytes | memoryview) -> Any:
 
 
 class _OldNames(pickle.Unpickler):
-    """Slower than `pickle.loads`: finds classes whose modules have moved, too."""
+    """An unpickler that also resolves classes in moved modules. Slower than `pickle.loads`."""
 
     def find_class(self, module: str, name: str) -> Any:
         return super().find_class(home_of(module), name)
@@ -113,26 +114,27 @@ def _pickled(obj: Any, pickler: Callable[..., Any] | None = None) -> bytes:
 
 @functools.cache
 def pickler_class() -> Any:
-    """cloudpickle's, with two differences.
+    """Return a subclass of cloudpickle's pickler with two changes.
 
-    * Code keeps its file: a traceback in a task shows the user's lines. (From 3.1.3 on cloudpickle
-      calls every file "<dynamic-code>", to pickle the same anywhere.)
-    * What functools and typing make travels, too, though pickle has it by name only, or not at
-      all: cached and generic functions, cached properties, the types of annotations.
+    * Code objects keep their file names, so that tracebacks in tasks show the user's source lines.
+      (Since 3.1.3, cloudpickle renames every file to "<dynamic-code>" to make pickles
+      reproducible.)
+    * Objects from functools and typing that pickle handles only by reference, or not at all, are
+      supported: cached and generic functions, cached properties and annotation types.
     """
     import cloudpickle
 
     table = cloudpickle.Pickler.dispatch_table
     reduce = table[types.CodeType]
-    own = {
+    reducers = {
         types.CodeType: lambda code: (_code, (code.co_filename, *reduce(code))),
         types.MappingProxyType: lambda proxy: (types.MappingProxyType, (dict(proxy),)),
-        weakref.WeakKeyDictionary: lambda one: (weakref.WeakKeyDictionary, (dict(one),)),
-        functools.cached_property: lambda one: (
+        weakref.WeakKeyDictionary: lambda obj: (weakref.WeakKeyDictionary, (dict(obj),)),
+        functools.cached_property: lambda obj: (
             functools.cached_property,
-            (one.func,),
+            (obj.func,),
             # Only this attribute: in Python 3.11 there is also a lock, which cannot be pickled.
-            {"attrname": one.attrname},
+            {"attrname": obj.attrname},
         ),
         functools._lru_cache_wrapper: _by_value(
             lambda function: (_cached, (function.cache_parameters(),), vars(function))
@@ -145,13 +147,13 @@ def pickler_class() -> Any:
     }
 
     class Pickler(cloudpickle.Pickler):  # type: ignore[misc]
-        dispatch_table = ChainMap(own, table)
+        dispatch_table = ChainMap(reducers, table)
 
     return Pickler
 
 
 def _by_value(reduce: Callable[[Any], tuple[Any, ...]]) -> Callable[[Any], Any]:
-    """A reducer of objects that pickle gives by name: by value where tasks lack that name."""
+    """Return a reducer that pickles an object by value if tasks cannot import it by name."""
     from cloudpickle import cloudpickle
 
     def reducer(obj: Any) -> Any:
@@ -164,7 +166,7 @@ def _by_value(reduce: Callable[[Any], tuple[Any, ...]]) -> Callable[[Any], Any]:
 
 
 def _cached(parameters: Mapping[str, Any]) -> Any:
-    """A cache of results, whose function comes later: that may refer to its own cache."""
+    """Create an LRU cache whose function is set later, since it may refer to the cache."""
 
     def call(*arguments: Any, **named: Any) -> Any:
         return cached.__wrapped__(*arguments, **named)
@@ -174,36 +176,38 @@ def _cached(parameters: Mapping[str, Any]) -> Any:
 
 
 def classes_by_value() -> list[type]:
-    """The classes that this process has sent or been given by value, oldest first."""
+    """Return the classes that this process has pickled or unpickled by value, oldest first."""
     return [by_value for by_value, _ in _tracked_classes()]
 
 
 def class_index(pickles: Mapping[str, bytes]) -> dict[str, str]:
-    """Which pickles of this process have which classes by value.
+    """Map each class that is pickled by value to a pickle that contains it.
 
     Args:
-        pickles: by any names.
+        pickles: Pickles created by this process, under arbitrary names.
 
     Returns:
-        "module:qualname" of a class -> the name of a pickle that has it.
+        A dict from the "module:qualname" of each class to the name of a pickle.
     """
     return {
         f"{by_value.__module__}:{by_value.__qualname__}": name
-        for by_value, mark in _tracked_classes()
+        for by_value, tracking_id in _tracked_classes()
         for name, data in pickles.items()
-        if mark.encode() in data
+        if tracking_id.encode() in data
     }
 
 
 def _tracked_classes() -> list[tuple[type, str]]:
-    """The classes that cloudpickle knows, each with its mark in pickles."""
+    """Return the classes that cloudpickle tracks, each with its tracking ID in pickles."""
     from cloudpickle import cloudpickle
 
     with cloudpickle._DYNAMIC_CLASS_TRACKER_LOCK:
         tracked = list(cloudpickle._DYNAMIC_CLASS_TRACKER_BY_CLASS.items())
-    # Cloudpickle also tracks TypeVars, which are no classes.
+    # Cloudpickle also tracks TypeVars, which are not classes.
     return [
-        (tracked_class, mark) for tracked_class, mark in tracked if isinstance(tracked_class, type)
+        (tracked_class, tracking_id)
+        for tracked_class, tracking_id in tracked
+        if isinstance(tracked_class, type)
     ]
 
 
@@ -220,7 +224,7 @@ def _picklable(obj: Any) -> bool:
 
 
 def _find_culprit(obj: Any) -> tuple[str, Any]:
-    """The innermost thing that cannot be pickled, and the way to it from `obj`."""
+    """Return the path from `obj` to the innermost unpicklable object, and that object."""
     path: list[str] = []
     seen = {id(obj)}
     for _ in range(_SEARCH_DEPTH_MAX):
@@ -237,12 +241,12 @@ def _find_culprit(obj: Any) -> tuple[str, Any]:
 
 
 def _is_ours(obj: Any) -> bool:
-    """Whether it only carries what is the user's: how we pack it is nobody's business."""
+    """Return whether `obj` is an internal flowyarn object, which error messages omit."""
     return type(obj).__module__.startswith(("flowyarn.", "flowyarn_engine."))
 
 
 def _parts(obj: Any) -> Iterator[tuple[str, Any]]:
-    """What pickling `obj` would take along, each with how it is reached."""
+    """Yield the objects that are pickled along with `obj`, each with a label for its path."""
     if (method_self := getattr(obj, "__self__", None)) is not None and callable(obj):
         yield f"the object of method {getattr(obj, '__name__', '?')}()", method_self
     code = getattr(obj, "__code__", None)

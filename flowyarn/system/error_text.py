@@ -1,6 +1,6 @@
-"""How a failure is told to a person: one primary line, detail, hint; the user's own traceback.
+"""Formatting of errors for users: message, detail, hint and the traceback of user code.
 
-Nothing of ours is shown unless it is asked for.
+Internal flowyarn frames are hidden unless verbose output is requested.
 """
 
 from __future__ import annotations
@@ -15,9 +15,9 @@ from types import TracebackType
 from flowyarn import missing_modules
 from flowyarn.errors import FlowyarnError, JobFailedError
 
-#: Paths of our own code and of Python's import system, whose frames mean nothing to the user.
+#: Paths of flowyarn and of Python's import system, whose frames are irrelevant to the user.
 _OURS = (
-    # Not resolved, since frames have the paths by which files were imported.
+    # Not resolved, because frames use the paths under which the files were imported.
     str(Path(__file__).parents[1]),
     str(Path(importlib.__file__).parent),
     runpy.__file__,
@@ -27,7 +27,7 @@ _STANDARD_LIBRARY = str(Path(traceback.__file__).parent)
 
 
 def describe(error: BaseException, *, verbose: bool = False) -> str:
-    """The text for standard error, without a newline at its end."""
+    """Format an error for standard error, without a trailing newline."""
     lines: list[str] = []
     if isinstance(error, FlowyarnError):
         detail = error.detail or ""
@@ -48,34 +48,34 @@ def describe(error: BaseException, *, verbose: bool = False) -> str:
 
 
 def program_line(error: BaseException) -> str | None:
-    """Where in the user's program an error of ours came up: `job.py, line 12: env.execute()`."""
-    found = None
+    """Return the error's location in user code, such as `job.py, line 12: env.execute()`."""
+    location = None
     for frame, line in traceback.walk_tb(error.__traceback__):
         filename = frame.f_code.co_filename
-        # Frames of installed libraries are skipped: they are no place in the program.
+        # Skip installed libraries, which are not part of the user's program.
         if not (_is_machinery(filename) or _is_installed(filename)):
-            found = filename, line
-    if found is None:
+            location = filename, line
+    if location is None:
         return None
-    text = linecache.getline(*found).strip()
-    place = f"{Path(found[0]).name}, line {found[1]}"
+    text = linecache.getline(*location).strip()
+    place = f"{Path(location[0]).name}, line {location[1]}"
     return f"{place}: {text}" if text else place
 
 
 def place_in_program(error: FlowyarnError) -> None:
-    """Add to the detail of an error of ours where in the user's program it came up."""
+    """Append the error's location in the user's program to its detail."""
     if line := program_line(error):
         error.detail = f"{error.detail}\nin {line}" if error.detail else f"in {line}"
 
 
 def program_traceback(error: BaseException) -> str:
-    """The traceback of what a user's program raised, without the frames that started it.
+    """Format the traceback of an error in a user's program, without the launcher's frames.
 
-    Frames of ours below the user's code stay out too, unless there are no others.
+    If flowyarn rejected an argument, its frames below the user's code are also omitted.
     """
     frames = _from_user_code(error.__traceback__)
     if isinstance(error, SyntaxError) and frames is error.__traceback__:
-        # A SyntaxError in the program itself: it names its place, and there are no frames to show.
+        # A SyntaxError in the program itself includes its location and has no frames to show.
         frames = None
     formatted = traceback.TracebackException(type(error), error, frames, compact=True)
     hidden = _is_machinery if refuses_argument(error) else missing_modules.__file__.__eq__
@@ -90,21 +90,23 @@ def program_traceback(error: BaseException) -> str:
 
 
 def refuses_argument(error: BaseException) -> bool:
-    """Whether it is a TypeError or ValueError that was raised in a frame of ours."""
+    """Return whether the error is a TypeError or ValueError raised inside flowyarn."""
     frames = [frame for frame, _ in traceback.walk_tb(error.__traceback__)]
-    refused = isinstance(error, TypeError | ValueError) and bool(frames)
-    return refused and _is_machinery(frames[-1].f_code.co_filename)
+    is_argument_error = isinstance(error, TypeError | ValueError) and bool(frames)
+    return is_argument_error and _is_machinery(frames[-1].f_code.co_filename)
 
 
 def own_frames(error: BaseException) -> str:
-    """The traceback without frames of ours, and of the standard library where we called it."""
+    """Format the traceback without flowyarn's frames and its standard library calls."""
     formatted = traceback.TracebackException.from_exception(error, compact=True)
-    # The context would be the interrupt before, if Ctrl-C was pressed twice.
+    # If Ctrl-C was pressed twice, the context is the first interrupt.
     formatted.__context__ = None
-    frames, ours = [], False
+    frames, is_internal = [], False
     for frame in formatted.stack:
-        ours = _is_machinery(frame.filename) or (ours and _is_standard(frame.filename))
-        if not ours:
+        is_internal = _is_machinery(frame.filename) or (
+            is_internal and _is_standard(frame.filename)
+        )
+        if not is_internal:
             frames.append(frame)
     formatted.stack = traceback.StackSummary.from_list(frames)
     return "".join(formatted.format())
@@ -119,7 +121,7 @@ def _is_standard(filename: str) -> bool:
 
 
 def _from_user_code(trace: TracebackType | None) -> TracebackType | None:
-    """The traceback from its first frame that is neither ours nor of the import machinery."""
+    """Return the traceback from its first frame outside flowyarn and the import system."""
     start = trace
     while start is not None and _is_machinery(start.tb_frame.f_code.co_filename):
         start = start.tb_next

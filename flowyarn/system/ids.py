@@ -1,6 +1,6 @@
-"""Identifiers: 32 hex digits, random ones and those that follow from a name.
+"""IDs of 32 hex digits, either random or derived from a name.
 
-Randomness is an argument, so that tests and the simulator can pass their own.
+The source of randomness is a parameter, so that tests and the simulator can replace it.
 """
 
 from __future__ import annotations
@@ -13,31 +13,31 @@ import mmh3
 
 #: The number of hex digits of ids in Flink's REST API.
 ID_HEX_DIGITS: Final = 32
-#: The number of digits of an id that logs and pages show.
+#: The number of digits of an ID that are shown in logs and in the web UI.
 SHORT_ID_HEX_DIGITS: Final = 8
 
 RandomBytes = Callable[[int], bytes]
 
 
 def random_id(random_bytes: RandomBytes = os.urandom) -> str:
-    """A fresh id."""
+    """Return a new random ID."""
     return random_bytes(ID_HEX_DIGITS // 2).hex()
 
 
 def is_id(text: str) -> bool:
-    """Whether a text has the form of an id."""
+    """Return whether a string is a well-formed ID."""
     return len(text) == ID_HEX_DIGITS and begins_id(text)
 
 
 def begins_id(text: str) -> bool:
-    """Whether a text has the form of an id, or of the part that is shown of one."""
+    """Return whether a string is a well-formed ID or an ID prefix of at least 8 digits."""
     in_length = SHORT_ID_HEX_DIGITS <= len(text) <= ID_HEX_DIGITS
     return in_length and all(c in "0123456789abcdefABCDEF" for c in text)
 
 
 def operator_id_from_uid(uid: str) -> str:
-    """The id of an operator that has a uid: Flink's, so that it is the same as there.
+    """Return the operator ID for a uid, computed as in Flink.
 
-    It is murmur3 with 128 bits (x64, seed 0) of the uid in UTF-8.
+    The ID is the 128-bit murmur3 hash (x64, seed 0) of the UTF-8 encoded uid.
     """
     return mmh3.mmh3_x64_128_digest(uid.encode("utf-8"), 0).hex()

@@ -1,4 +1,4 @@
-"""Keys and certificates that users bring: PEM files, and keystores as Java's keytool makes them."""
+"""Loading of user-provided keys and certificates from PEM files and PKCS #12 keystores."""
 
 from __future__ import annotations
 
@@ -7,12 +7,12 @@ from typing import Final, NamedTuple
 
 from flowyarn.errors import ConfigurationError
 
-#: The first bytes of files in JKS, Java's old format of keystores.
+#: The magic number of JKS, Java's legacy keystore format.
 _JKS: Final = b"\xfe\xed\xfe\xed"
 
 
 class Identity(NamedTuple):
-    """A certificate, with those that lead to its authority behind it, and its private key: PEM."""
+    """A certificate followed by its chain, and the private key, both in PEM format."""
 
     certificate: bytes
     key: bytes
@@ -21,16 +21,16 @@ class Identity(NamedTuple):
 def read_identity(
     path: str, password: str | None, key_password: str | None, option: str
 ) -> Identity:
-    """What a server or client shows of itself.
+    """Read the certificate chain and private key of a server or client.
 
     Args:
-        path: PEM with a key and its certificates, or PKCS #12.
-        password: of the file; None where there is none.
-        key_password: of the key in it; None where that is the same.
-        option: names the file in errors.
+        path: A PEM file with a key and its certificates, or a PKCS #12 keystore.
+        password: The password of the file, or None if it has no password.
+        key_password: The password of the key in a PEM file, or None to use `password`.
+        option: The configuration option to name in error messages.
 
     Raises:
-        ConfigurationError: the file cannot be read, or is neither.
+        ConfigurationError: If the file cannot be read or is not in a supported format.
     """
     from cryptography.hazmat.primitives import serialization
     from cryptography.hazmat.primitives.serialization import Encoding, pkcs12
@@ -46,7 +46,7 @@ def read_identity(
                 raise ValueError("there is no private key with its certificate in it")
             key = keystore.key
             chain = [keystore.cert, *keystore.additional_certs]
-            certificates = b"".join(one.certificate.public_bytes(Encoding.PEM) for one in chain)
+            certificates = b"".join(entry.certificate.public_bytes(Encoding.PEM) for entry in chain)
     except (ValueError, TypeError) as error:
         raise _unusable(path, option, error) from error
     if not certificates:
@@ -58,15 +58,15 @@ def read_identity(
 
 
 def read_authorities(path: str, password: str | None, option: str) -> bytes:
-    """The certificates, PEM, of those who are believed.
+    """Return the trusted CA certificates in PEM format.
 
     Args:
-        path: PEM, or PKCS #12.
-        password: of the file; None where there is none.
-        option: names the file in errors.
+        path: A PEM file or a PKCS #12 keystore.
+        password: The password of the file, or None if it has no password.
+        option: The configuration option to name in error messages.
 
     Raises:
-        ConfigurationError: the file cannot be read, or is neither.
+        ConfigurationError: If the file cannot be read or is not in a supported format.
     """
     data = _read(path, option)
     if data.lstrip().startswith(b"-----BEGIN"):
@@ -78,8 +78,8 @@ def read_authorities(path: str, password: str | None, option: str) -> bytes:
             store = pkcs12.load_pkcs12(data, _bytes(password))
         except ValueError as error:
             raise _unusable(path, option, error) from error
-        chain = [one for one in (store.cert, *store.additional_certs) if one is not None]
-        certificates = b"".join(one.certificate.public_bytes(Encoding.PEM) for one in chain)
+        chain = [entry for entry in (store.cert, *store.additional_certs) if entry is not None]
+        certificates = b"".join(entry.certificate.public_bytes(Encoding.PEM) for entry in chain)
     if not certificates:
         raise _unusable(path, option, ValueError("there is no certificate in it"))
     return certificates
@@ -106,7 +106,7 @@ def _read(path: str, option: str) -> bytes:
 
 
 def _certificates_in(data: bytes) -> bytes:
-    """The certificates of a PEM file without its keys."""
+    """Extract the certificates from PEM data, omitting any keys."""
     begin, end = b"-----BEGIN CERTIFICATE-----", b"-----END CERTIFICATE-----"
     parts = [part.partition(end)[0] for part in data.split(begin)[1:]]
     return b"".join(begin + part + end + b"\n" for part in parts)

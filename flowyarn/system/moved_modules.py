@@ -1,4 +1,4 @@
-"""Modules that have moved: savepoints and jobs of older releases name classes by old places."""
+"""Lookup of moved modules, whose old names occur in older savepoints and jobs."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ MOVED_MODULES: Final[dict[str, str]] = {}
 
 
 def home_of(module: str) -> str:
-    """The module that has what `module` had when the name was written."""
+    """Return the current name of a module that may have moved."""
     package, rest = module, ""
     while package:
         if package in MOVED_MODULES:

@@ -1,12 +1,13 @@
-"""A process that stood still for long may have been replaced: it asks before it writes anything.
+"""Detection of long process pauses, to prevent writes by a process that has been replaced.
 
-A machine sleeps, or somebody stops its processes. The job goes on elsewhere; then the machine wakes
-up, and its tasks would go on in the midst of what they did: an upsert would put an old row over a
-newer one, for good. Nobody outside can tell one from the other, so the process has to.
+If a machine is suspended or its processes are stopped, the job continues elsewhere. When the old
+tasks wake up, they resume in the middle of their work. An upsert could then permanently overwrite a
+newer row with an older one. External systems cannot distinguish old tasks from new ones, so the
+process itself must confirm that it is still needed.
 
-Whoever writes where others look calls `before_writing`. The engine does so around all user code,
-once a batch; connectors that write on threads of their own, or remove what others may have written
-since, call it too.
+Code that writes to an external system must call `before_writing`. The engine calls it around all
+user code, once per batch. Connectors also call it if they write on their own threads, or delete
+data that other processes may have written in the meantime.
 """
 
 from __future__ import annotations
@@ -20,12 +21,13 @@ from types import FrameType
 
 
 class PauseDetector:
-    """Notices that this process stood still.
+    """Detects that this process was paused.
 
     Args:
-        limit_s: after a gap longer than this, others may have taken the process for dead.
-        ask: asks whether they have: `go_on` is called if not, `end` otherwise.
-        now_s: a clock that goes on while the machine sleeps.
+        limit_s: The pause duration in seconds after which the process may have been declared dead.
+        ask: Requests confirmation that the process is still needed. The response must call `go_on`
+            if it is, and `end` otherwise.
+        now_s: A clock in seconds that keeps running while the machine is suspended.
     """
 
     def __init__(
@@ -44,7 +46,7 @@ class PauseDetector:
         self._is_over = False
 
     def check(self) -> None:
-        """Return at once; after a gap, when this process is known to be needed still."""
+        """After a long pause, block until this process is confirmed to be still needed."""
         now_s = self._now_s()
         if now_s - self._seen_s > self._limit_s:
             with self._lock:
@@ -58,18 +60,21 @@ class PauseDetector:
             self._ask()
             if not self._is_over:
                 self._answered.wait()
-            if self._is_over:  # at once, without closing functions, which may write
+            if self._is_over:  # skip closing functions, which might write
                 os._exit(1)
-            # If the process stood still again while it waited, the answer is too old.
+            # If the process was paused again while waiting, the response is stale.
             if self._now_s() - asked_s <= self._limit_s:
                 self._seen_s = asked_s
 
     def go_on(self) -> None:
-        """The answer; from any thread."""
+        """Confirm that the process is still needed. Thread-safe."""
         self._answered.set()
 
     def end(self) -> None:
-        """This process is to end: if it stood still, before it writes anything. From any thread."""
+        """Mark the process as terminating, so that after a pause it exits before writing.
+
+        Thread-safe.
+        """
         self._is_over = True
         self._answered.set()
 
@@ -78,12 +83,13 @@ _standstill: PauseDetector | None = None
 
 
 def watch(limit_s: float, ask: Callable[[], None], *, is_writer: bool = True) -> PauseDetector:
-    """Have `before_writing` ask from now on; gives who is to hear the answer.
+    """Enable the checks in `before_writing`, and return the detector to notify of responses.
 
     Args:
-        limit_s, ask: see `PauseDetector`.
-        is_writer: this thread, the main one, writes. So it is also checked in the midst of a batch,
-            when the process goes on after a stop.
+        limit_s: See `PauseDetector`.
+        ask: See `PauseDetector`.
+        is_writer: Whether the calling thread, which is the main thread, writes. If true, the check
+            also runs on SIGCONT, even in the middle of a batch.
     """
     global _standstill
     _standstill = PauseDetector(limit_s, ask)
@@ -97,6 +103,6 @@ def watch(limit_s: float, ask: Callable[[], None], *, is_writer: bool = True) ->
 
 
 def before_writing() -> None:
-    """To be called right before something is written where others look; see the module's text."""
+    """Check for a pause. Call this immediately before writing to an external system."""
     if _standstill is not None:
         _standstill.check()

@@ -1,4 +1,4 @@
-"""Installing a job's requirements with pip, on the client and on the nodes."""
+"""Installation of a job's requirements with pip, on the client and on cluster nodes."""
 
 from __future__ import annotations
 
@@ -9,22 +9,23 @@ from typing import Final
 from urllib.parse import unquote_to_bytes
 
 _SOURCES: Final = (".tar.gz", ".tgz", ".zip")
-#: The prefix of constraints that are passed as text, not as a file (RFC 2397); pip itself does not
-#: support such URLs.
+#: The URL prefix (RFC 2397) of constraints that are passed inline instead of in a file. pip itself
+#: does not support these URLs.
 CONSTRAINTS_URL: Final = "data:,"
 
 
 def pip_install(python: str, requirements: Path, packages: Path | None, target: Path) -> str | None:
-    """Install what a requirements.txt names into a directory.
+    """Install the packages of a requirements file into a directory.
 
     Args:
-        python: the interpreter that will import it.
-        requirements: the file; its constraints may stand in it (CONSTRAINTS_URL).
-        packages: a directory of packages, the only ones taken; None for pip's index.
-        target: made, or added to.
+        python: The interpreter that will import the packages.
+        requirements: The requirements file. It may contain inline constraints (see
+            `CONSTRAINTS_URL`).
+        packages: A directory to use as the only package source, or None to use pip's index.
+        target: The installation directory, which is created if necessary.
 
     Returns:
-        What pip said where it failed; None where it did not.
+        The output of pip if it failed, or None on success.
     """
     target.mkdir(parents=True, exist_ok=True)
     command = [*_pip(python), "install", "--quiet", "--no-input", "--target", str(target)]
@@ -38,12 +39,15 @@ def pip_install(python: str, requirements: Path, packages: Path | None, target: 
 
 
 def _pip(python: str) -> list[str]:
-    # With -P Python does not run a pip.py in the working directory, where anybody may have put one.
+    # -P stops Python from running an untrusted pip.py in the working directory.
     return [python, "-P", "-m", "pip"]
 
 
 def _named(requirements: Path, target: Path) -> list[str]:
-    """pip's options for a requirements.txt, whose constraints get files beside `target`."""
+    """Return pip's options for a requirements file, extracting inline constraints.
+
+    The constraints are written to files in the parent directory of `target`.
+    """
     line = re.compile(rb"^--constraint " + CONSTRAINTS_URL.encode() + rb"(.*)$", re.MULTILINE)
     text = requirements.read_bytes()
     options = []
@@ -58,10 +62,10 @@ def _named(requirements: Path, target: Path) -> list[str]:
 
 
 def _built(python: str, packages: Path, wheels: Path) -> Path:
-    """A directory with the wheels of the source packages.
+    """Build wheels from the source distributions and return the wheel directory.
 
-    What building takes (setuptools, say) is seldom in the directory: it may come from the index.
-    Where it cannot, installing tells what is missing.
+    Build dependencies such as setuptools are rarely in `packages`, so the build may use the index.
+    Build failures are ignored, because the installation reports anything that is missing.
     """
     sources = [str(path) for path in packages.iterdir() if path.name.endswith(_SOURCES)]
     wheels.mkdir(parents=True, exist_ok=True)

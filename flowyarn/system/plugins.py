@@ -1,13 +1,13 @@
-"""What other packages add to flowyarn, found by name: connectors, formats, executors.
+"""Lookup of plugins by name: connectors, formats and executors.
 
-A package has it by an entry point of a group:
+A package registers a plugin as an entry point:
 
     [project.entry-points."flowyarn.connectors"]
     clickhouse = "flowyarn_clickhouse.table:ClickHouseTable"
 
-What is flowyarn's own stands in tables of the same form. It is looked up first: so nothing that is
-installed takes its place, and most programs do without a look through the metadata of all packages,
-which takes a tenth of the time of a small embedded job.
+Built-in plugins are listed in mappings of the same form and are looked up first. As a result,
+installed packages cannot override them. Most programs also avoid scanning the metadata of all
+packages, which takes a tenth of the run time of a small embedded job.
 """
 
 from __future__ import annotations
@@ -20,11 +20,11 @@ from flowyarn.errors import ConfigurationError
 
 
 class Plugins:
-    """The things of one group.
+    """The plugins of one entry point group.
 
     Args:
-        group: of the entry points.
-        own: name -> `module:object`, of flowyarn itself.
+        group: The name of the entry point group.
+        own: The built-in plugins, as a mapping from name to `module:object`.
     """
 
     def __init__(self, group: str, own: Mapping[str, str]) -> None:
@@ -32,16 +32,16 @@ class Plugins:
         self.own = dict(own)
 
     def names(self) -> list[str]:
-        """What there is, in order."""
+        """Return the sorted names of all built-in and installed plugins."""
         from importlib.metadata import entry_points
 
         return sorted({*self.own, *entry_points(group=self.group).names})
 
     def load(self, name: str) -> Any:
-        """The object of that name; None if there is none.
+        """Return the plugin with the given name, or None if it does not exist.
 
         Raises:
-            ConfigurationError: the package that has it cannot be imported.
+            ConfigurationError: If the package that provides the plugin cannot be imported.
         """
         if name in self.own:
             module, _, attribute = self.own[name].partition(":")

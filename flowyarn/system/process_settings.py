@@ -1,7 +1,7 @@
-"""What a program has set for its whole process, so that its functions find it in theirs.
+"""Propagation of a program's process-wide settings to the processes that run its functions.
 
-At parallelism 1 functions run in the program's own process. What they give and say must not change
-where they run elsewhere.
+At parallelism 1, functions run in the program's own process. Their results and log output must be
+the same when they run in another process.
 """
 
 from __future__ import annotations
@@ -13,7 +13,7 @@ from dataclasses import dataclass
 from importlib import import_module
 from typing import Any, Final
 
-#: For each setting: its module, the function that reads it, and the one that sets it.
+#: The module, getter name and setter name of each setting.
 _SETTINGS: Final = (
     ("sys", "getrecursionlimit", "setrecursionlimit"),
     ("sys", "get_int_max_str_digits", "set_int_max_str_digits"),
@@ -24,7 +24,10 @@ _SETTINGS: Final = (
 
 @dataclass(frozen=True)
 class LoggerSettings:
-    """A logger; `handled`: it has handlers, which stay with the program."""
+    """The settings of a logger.
+
+    `handled` is true if the logger has handlers. The handlers remain in the program's process.
+    """
 
     level: int
     propagate: bool
@@ -34,14 +37,14 @@ class LoggerSettings:
 
 @dataclass(frozen=True)
 class ProcessSettings:
-    """The settings of a process.
+    """The process-wide settings of a Python process.
 
     Attributes:
-        values: of `_SETTINGS`, by module and function.
-        loggers: those that are not as Python makes them; "" is the root.
-        log_levels: the names of levels.
-        disabled_level: of `logging.disable`.
-        warnings_logged: of `logging.captureWarnings`.
+        values: The values of `_SETTINGS`, keyed by module and setter name.
+        loggers: The root logger (named "") and all loggers with non-default settings.
+        log_levels: The log levels by name.
+        disabled_level: The level set by `logging.disable`.
+        warnings_logged: Whether `logging.captureWarnings` is enabled.
     """
 
     values: dict[tuple[str, str], Any]
@@ -52,7 +55,7 @@ class ProcessSettings:
 
     @classmethod
     def of_this_process(cls) -> ProcessSettings:
-        """As they are now, on this thread."""
+        """Capture the current settings, as seen by the calling thread."""
         return cls(
             values={
                 (module, write): getattr(sys.modules[module], read)()
@@ -66,7 +69,7 @@ class ProcessSettings:
         )
 
     def apply(self) -> None:
-        """Make them here, but for the loggers."""
+        """Apply all settings except `loggers` to the current process."""
         for (module, write), value in self.values.items():
             getattr(import_module(module), write)(value)
         for name, level in self.log_levels.items():
@@ -78,13 +81,13 @@ class ProcessSettings:
 
 def _loggers() -> dict[str, LoggerSettings]:
     loggers = {
-        name: one
-        for name, one in list(logging.root.manager.loggerDict.items())
-        if isinstance(one, logging.Logger)
+        name: logger
+        for name, logger in list(logging.root.manager.loggerDict.items())
+        if isinstance(logger, logging.Logger)
     }
     settings = {
-        name: LoggerSettings(one.level, one.propagate, one.disabled, bool(one.handlers))
-        for name, one in {"": logging.root, **loggers}.items()
+        name: LoggerSettings(logger.level, logger.propagate, logger.disabled, bool(logger.handlers))
+        for name, logger in {"": logging.root, **loggers}.items()
     }
     usual = LoggerSettings(logging.NOTSET, propagate=True, disabled=False, handled=False)
-    return {name: one for name, one in settings.items() if not name or one != usual}
+    return {name: logger for name, logger in settings.items() if not name or logger != usual}

@@ -1,17 +1,17 @@
-"""The libraries that stay flowyarn's own, whatever a job brings along."""
+"""Libraries that a job's own packages cannot override."""
 
 from __future__ import annotations
 
 import importlib
 from typing import Final
 
-#: Libraries that processes use to talk to each other or to hash keys. All processes need the same
-#: version, so a job's own packages never replace them. All other packages of a job (numpy, pyarrow,
-#: fsspec ...) come before those that flowyarn was installed with.
+#: Libraries used for inter-process communication and key hashing. All processes need the same
+#: version, so a job's packages never replace them. For all other libraries (such as numpy, pyarrow
+#: and fsspec), the job's version takes precedence over the version installed with flowyarn.
 _NAMES: Final = ("google.protobuf.message", "cloudpickle", "mmh3", "msgspec")
 
 
 def load_own_libraries() -> None:
-    """Import them, before anything of a job's is on `sys.path`."""
+    """Import the protected libraries. Call this before adding job paths to `sys.path`."""
     for name in _NAMES:
         importlib.import_module(name)

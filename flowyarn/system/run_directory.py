@@ -1,9 +1,11 @@
-"""Where this user's processes on this machine find each other: sockets, pid files, addresses.
+"""The per-user, per-host run directory for sockets, PID files and address files.
 
-$FLOW_RUN_DIR, or `~/.flowyarn/run/<host>`: homes may be shared by machines. It is its owner's
-alone. (`$XDG_RUNTIME_DIR` would end with the user's last login, which a cluster outlives.) Whoever
-is in this directory is this user, or root: the kernel sees to it, and sockets there need no further
-proof.
+The directory is $FLOW_RUN_DIR or `~/.flowyarn/run/<host>`. The path includes the host because
+machines may share home directories. `$XDG_RUNTIME_DIR` is unsuitable because it is removed when the
+user's last login session ends, and a cluster runs longer than that.
+
+Only the owner and root can access the directory. The kernel enforces this, so its sockets need no
+further authentication.
 """
 
 from __future__ import annotations
@@ -18,30 +20,33 @@ from typing import Final
 from flowyarn.errors import ClusterError
 from flowyarn.system.user import is_safe_place
 
-#: The longest path of the directory. Linux accepts 107 bytes for the path of a Unix socket, which
-#: includes a name like `rest-65535.sock`.
+#: The maximum length of the directory's path. Linux limits the path of a Unix socket to 107 bytes,
+#: including a file name such as `rest-65535.sock`.
 _PATH_BYTES_MAX: Final = 90
 
-#: Names another place for `failed_calls_directory`: on YARN, one that goes with the application.
+#: The environment variable that overrides `failed_calls_directory`. On YARN, it points to a
+#: directory that is removed with the application.
 FAILED_CALLS_VARIABLE: Final = "FLOW_FAILED_CALLS_DIR"
 
-#: The pattern of files in `installation_directory` that contain a JobManager's address.
+#: The glob pattern for the JobManager address files in `installation_directory`.
 ADDRESS_FILES: Final = "flowyarn-*-standalone.json"
 
 
 def run_directory(*, make: bool = True) -> Path:
-    """The directory, made where it is missing unless `make` is false, for who only looks.
+    """Return the run directory.
 
-    `~/.flowyarn` is made in either case: whether it can be tells where the directory is.
+    Fall back to a directory in /tmp if the home directory is missing, is not writable, is writable
+    by other users, or has a path that is too long for sockets.
 
-    It lies among the temporary files where there is no home, or one that cannot be written, that
-    others could write, or whose path is too long for sockets.
+    Args:
+        make: Whether to create the directory if it is missing. `~/.flowyarn` is created regardless,
+            because the location depends on whether that succeeds.
 
     Raises:
-        ClusterError: somebody else has taken its place, or may write there.
+        ClusterError: If the path exists but is not a directory owned by the current user.
     """
-    if named := os.environ.get("FLOW_RUN_DIR"):
-        return own_directory(Path(named), make=make)
+    if override := os.environ.get("FLOW_RUN_DIR"):
+        return own_directory(Path(override), make=make)
     try:
         home, host = Path.home() / ".flowyarn", socket.gethostname()
         if len(os.fsencode(home / "run" / host)) <= _PATH_BYTES_MAX:
@@ -54,66 +59,70 @@ def run_directory(*, make: bool = True) -> Path:
 
 
 def installation_directory(*, make: bool = True) -> Path:
-    """The directory of this installation's clusters, or $FLOW_PID_DIR: two checkouts do not meet.
+    """Return the directory for this installation's clusters, or $FLOW_PID_DIR if set.
+
+    Each installation has a separate directory, so that two checkouts do not interfere.
 
     Args:
-        make: see `run_directory`.
+        make: Whether to create the default directory if it is missing.
 
     Raises:
-        ClusterError: see `run_directory`.
+        ClusterError: If the path exists but is not a directory owned by the current user.
     """
-    named = os.environ.get("FLOW_PID_DIR")
-    if named:
-        return Path(named)
+    override = os.environ.get("FLOW_PID_DIR")
+    if override:
+        return Path(override)
     home = Path(__file__).resolve().parents[2]
     digest = hashlib.sha256(os.fsencode(home)).hexdigest()[:8]
     return own_directory(run_directory(make=make) / f"{home.name}-{digest}", make=make)
 
 
 def failed_calls_directory(*, make: bool = True) -> Path:
-    """Where the calls of functions that failed are kept, a directory for each job.
+    """Return the directory that stores failed calls, in one subdirectory per job.
 
     Args:
-        make: see `run_directory`.
+        make: Whether to create the directory if it is missing.
 
     Raises:
-        ClusterError: see `run_directory`.
+        ClusterError: If the path exists but is not a directory owned by the current user.
     """
-    named = os.environ.get(FAILED_CALLS_VARIABLE)
-    directory = Path(named) if named else run_directory(make=make) / "failed-calls"
+    override = os.environ.get(FAILED_CALLS_VARIABLE)
+    directory = Path(override) if override else run_directory(make=make) / "failed-calls"
     return own_directory(directory, make=make)
 
 
 def socket_path(kind: str, port: int, *, make: bool = True) -> Path:
-    """Where a server of this user's listens that is known by a port of this machine.
+    """Return the Unix socket path of the current user's server on a local port.
 
     Args:
         kind: "rest" or "rpc".
-        port: which the server holds too, so that no two have the same path.
-        make: its directory, see `run_directory`.
+        port: The server's port. The server also binds this port, which makes the path unique.
+        make: Whether to create the run directory if it is missing.
 
     Raises:
-        ClusterError: see `run_directory`.
+        ClusterError: If the run directory is not a directory owned by the current user.
     """
     return run_directory(make=make) / f"{kind}-{port}.sock"
 
 
 def page_file(port: int) -> Path:
-    """What this user's REST server at a port of this machine tells his commands.
+    """Return the path of the file that gives CLI commands access to a local REST server.
 
-    It is JSON: the `token` for everything, and the `page` for his browser.
+    The file is JSON with a full-access `token` and the `page` to open in the user's browser.
 
     Raises:
-        ClusterError: see `run_directory`.
+        ClusterError: If the run directory is not a directory owned by the current user.
     """
     return socket_path("rest", port).with_suffix(".json")
 
 
 def own_directory(directory: Path, *, make: bool = True) -> Path:
-    """A directory that is this user's alone, made where it is missing unless `make` is false.
+    """Restrict a directory to the current user and return its path.
+
+    Create the directory if it is missing and `make` is true.
 
     Raises:
-        ClusterError: somebody else has taken its place.
+        ClusterError: If the path exists but is not a directory owned by the current user.
     """
     if make:
         directory.mkdir(mode=0o700, exist_ok=True)

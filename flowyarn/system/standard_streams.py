@@ -1,4 +1,4 @@
-"""What we say on standard error; standard streams that a process was started without."""
+"""Messages on standard error, and replacements for closed standard streams."""
 
 from __future__ import annotations
 
@@ -10,9 +10,10 @@ from flowyarn.system.text import printable
 
 
 def say(text: str) -> None:
-    """Tell whoever started the program something, in one or several lines.
+    """Print a message of one or more lines to standard error.
 
-    Control characters are shown: the text may quote others, a cluster's answer or a job's name.
+    Control characters are escaped, because the message may quote untrusted input such as a
+    cluster's response or a job name.
     """
     # Both streams may be the same terminal, so earlier output is written first.
     if sys.stdout is not None:
@@ -22,10 +23,10 @@ def say(text: str) -> None:
 
 
 def open_missing_streams() -> None:
-    """Drop what is written to closed streams (`flow run job.py >&-`).
+    """Open /dev/null for standard streams that were closed at startup (`flow run job.py >&-`).
 
-    Python has None for them, and the next file that is opened would take their number: what other
-    processes write to it would go there.
+    Python sets such streams to None. Otherwise the next file to be opened would reuse the
+    descriptor and receive the output that other processes write to the stream.
     """
     for name, mode in (("stdin", "r"), ("stdout", "w"), ("stderr", "w")):
         if getattr(sys, name) is None:

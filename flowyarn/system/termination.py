@@ -1,8 +1,9 @@
-"""Signals that end a program, and what they say: Ctrl-C is a person's wish, the others are not.
+"""Handling of termination signals, which distinguishes Ctrl-C from the other signals.
 
-`kill`, a service manager, a reboot, a terminal that is closed and the death of `flow run` end the
-program, and nobody has said that its job is to end. So a job is cancelled for a KeyboardInterrupt,
-and suspended for `Terminated`, which is one too: whoever cleans up after Ctrl-C does so for both.
+`kill`, a service manager, a reboot, a closed terminal or the death of `flow run` terminates the
+program, but does not mean that the user wants to end its job. A job is therefore canceled on
+KeyboardInterrupt and suspended on `Terminated`. `Terminated` is a subclass of KeyboardInterrupt, so
+cleanup code for Ctrl-C handles both.
 """
 
 from __future__ import annotations
@@ -17,59 +18,64 @@ from types import FrameType
 
 
 class Terminated(KeyboardInterrupt):
-    """The program was told to end, and not by Ctrl-C; the argument is the signal's number."""
+    """A termination signal other than SIGINT. The argument is the signal number."""
 
 
 def is_wished(interrupt: BaseException) -> bool:
-    """Whether a person wanted the end of what was interrupted so."""
+    """Return whether the exception represents Ctrl-C rather than another signal."""
     return type(interrupt) is KeyboardInterrupt
 
 
 def interrupt(signum: int) -> KeyboardInterrupt:
-    """What a signal is raised as."""
+    """Return the exception to raise for a signal."""
     return KeyboardInterrupt() if signum == signal.SIGINT else Terminated(signum)
 
 
 def let_go_of_terminal(signum: int) -> None:
-    """What every handler of these signals does first.
+    """On SIGHUP, redirect the standard streams from the terminal to /dev/null.
 
-    Who still wrote to a terminal that is closed would fail before all is undone.
+    Every termination handler calls this function first, because writing to a closed terminal would
+    fail before cleanup is complete.
     """
     if signum != signal.SIGHUP:
         return
-    nowhere = os.open(os.devnull, os.O_RDWR)
+    devnull = os.open(os.devnull, os.O_RDWR)
     for descriptor in (0, 1, 2):
         with contextlib.suppress(OSError):
             if stat.S_ISCHR(os.fstat(descriptor).st_mode):
-                os.dup2(nowhere, descriptor)
-    os.close(nowhere)
+                os.dup2(devnull, descriptor)
+    os.close(devnull)
 
 
 @contextlib.contextmanager
 def ending_in_order() -> Iterator[None]:
-    """Let the code within clean up when the program is told to end, which it does afterwards.
+    """Raise `Terminated` on SIGTERM or SIGHUP, then re-raise the signal after the block cleans up.
 
-    Signals that the program handles itself, or ignores, stay its own business.
+    Signals that the program already handles or ignores are not affected.
     """
-    mine = []
+    handled_signals = []
     if threading.current_thread() is threading.main_thread():
         signals = (signal.SIGTERM, signal.SIGHUP)
-        mine = [one for one in signals if signal.getsignal(one) is signal.SIG_DFL]
+        handled_signals = [
+            signal_number
+            for signal_number in signals
+            if signal.getsignal(signal_number) is signal.SIG_DFL
+        ]
 
     def end(signum: int, frame: FrameType | None) -> None:
         let_go_of_terminal(signum)
         raise Terminated(signum)
 
-    for one in mine:
-        signal.signal(one, end)
+    for signal_number in handled_signals:
+        signal.signal(signal_number, end)
     try:
         yield
-    except Terminated as told:
-        for one in mine:
-            signal.signal(one, signal.SIG_DFL)
-        if told.args and told.args[0] in mine:
-            signal.raise_signal(told.args[0])
+    except Terminated as termination:
+        for signal_number in handled_signals:
+            signal.signal(signal_number, signal.SIG_DFL)
+        if termination.args and termination.args[0] in handled_signals:
+            signal.raise_signal(termination.args[0])
         raise
     finally:
-        for one in mine:
-            signal.signal(one, signal.SIG_DFL)
+        for signal_number in handled_signals:
+            signal.signal(signal_number, signal.SIG_DFL)

@@ -1,9 +1,10 @@
-"""What a program that was started by itself shows of an error of ours that it does not catch.
+"""Display of uncaught flowyarn errors in programs that are run directly with Python.
 
-The same as under `flow run`: the user's own traceback, one primary line, detail, hint; the frames
-of flowyarn between `execute()` and the error are left out, except under `python -X dev`. So they
-are when Ctrl-C interrupts an embedded job, and where flowyarn refuses an argument by a TypeError or
-ValueError. Any other error is Python's to show.
+The output is the same as under `flow run`: the user's traceback, the primary message, the detail
+and the hint. The flowyarn frames between `execute()` and the error are omitted, except under
+`python -X dev`. These frames are also omitted when Ctrl-C interrupts an embedded job, and when
+flowyarn rejects an argument with a TypeError or ValueError. Python's default hook displays all
+other errors.
 """
 
 from __future__ import annotations
@@ -19,31 +20,33 @@ from flowyarn.system.standard_streams import say
 
 
 def show_errors_of_ours() -> None:
-    """Be the hook of uncaught exceptions, unless the program has one. May be repeated."""
+    """Install `sys.excepthook` unless the program has set its own. This is idempotent."""
     if sys.excepthook is sys.__excepthook__:
         sys.excepthook = _show
     if not sys.flags.dev_mode:
-        # IPython, which has no such hook, shows the lines that an error gives by this name.
+        # IPython ignores `sys.excepthook` and displays the lines that this method returns.
         FlowyarnError._render_traceback_ = _lines  # type: ignore[attr-defined]
 
 
 def _lines(error: FlowyarnError) -> list[str]:
-    """An error in a notebook: the cell, whose file has a number for its name, stands above."""
+    """Format an error for a notebook, omitting the cell's numeric file name."""
     from flowyarn.system.error_text import describe, program_line
 
-    place = None if isinstance(error, JobError) else program_line(error)
-    return [*describe(error).splitlines(), *([f"in {_CELL.sub('', place)}"] if place else [])]
+    location = None if isinstance(error, JobError) else program_line(error)
+    return [*describe(error).splitlines(), *([f"in {_CELL.sub('', location)}"] if location else [])]
 
 
-#: The file of a cell, in front of the line.
+#: The file name of a notebook cell, which precedes the line number in a location.
 _CELL = re.compile(r"^\d+\.py, ")
 
 
 def _show(kind: type[BaseException], error: BaseException, trace: TracebackType | None) -> None:
     from flowyarn.system.error_text import describe, own_frames, place_in_program, refuses_argument
 
-    ours = isinstance(error, FlowyarnError | KeyboardInterrupt) or refuses_argument(error)
-    if not ours or sys.flags.dev_mode:
+    is_flowyarn_error = isinstance(error, FlowyarnError | KeyboardInterrupt) or refuses_argument(
+        error
+    )
+    if not is_flowyarn_error or sys.flags.dev_mode:
         sys.__excepthook__(kind, error, trace)
         return
     if not isinstance(error, FlowyarnError):
@@ -57,9 +60,10 @@ def _show(kind: type[BaseException], error: BaseException, trace: TracebackType 
 
 
 def reader_left(error: BaseException) -> bool:
-    """Whether all that went wrong is that nobody reads standard output (`python job.py | head`).
+    """Return whether the error is a broken pipe on standard output (`python job.py | head`).
 
-    There is nothing to complain about then, and nothing more can be said there.
+    Such an error need not be reported. In that case, standard output is also redirected to
+    /dev/null.
     """
     if not isinstance(error, BrokenPipeError) and "BrokenPipeError" not in str(error):
         return False

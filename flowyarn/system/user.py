@@ -1,4 +1,4 @@
-"""Who this process belongs to, and which places are safe from others."""
+"""The current user's name, and checks of directory permissions."""
 
 from __future__ import annotations
 
@@ -9,40 +9,43 @@ from pathlib import Path
 
 
 def user_name() -> str:
-    """The user's name; the number where this machine knows no name for it, as in containers."""
+    """Return the user name, or the UID if the user has no name, as is common in containers."""
     try:
         return getpass.getuser()
-    except (KeyError, OSError):  # from Python 3.13 on `getuser` raises an OSError
+    except (KeyError, OSError):  # `getuser` raises OSError since Python 3.13
         return str(os.getuid())
 
 
 def is_safe_place(directory: Path) -> bool:
-    """Whether nobody but this user and root can exchange what this user has in a directory.
+    """Return whether only the current user and root can replace the user's files in a directory.
 
-    Whoever owns a directory above, or may write there, could: between the look at a file's owner
-    and its use. (In /tmp nobody can move what is another's. The user's own group is trusted: where
-    homes are open to it, its members can do anything already.)
+    Any user who owns or can write to an ancestor directory could replace a file between the
+    ownership check and its use. Sticky directories such as /tmp are safe, because users cannot move
+    each other's files there. The user's own group is trusted, because group members with write
+    access to home directories already have full control.
 
     Raises:
-        OSError: there is no such directory.
+        OSError: If the directory does not exist.
     """
     directory = directory.resolve()
-    for one in (directory, *directory.parents):
-        status = one.stat()
-        others = stat.S_IWOTH if status.st_gid == os.getgid() else stat.S_IWOTH | stat.S_IWGRP
+    for path in (directory, *directory.parents):
+        status = path.stat()
+        untrusted_write_bits = (
+            stat.S_IWOTH if status.st_gid == os.getgid() else stat.S_IWOTH | stat.S_IWGRP
+        )
         if status.st_uid not in (0, os.getuid()):
             return False
-        if status.st_mode & others and not status.st_mode & stat.S_ISVTX:
+        if status.st_mode & untrusted_write_bits and not status.st_mode & stat.S_ISVTX:
             return False
     return True
 
 
 def is_open_to_all(directory: Path) -> bool:
-    """Whether every user of this machine can exchange what lies in a directory.
+    """Return whether every local user can replace the contents of a directory.
 
     Raises:
-        OSError: there is no such directory.
+        OSError: If the directory does not exist.
     """
     directory = directory.resolve()
-    modes = [one.stat().st_mode for one in (directory, *directory.parents)]
+    modes = [path.stat().st_mode for path in (directory, *directory.parents)]
     return any(mode & stat.S_IWOTH and not mode & stat.S_ISVTX for mode in modes)

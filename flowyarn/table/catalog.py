@@ -15,27 +15,38 @@ from flowyarn.table.session.catalogs import Catalogs, View
 
 @dataclass(frozen=True)
 class ObjectPath:
-    """The name of a table in a catalog."""
+    """The path of a table or view within a catalog.
+
+    Args:
+        database_name: The name of the database.
+        object_name: The name of the table or view.
+    """
 
     database_name: str
     object_name: str
 
     def get_database_name(self) -> str:
-        """The database."""
+        """Return the name of the database."""
         return self.database_name
 
     def get_object_name(self) -> str:
-        """The table."""
+        """Return the name of the table or view."""
         return self.object_name
 
     def get_full_name(self) -> str:
-        """Both, with a point between them."""
+        """Return the qualified name in the form `database.object`."""
         return f"{self.database_name}.{self.object_name}"
 
 
 @dataclass(frozen=True)
 class CatalogDescriptor:
-    """What a new catalog is."""
+    """The definition of a catalog to create.
+
+    Args:
+        catalog_name: The name of the catalog.
+        options: The catalog options, as in the WITH clause of CREATE CATALOG.
+        comment: An optional description of the catalog.
+    """
 
     catalog_name: str
     options: Mapping[str, str]
@@ -45,18 +56,33 @@ class CatalogDescriptor:
     def of(
         catalog_name: str, configuration: Configuration, comment: str | None = None
     ) -> CatalogDescriptor:
-        """A catalog with these options."""
+        """Return a descriptor for a catalog with the given name and options.
+
+        Args:
+            catalog_name: The name of the catalog.
+            configuration: The catalog options, as in the WITH clause of CREATE CATALOG.
+            comment: An optional description of the catalog.
+        """
         return CatalogDescriptor(catalog_name, configuration.to_dict(), comment)
 
 
 class Catalog:
-    """One of a session's catalogs."""
+    """A catalog, which provides access to the databases, tables and views that it contains.
+
+    Args:
+        name: The name of the catalog within `catalogs`.
+        catalogs: The catalog registry of the session that owns the catalog.
+    """
 
     def add_to(self, catalogs: Catalogs, name: str) -> None:
-        """Let another session know it, too.
+        """Register this catalog in another session.
+
+        Args:
+            catalogs: The catalog registry of the other session.
+            name: The name to register the catalog under.
 
         Raises:
-            SqlError: that has a catalog of the name.
+            SqlError: If that session already has a catalog with this name.
         """
         if name in catalogs.catalog_names():
             raise SqlError(f"there is a catalog {name!r} already")
@@ -69,40 +95,56 @@ class Catalog:
         self._catalogs = catalogs
 
     def get_default_database(self) -> str:
-        """The database that `use_catalog` chooses."""
+        """Return the name of the default database, which `use_catalog` selects."""
         return self._catalogs.databases_of(self._name)[0]
 
     def list_databases(self) -> list[str]:
-        """The names of its databases."""
+        """Return the names of the databases in this catalog, sorted."""
         return sorted(self._catalogs.databases_of(self._name))
 
     def database_exists(self, database_name: str) -> bool:
-        """Whether it has a database."""
+        """Return whether a database exists in this catalog.
+
+        Args:
+            database_name: The name of the database.
+        """
         return self._catalogs.has_database(self._name, database_name)
 
     def list_tables(self, database_name: str) -> list[str]:
-        """The tables and views of a database."""
+        """Return the names of the tables and views in a database.
+
+        Args:
+            database_name: The name of the database.
+        """
         return self._catalogs.names(place=(self._name, database_name))
 
     def list_views(self, database_name: str) -> list[str]:
-        """The views of a database."""
+        """Return the names of the views in a database.
+
+        Args:
+            database_name: The name of the database.
+        """
         return self._catalogs.names(View, (self._name, database_name))
 
     def table_exists(self, table_path: ObjectPath) -> bool:
-        """Whether it has a table or view."""
+        """Return whether a table or view exists in this catalog.
+
+        Args:
+            table_path: The database and name of the table or view.
+        """
         path = (self._name, table_path.database_name, table_path.object_name)
         return self._catalogs.entry(path) is not None
 
 
 class JdbcCatalog(Catalog):
-    """The tables of a database server, for `register_catalog`.
+    """A catalog of the tables on a database server, for use with `register_catalog`.
 
     Args:
-        catalog_name: its name.
-        default_database: the database in which names without one are looked up.
-        username: the user.
-        pwd: the password.
-        base_url: of the server, without a database: `jdbc:postgresql://host:5432`.
+        catalog_name: The name of the catalog.
+        default_database: The database in which unqualified table names are resolved.
+        username: The user name for the connection.
+        pwd: The password for the connection.
+        base_url: The server URL without a database, such as `jdbc:postgresql://host:5432`.
     """
 
     def __init__(
@@ -122,15 +164,17 @@ class JdbcCatalog(Catalog):
 
 
 class HiveCatalog(Catalog):
-    """The tables of a Hive Metastore, for `register_catalog`.
+    """A catalog of the tables in a Hive Metastore, for use with `register_catalog`.
 
     Args:
-        catalog_name: its name.
-        default_database: the database in which names without one are looked up; None: `default`.
-        hive_conf_dir: the directory of `hive-site.xml`; None: HIVE_CONF_DIR, else HADOOP_CONF_DIR.
-        hadoop_conf_dir: where `hive-site.xml` is looked for next. It has to name the HDFS that
-            HADOOP_CONF_DIR does, if any.
-        hive_version: not needed: 2.3 to 4.0 are known.
+        catalog_name: The name of the catalog.
+        default_database: The database in which unqualified table names are resolved. Defaults to
+            `default`.
+        hive_conf_dir: The directory that contains `hive-site.xml`. Defaults to HIVE_CONF_DIR, then
+            HADOOP_CONF_DIR.
+        hadoop_conf_dir: A fallback directory to search for `hive-site.xml`. If it configures an
+            HDFS cluster, that cluster must be the same as in HADOOP_CONF_DIR.
+        hive_version: Ignored. Hive 2.3 to 4.0 are supported.
     """
 
     def __init__(

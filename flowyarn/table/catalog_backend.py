@@ -1,4 +1,4 @@
-"""What a catalog is that shows the tables of another system."""
+"""Interfaces for catalogs that expose the tables of an external system."""
 
 from __future__ import annotations
 
@@ -20,62 +20,63 @@ class CatalogBackend(Protocol):
     """
 
     def databases(self) -> list[str]:
-        """Its databases, the default one first."""
+        """Return the database names, with the default database first."""
 
     def tables(self, database: str) -> list[str]:
-        """The names of tables."""
+        """Return the names of the tables in a database."""
 
     def table(self, database: str, name: str) -> TableDescriptor | None:
-        """A table; None if there is none."""
+        """Return the descriptor of a table, or None if the table does not exist."""
 
 
 class WritableCatalogBackend(CatalogBackend, ABC):
-    """`CatalogBackend` that are made and dropped from here, for all who use that system.
+    """A catalog backend that supports DDL. Changes are visible to all users of the system.
 
     Attributes:
-        connector: that of tables whose rows the system has itself. They have options of their own
-            when they are made. Of all others it keeps the description.
+        connector: The connector for tables whose data the external system manages itself. These
+            tables take system-specific options when they are created. For all other tables, the
+            system stores only the descriptor.
     """
 
     connector: str
 
     def called(self, name: str) -> None:
-        """Hear what the catalog is called, before anything else is asked."""
+        """Receive the name of the catalog. This method is called before any other."""
 
     @abstractmethod
     def create(self, database: str, name: str, table: TableDescriptor) -> None:
-        """Make a table; there is none of that name.
+        """Create a table. The caller ensures that the name is unused.
 
         Raises:
-            SqlError: the system has no such tables.
+            SqlError: If the external system does not support this kind of table.
         """
 
     @abstractmethod
     def alter(self, database: str, name: str, table: TableDescriptor) -> None:
-        """Give a table another description: what `table` gave, changed."""
+        """Replace a table's descriptor with a modified copy of the one that `table()` returned."""
 
     @abstractmethod
     def rename(self, database: str, name: str, new_database: str, new_name: str) -> None:
-        """Give a table another name, which no other has."""
+        """Rename a table. The caller ensures that the new name is unused."""
 
     @abstractmethod
     def drop(self, database: str, name: str) -> None:
-        """Remove a table that is there."""
+        """Drop an existing table."""
 
     @abstractmethod
     def create_database(self, name: str, options: Mapping[str, str]) -> None:
-        """Make a database; there is none of that name."""
+        """Create a database. The caller ensures that the name is unused."""
 
     @abstractmethod
     def drop_database(self, name: str, cascade: bool) -> None:
-        """Remove a database that is there; `cascade`: with its tables.
+        """Drop an existing database, including its tables if `cascade` is true.
 
         Raises:
-            SqlError: there are tables in it, and they are to stay.
+            SqlError: If the database contains tables and `cascade` is false.
         """
 
 
-#: Types of such catalogs -> what makes `CatalogBackend` of the options of CREATE CATALOG.
+#: Catalog type -> factory that creates a `CatalogBackend` from the options of CREATE CATALOG.
 _TYPES: Final = Plugins(
     "flowyarn.catalogs",
     {
@@ -87,20 +88,20 @@ _TYPES: Final = Plugins(
 
 
 def open_catalog(name: str, options: Mapping[str, str]) -> CatalogBackend:
-    """The tables of another system.
+    """Create the backend of an external catalog from its options.
 
     Raises:
-        SqlError: there are no catalogs of that type, or an option is wrong.
+        SqlError: If the catalog type is not supported or an option is invalid.
     """
     catalog_type = options.get("type")
-    make = _TYPES.load(catalog_type or "")
-    if make is None:
+    factory = _TYPES.load(catalog_type or "")
+    if factory is None:
         raise SqlError(
             f"a catalog of type {catalog_type!r} is not supported",
             hint=f"WITH ('type' = 'generic_in_memory'), or {', '.join(_TYPES.names())}",
         )
-    require_declaration(make, "catalog type", str(catalog_type))
-    tables: CatalogBackend = make(options)
-    if isinstance(tables, WritableCatalogBackend):
-        tables.called(name)
-    return tables
+    require_declaration(factory, "catalog type", str(catalog_type))
+    backend: CatalogBackend = factory(options)
+    if isinstance(backend, WritableCatalogBackend):
+        backend.called(name)
+    return backend

@@ -34,7 +34,7 @@ def open_read_only(name: str, options: Mapping[str, str]) -> CatalogBackend:
 
 
 class _CatalogView:
-    """The reading operations of a catalog. The guard lets calls from this module connect."""
+    """The read operations of a catalog. The guard allows connections made from this module."""
 
     side_effect_free = True
 

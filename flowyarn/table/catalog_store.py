@@ -1,7 +1,8 @@
-"""Catalogs that last: `table.catalog-store.kind` = `file`.
+"""The persistent catalog store, enabled by `table.catalog-store.kind` = `file`.
 
-A file `NAME.yaml` has the options that a catalog was made with, as Flink writes it. What is in the
-catalog is not kept: another system has it, or, for one in memory, nobody.
+Each `NAME.yaml` file contains the options that a catalog was created with, in Flink's format. The
+contents of a catalog are not stored. They reside in the external system or, for an in-memory
+catalog, are not persisted.
 """
 
 from __future__ import annotations
@@ -21,10 +22,10 @@ _overlay: dict[tuple[str, str], dict[str, str] | None] = {}
 
 
 class CatalogStore:
-    """What is known of catalogs beyond a session.
+    """Catalog definitions that persist across sessions.
 
     Args:
-        configuration: of the session; it may change.
+        configuration: The session's configuration, which may change later.
     """
 
     def __init__(self, configuration: Configuration | None = None) -> None:
@@ -32,10 +33,10 @@ class CatalogStore:
 
     @property
     def _directory(self) -> str | None:
-        """Where the files are; None: nothing is kept.
+        """The directory of the catalog files, or None if the store is disabled.
 
         Raises:
-            ConfigurationError: there is no such directory, or it is not said.
+            ConfigurationError: If the directory is not configured or does not exist.
         """
         if self._configuration.get(options.TABLE_CATALOG_STORE) != "file":
             return None
@@ -52,7 +53,7 @@ class CatalogStore:
         return path
 
     def names(self) -> list[str]:
-        """The catalogs that are kept."""
+        """Return the names of the stored catalogs, sorted."""
         directory = self._directory
         if directory is None:
             return []
@@ -63,10 +64,10 @@ class CatalogStore:
         return sorted([name for name in names if _overlay.get((directory, name), {}) is not None])
 
     def find(self, name: str) -> dict[str, str] | None:
-        """The options of a catalog; None if it is not kept.
+        """Return the options of a catalog, or None if the catalog is not in the store.
 
         Raises:
-            ConfigurationError: its file cannot be understood.
+            ConfigurationError: If the catalog's file cannot be parsed.
         """
         directory = self._directory
         if directory is None or name not in self.names():
@@ -79,12 +80,14 @@ class CatalogStore:
         with fs.open_input(path) as file, fs.reading(path):
             text = file.read()
         try:
-            kept = yaml.load(text, yaml.BaseLoader)
+            catalog_options = yaml.load(text, yaml.BaseLoader)
         except (yaml.YAMLError, RecursionError) as error:
             raise ConfigurationError(f"{path} is not YAML", detail=str(error)) from error
-        if not isinstance(kept, dict) or not all(isinstance(value, str) for value in kept.values()):
+        if not isinstance(catalog_options, dict) or not all(
+            isinstance(value, str) for value in catalog_options.values()
+        ):
             raise ConfigurationError(f"{path} has no options: `key: value` was expected")
-        return kept
+        return catalog_options
 
     def keep(self, name: str, catalog: Mapping[str, str]) -> None:
         """Store the options of a new catalog, including its passwords.

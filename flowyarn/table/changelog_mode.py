@@ -1,4 +1,4 @@
-"""Which changes a stream of rows tells: `pyflink.table.changelog_mode`."""
+"""Changelog modes of row streams, compatible with `pyflink.table.changelog_mode`."""
 
 from __future__ import annotations
 
@@ -9,11 +9,11 @@ __all__ = ["ChangelogMode"]
 
 @dataclass(frozen=True)
 class ChangelogMode:
-    """Kinds of changes.
+    """The row kinds that a changelog stream can contain.
 
-    Attributes:
-        updates: rows may change.
-        before: the row that an update replaces is told, too.
+    Args:
+        updates: Whether the stream can contain updates and deletes in addition to inserts.
+        before: Whether an update includes an UPDATE_BEFORE row with the previous values.
     """
 
     updates: bool
@@ -21,15 +21,15 @@ class ChangelogMode:
 
     @staticmethod
     def insert_only() -> ChangelogMode:
-        """New rows only."""
+        """Return the mode for a changelog that contains only INSERT rows."""
         return ChangelogMode(False, False)
 
     @staticmethod
     def upsert() -> ChangelogMode:
-        """Updates by key, without the rows that they replace."""
+        """Return the mode for a changelog that updates by key, without UPDATE_BEFORE rows."""
         return ChangelogMode(True, False)
 
     @staticmethod
     def all() -> ChangelogMode:
-        """Every change."""
+        """Return the mode for a changelog that can contain all row kinds."""
         return ChangelogMode(True, True)

@@ -1,4 +1,4 @@
-"""Tables as objects, as PyFlink had them before connectors: `CsvTableSource`, `CsvTableSink`."""
+"""PyFlink's legacy table sources and sinks: `CsvTableSource` and `CsvTableSink`."""
 
 from __future__ import annotations
 
@@ -16,40 +16,55 @@ from flowyarn.table.table_descriptor import TableDescriptor
 
 @dataclass
 class TableSource:
-    """A table to be read: for `register_table_source` and `from_table_source`."""
+    """A legacy table source, for use with `register_table_source` and `from_table_source`.
+
+    Args:
+        descriptor: The connector, schema and options of the table.
+    """
 
     descriptor: TableDescriptor
 
 
 @dataclass
 class TableSink:
-    """A table to be written: for `register_table_sink`."""
+    """A legacy table sink, for use with `register_table_sink`.
+
+    Args:
+        descriptor: The connector, schema and options of the table.
+    """
 
     descriptor: TableDescriptor
 
 
 class WriteMode:
-    """What becomes of a file that is there: the job fails, or replaces it."""
+    """The behavior of a `CsvTableSink` when an output file already exists.
+
+    Attributes:
+        NO_OVERWRITE: Fail the job.
+        OVERWRITE: Replace the file.
+    """
 
     NO_OVERWRITE = 0
     OVERWRITE = 1
 
 
 class CsvTableSource(TableSource):
-    """Lines of a file, or of the files in a directory. Columns behind the declared ones are left
-    out.
+    """A table source that reads a CSV file or a directory of CSV files.
+
+    Columns after the declared ones are ignored.
 
     Args:
-        source_path: the file or directory.
-        field_names: of the columns.
-        field_types: of the columns.
-        field_delim: one character; None: a comma.
-        line_delim: one character that ends a line, as a newline always does.
-        quote_character: None: nothing is quoted.
-        ignore_first_line: each file begins with a header.
-        ignore_comments: "#": lines that begin so are left out.
-        lenient: lines that do not fit the columns are left out.
-        empty_column_as_null: an empty text is NULL, as an empty number always is.
+        source_path: The file or directory to read.
+        field_names: The column names.
+        field_types: The column types.
+        field_delim: The character that separates fields. Defaults to a comma.
+        line_delim: An additional character that ends a line. A newline always ends a line.
+        quote_character: The character that encloses quoted fields. By default, quoting is disabled.
+        ignore_first_line: Whether to skip the first line of each file as a header.
+        ignore_comments: The prefix of comment lines to skip. Only "#" is supported.
+        lenient: Whether to skip lines that do not match the schema.
+        empty_column_as_null: Whether to read empty string fields as NULL. Empty numeric fields are
+            always NULL.
     """
 
     def __init__(
@@ -79,15 +94,20 @@ class CsvTableSource(TableSource):
 
 
 class CsvTableSink(TableSink):
-    """Rows as lines, without quotes: the file `path`, or the files `1` to `n` in such a directory.
+    """A table sink that writes rows as CSV lines without quoting.
+
+    The output is either the single file `path` or the files `1` to `n` in the directory `path`.
 
     Args:
-        field_names: of the columns.
-        field_types: of the columns.
-        path: the file or directory.
-        field_delimiter: between columns.
-        num_files: -1: one for each subtask that gives rows.
-        write_mode: of `WriteMode`; None: nothing is overwritten.
+        field_names: The column names.
+        field_types: The column types.
+        path: The output file or directory.
+        field_delimiter: The separator between fields.
+        num_files: The number of output files, or -1 for one file per upstream subtask.
+        write_mode: A `WriteMode` constant. By default, existing files are not overwritten.
+
+    Raises:
+        ProgramError: If `write_mode` is not a `WriteMode` constant or None.
     """
 
     def __init__(
@@ -114,5 +134,7 @@ def _table(
     names: Iterable[str], types: Iterable[DataType], options: dict[str, Any]
 ) -> TableDescriptor:
     schema = Schema.new_builder().from_fields(list(names), list(types)).build()
-    given = {key: format_value(value) for key, value in options.items() if value is not None}
-    return TableDescriptor("old-csv", schema, given)
+    formatted_options = {
+        key: format_value(value) for key, value in options.items() if value is not None
+    }
+    return TableDescriptor("old-csv", schema, formatted_options)

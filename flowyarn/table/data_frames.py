@@ -1,4 +1,4 @@
-"""Rows of queries as DataFrames of pandas, and the other way round."""
+"""Conversion between table rows and pandas DataFrames."""
 
 from __future__ import annotations
 
@@ -15,8 +15,8 @@ if TYPE_CHECKING:
     import numpy as np
     import pandas as pd
 
-#: Data type -> the type of pandas' column, if it has no NULL. Other columns hold objects, or get
-#: the type that pandas chooses.
+#: SQL type -> pandas dtype for columns without NULLs. For other columns, pandas infers the dtype or
+#: stores objects.
 _TYPES: Final = {
     "TINYINT": "int8",
     "SMALLINT": "int16",
@@ -30,10 +30,10 @@ _DATA_TYPES: Final = {kind: DataType(name) for name, kind in _TYPES.items()}
 
 
 def load_pandas() -> Any:
-    """The library, which only those need who ask for DataFrames.
+    """Import and return pandas, an optional dependency that only DataFrames require.
 
     Raises:
-        ConfigurationError: it is not installed.
+        ConfigurationError: If pandas is not installed.
     """
     try:
         import pandas
@@ -48,30 +48,29 @@ def load_pandas() -> Any:
 
 
 def to_data_frame(rows: Iterable[Row], fields: Sequence[RowField]) -> pd.DataFrame:
-    """The rows that are there after all changes.
+    """Materialize a changelog and return the resulting rows as a DataFrame.
 
     Args:
-        rows: as they come, each with what it does.
-        fields: their columns.
+        rows: The changelog rows in order, each with its row kind.
+        fields: The columns of the rows.
     """
-    # Rows are looked up by their text, since they may contain lists and dicts, which are not
-    # hashable.
-    places: dict[str, list[int]] = {}
-    kept: dict[int, list[Any]] = {}
+    # Rows are keyed by their `repr`, because they may contain unhashable lists and dicts.
+    positions: dict[str, list[int]] = {}
+    live_rows: dict[int, list[Any]] = {}
     for number, row in enumerate(rows):
         values = list(row)
         if row.get_row_kind() in (RowKind.UPDATE_BEFORE, RowKind.DELETE):
-            del kept[places[repr(values)].pop()]
+            del live_rows[positions[repr(values)].pop()]
         else:
-            kept[number] = values
-            places.setdefault(repr(values), []).append(number)
-    return _frame(fields, list(kept.values()))
+            live_rows[number] = values
+            positions.setdefault(repr(values), []).append(number)
+    return _frame(fields, list(live_rows.values()))
 
 
 def column_of(data_type: DataType, values: Sequence[Any]) -> pd.Series[Any] | pd.DataFrame:
-    """A column for functions that take many values: a Series; of rows it is a DataFrame.
+    """Convert a column for a vectorized function to a Series, or a DataFrame for a ROW type.
 
-    As in PyFlink, fields of rows in rows are columns of their own there.
+    As in PyFlink, the fields of nested rows are flattened into separate columns.
     """
     if not isinstance(data_type, RowType):
         return _series(data_type, values)
@@ -94,7 +93,7 @@ def _frame(fields: Sequence[RowField], rows: Sequence[Sequence[Any]]) -> pd.Data
     names = [field.name for field in fields]
     columns = zip(*rows, strict=True) if rows else [()] * len(names)
     pairs = zip(fields, columns, strict=True)
-    series = [_series(one.data_type, column) for one, column in pairs]
+    series = [_series(field.data_type, column) for field, column in pairs]
     frame = pd.concat(series, axis=1) if series else pd.DataFrame(index=range(len(rows)))
     return frame.set_axis(names, axis=1)
 
@@ -110,7 +109,7 @@ def _series(data_type: DataType, values: Sequence[Any]) -> pd.Series[Any]:
 
 
 def _as_object(data_type: DataType) -> Callable[[Any], Any] | None:
-    """What makes arrays of numpy of those in a value, and dicts of its rows; None: it has none."""
+    """Return a converter of arrays to NumPy arrays and rows to dicts, or None if not needed."""
     if data_type.name == "ARRAY":
         return partial(_array, data_type.parameters[0], inside(data_type, _as_object))
     if not isinstance(data_type, RowType):
@@ -120,8 +119,8 @@ def _as_object(data_type: DataType) -> Callable[[Any], Any] | None:
 
     def convert(row: Any) -> dict[str, Any]:
         values = [
-            value if make is None or value is None else make(value)
-            for make, value in zip(parts, row, strict=True)
+            value if converter is None or value is None else converter(value)
+            for converter, value in zip(parts, row, strict=True)
         ]
         return dict(zip(names, values, strict=True))
 
@@ -131,7 +130,7 @@ def _as_object(data_type: DataType) -> Callable[[Any], Any] | None:
 def _array(
     element: DataType, convert: Callable[[Any], Any] | None, values: Sequence[Any]
 ) -> np.ndarray[Any, Any]:
-    """An array of one dimension: arrays in it are its elements."""
+    """Return a one-dimensional NumPy array. Nested arrays become its elements."""
     import numpy as np
 
     dtype = object if None in values else _TYPES.get(element.name, object)
@@ -145,29 +144,31 @@ def _array(
 
 
 def python_values(series: pd.Series[Any]) -> list[Any]:
-    """The values as Python has them, with None where one is missing."""
+    """Convert a Series to a list of Python values, with None for missing values."""
     return list(map(_python_value, series.astype(object)))
 
 
 def _python_value(value: Any) -> Any:
-    if hasattr(value, "tolist"):  # an array of numpy, perhaps with arrays in it
+    if hasattr(value, "tolist"):  # a NumPy array, possibly nested
         plain = value.tolist()
         if not isinstance(plain, list):
             return plain
-        return [_python_value(one) if hasattr(one, "tolist") else one for one in plain]
+        return [
+            _python_value(element) if hasattr(element, "tolist") else element for element in plain
+        ]
     if value is None or repr(value) in ("nan", "NaT", "<NA>"):
         return None
     return value.to_pydatetime() if hasattr(value, "to_pydatetime") else value
 
 
 def rows_of(frame: pd.DataFrame) -> list[tuple[Any, ...]]:
-    """The rows of a DataFrame."""
+    """Return the rows of a DataFrame as tuples of Python values."""
     columns = [python_values(frame.iloc[:, index]) for index in range(frame.shape[1])]
     return list(zip(*columns, strict=True))
 
 
 def types_of(frame: pd.DataFrame) -> list[DataType]:
-    """The types of its columns."""
+    """Infer the SQL types of a DataFrame's columns."""
     return [
         _DATA_TYPES.get(str(dtype)) or type_of_values(python_values(frame.iloc[:, index]))
         for index, dtype in enumerate(frame.dtypes)

@@ -1,4 +1,4 @@
-"""Lists and maps for the accumulators of aggregate functions: `pyflink.table.data_view`."""
+"""List and map views for aggregate accumulators, compatible with `pyflink.table.data_view`."""
 
 from __future__ import annotations
 
@@ -16,71 +16,100 @@ V = TypeVar("V")
 
 
 class DataView:
-    """Base of both."""
+    """The base class of `ListView` and `MapView`."""
 
 
 class ListView(list[T], DataView):
-    """A list."""
+    """A list for use in the accumulator of an aggregate function."""
 
     def get(self) -> Iterable[T]:
-        """The values."""
+        """Return an iterable over the values in the list."""
         return self
 
     def add(self, value: T) -> None:
-        """Add a value at the end."""
+        """Append a value to the list.
+
+        Args:
+            value: The value to append.
+        """
         self.append(value)
 
     def add_all(self, values: list[T]) -> None:
-        """Add values at the end."""
+        """Append several values to the list.
+
+        Args:
+            values: The values to append, in order.
+        """
         self.extend(values)
 
 
 class MapView(dict[K, V], DataView):
-    """A map. Iterators of its `keys()`, `values()` and `items()` can `remove()` an entry."""
+    """A map for use in the accumulator of an aggregate function.
+
+    The iterators of `keys()`, `values()` and `items()` have a `remove()` method that deletes the
+    current entry.
+    """
 
     def keys(self) -> Any:
-        """The keys."""
+        """Return a view of the keys. Its iterator supports `remove()`."""
         return _Keys(self)
 
     def values(self) -> Any:
-        """The values."""
+        """Return a view of the values. Its iterator supports `remove()`."""
         return _Values(self)
 
     def items(self) -> Any:
-        """The pairs of key and value."""
+        """Return a view of the key-value pairs. Its iterator supports `remove()`."""
         return _Items(self)
 
     def __reduce__(self) -> tuple[Any, ...]:
-        # The default would go through `items`, with a call of Python for each entry.
+        # The default implementation iterates over `items`, which costs a Python call per entry.
         return type(self), (dict(self),)
 
     def put(self, key: K, value: V) -> None:
-        """Set a key's value."""
+        """Set the value for a key, replacing any previous value.
+
+        Args:
+            key: The key to set.
+            value: The value to store.
+        """
         self[key] = value
 
     def put_all(self, dict_value: Mapping[K, V]) -> None:
-        """Set the values of keys."""
+        """Copy all entries of a mapping into this map, replacing the values of existing keys.
+
+        Args:
+            dict_value: The entries to copy.
+        """
         self.update(dict_value)
 
     def remove(self, key: K) -> None:
-        """Forget a key, if it is there."""
+        """Remove the entry for a key, if it exists.
+
+        Args:
+            key: The key to remove.
+        """
         self.pop(key, None)
 
     def contains(self, key: K) -> bool:
-        """Whether a key is there."""
+        """Return whether the map contains a key.
+
+        Args:
+            key: The key to look up.
+        """
         return key in self
 
     def is_empty(self) -> bool:
-        """Whether no key is there."""
+        """Return whether the map has no entries."""
         return not self
 
 
 class _Removing(Iterator[Any]):
-    """Goes through the entries that a map has now.
+    """An iterator over a copy of a map's entries that supports removal from the map.
 
     Args:
-        entries: the map.
-        shown: gives a key, a value or both of an entry.
+        entries: The map.
+        shown: A function that extracts the key, the value or both from an entry.
     """
 
     def __init__(self, entries: MapView[Any, Any], shown: Callable[[Any], Any]) -> None:
@@ -94,7 +123,7 @@ class _Removing(Iterator[Any]):
         return self._shown(self._last)
 
     def remove(self) -> None:
-        """Remove the entry that came last from the map."""
+        """Remove the most recently returned entry from the map."""
         if self._last is None:
             raise ProgramError("remove() needs an entry", hint="call next(...) first")
         self._entries.remove(self._last[0])

@@ -1,4 +1,4 @@
-"""What a plan may say beside what is done: `pyflink.table.explain_detail`."""
+"""Optional details of an explained plan, compatible with `pyflink.table.explain_detail`."""
 
 from __future__ import annotations
 
@@ -8,13 +8,14 @@ __all__ = ["ExplainDetail"]
 
 
 class ExplainDetail(Enum):
-    """Details of plans.
+    """Additional information to include when a plan is explained.
 
     Attributes:
-        CHANGELOG_MODE: which changes each step gives.
-        PLAN_ADVICE: advice for the author of the query.
-        ESTIMATED_COST: refused: there is one plan, and no costs are compared.
-        JSON_EXECUTION_PLAN: refused: `env.get_execution_plan()` gives it.
+        CHANGELOG_MODE: Show the row kinds that each operator emits.
+        PLAN_ADVICE: Show advice for the author of the query.
+        ESTIMATED_COST: Add only a note that costs are not estimated, because each query has a
+            single plan.
+        JSON_EXECUTION_PLAN: Append the physical execution plan in JSON format.
     """
 
     ESTIMATED_COST = 0

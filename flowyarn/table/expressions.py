@@ -1,4 +1,4 @@
-"""What expressions of the Table API begin with: `pyflink.table.expressions`."""
+"""Functions that create Table API expressions, as in `pyflink.table.expressions`."""
 
 from __future__ import annotations
 
@@ -70,43 +70,63 @@ __all__ = [
 
 
 def col(name: str) -> Expression:
-    """A column."""
+    """Return a reference to a column.
+
+    Args:
+        name: The column name, or `"*"` for all columns.
+    """
     return Expression(Star() if name == "*" else Name((name,)))
 
 
 def with_all_columns() -> Expression:
-    """All columns."""
+    """Return a reference to all columns, equivalent to `col("*")`."""
     return col("*")
 
 
-#: Functions that stand for several columns in `select` and `group_by`.
+#: Functions that expand to multiple columns in `select` and `group_by`.
 VECTORIZATION: Final = ("$WITH_COLUMNS", "$WITHOUT_COLUMNS")
 
 
 def range_(start: str | int, end: str | int) -> Expression:
-    """The columns from one to another, by name or by position from 1 on."""
+    """Return a range of columns for `with_columns` or `without_columns`.
+
+    Args:
+        start: The name or 1-based position of the first column.
+        end: The name or 1-based position of the last column, inclusive.
+    """
     return _call("$RANGE", start, end)
 
 
 def with_columns(head: Any, *tails: Any) -> Expression:
-    """Some columns: positions from 1 on, `col(...)`, or `range_(...)`."""
+    """Return an expression that expands to the specified columns.
+
+    Args:
+        head: A 1-based column position, a `col(...)` reference or a `range_(...)`.
+        *tails: Additional columns, in the same forms as `head`.
+    """
     return _call("$WITH_COLUMNS", head, *tails)
 
 
 def without_columns(head: Any, *tails: Any) -> Expression:
-    """All columns but some; see `with_columns`."""
+    """Return an expression that expands to all columns except the specified columns.
+
+    Args:
+        head: The columns to exclude, as a 1-based position, a `col(...)` reference or a
+            `range_(...)`.
+        *tails: Additional columns to exclude, in the same forms as `head`.
+    """
     return _call("$WITHOUT_COLUMNS", head, *tails)
 
 
 def chosen_columns(names: Sequence[str], node: Call) -> list[str]:
-    """The columns that `with_columns` or `without_columns` stands for.
+    """Return the column names that a `with_columns` or `without_columns` call expands to.
 
     Args:
-        names: of all columns.
-        node: the call.
+        names: The names of all columns in the table.
+        node: The call to expand.
 
     Raises:
-        ProgramError: there is no such column.
+        ProgramError: If a referenced column does not exist.
     """
 
     def place(one: Node) -> int:
@@ -118,34 +138,44 @@ def chosen_columns(names: Sequence[str], node: Call) -> list[str]:
         return names.index(name)
 
     chosen: list[int] = []
-    for one in node.arguments:
-        if isinstance(one, Call) and one.name == "$RANGE":
-            first, last = map(place, one.arguments)
+    for item in node.arguments:
+        if isinstance(item, Call) and item.name == "$RANGE":
+            first, last = map(place, item.arguments)
             chosen += range(first, last + 1)
         else:
-            chosen.append(place(one))
+            chosen.append(place(item))
     if node.name == "$WITH_COLUMNS":
-        return [names[one] for one in chosen]
+        return [names[item] for item in chosen]
     return [name for number, name in enumerate(names) if number not in chosen]
 
 
 def lit(v: Any, data_type: DataType | None = None) -> Expression:
-    """A value."""
+    """Return a literal expression.
+
+    Args:
+        v: The value of the literal.
+        data_type: The type to cast the value to. By default, the type is inferred from the value.
+    """
     node = node_of(v)
     return Expression(node if data_type is None else Cast(node, data_type))
 
 
 def lit_of(value: Any) -> Expression:
-    """A value as an expression, if it is none."""
+    """Wrap a value in a literal expression, unless it is already an expression."""
     return value if isinstance(value, Expression) else lit(value)
 
 
 def call(f: Any, *args: Any) -> Expression:
-    """A function, by its name or as `udf` made it."""
+    """Return an expression that calls a built-in or user-defined function.
+
+    Args:
+        f: The function's case-insensitive name, or a function object created by `udf`.
+        *args: The arguments of the call.
+    """
     if not isinstance(f, str):
         called: Expression = f(*args)
         return called
-    return _call(f.upper(), *args)  # as SQL is read: built-in functions are known in upper case
+    return _call(f.upper(), *args)  # Built-in names are uppercase, as in parsed SQL.
 
 
 def _call(name: str, *args: Any) -> Expression:
@@ -154,27 +184,59 @@ def _call(name: str, *args: Any) -> Expression:
 
 
 def call_sql(sql_expression: str) -> Expression:
-    """An expression of SQL."""
+    """Parse a SQL expression.
+
+    Args:
+        sql_expression: The SQL source, such as `"price * 2"`.
+
+    Returns:
+        The equivalent Table API expression.
+
+    Raises:
+        SqlError: If the expression has a syntax error.
+    """
     return Expression(parse_expression(sql_expression))
 
 
 def row(head: Any, *tail: Any) -> Expression:
-    """A row of values."""
+    """Return a ROW of the specified values.
+
+    Args:
+        head: The value of the first field.
+        *tail: The values of the remaining fields.
+    """
     return _call("ROW", head, *tail)
 
 
 def array(head: Any, *tail: Any) -> Expression:
-    """An array of values."""
+    """Return an ARRAY of the specified values.
+
+    Args:
+        head: The first element.
+        *tail: The remaining elements.
+    """
     return _call("ARRAY", head, *tail)
 
 
 def map_(key: Any, value: Any, *tail: Any) -> Expression:
-    """A map of keys and values in turn."""
+    """Return a MAP of the specified keys and values.
+
+    Args:
+        key: The first key.
+        value: The value for the first key.
+        *tail: The remaining entries, as alternating keys and values.
+    """
     return _call("MAP", key, value, *tail)
 
 
 def and_(predicate0: Any, predicate1: Any, *predicates: Any) -> Expression:
-    """Whether all are true."""
+    """Return the logical AND of two or more predicates.
+
+    Args:
+        predicate0: The first predicate.
+        predicate1: The second predicate.
+        *predicates: Additional predicates.
+    """
     all_of = _call("AND", predicate0, predicate1)
     for predicate in predicates:
         all_of = all_of & predicate
@@ -182,7 +244,13 @@ def and_(predicate0: Any, predicate1: Any, *predicates: Any) -> Expression:
 
 
 def or_(predicate0: Any, predicate1: Any, *predicates: Any) -> Expression:
-    """Whether one is true."""
+    """Return the logical OR of two or more predicates.
+
+    Args:
+        predicate0: The first predicate.
+        predicate1: The second predicate.
+        *predicates: Additional predicates.
+    """
     any_of = _call("OR", predicate0, predicate1)
     for predicate in predicates:
         any_of = any_of | predicate
@@ -190,212 +258,361 @@ def or_(predicate0: Any, predicate1: Any, *predicates: Any) -> Expression:
 
 
 def not_(expression: Expression) -> Expression:
-    """The other truth."""
+    """Return the logical negation of a predicate.
+
+    Args:
+        expression: The Boolean expression to negate.
+    """
     return ~expression
 
 
 def if_then_else(condition: Any, if_true: Any, if_false: Any) -> Expression:
-    """One of two values."""
+    """Return one of two values, depending on a condition.
+
+    Args:
+        condition: The Boolean expression to evaluate.
+        if_true: The result if the condition is true.
+        if_false: The result otherwise.
+    """
     return _call("IF", condition, if_true, if_false)
 
 
 def coalesce(*args: Any) -> Expression:
-    """The first value that is none of NULL."""
+    """Return the first argument that is not NULL, or NULL if all arguments are NULL.
+
+    Args:
+        *args: The values to check, in order.
+    """
     return _call("COALESCE", *args)
 
 
 def concat(first: Any, *others: Any) -> Expression:
-    """Texts one behind the other."""
+    """Return the concatenation of strings, or NULL if any argument is NULL.
+
+    Args:
+        first: The first string.
+        *others: The strings to append.
+    """
     return _call("CONCAT", first, *others)
 
 
 def concat_ws(separator: Any, first: Any, *others: Any) -> Expression:
-    """Texts with something between them."""
+    """Return the concatenation of strings with a separator, skipping NULL values.
+
+    Args:
+        separator: The string to insert between values. If it is NULL, the result is NULL.
+        first: The first string.
+        *others: The strings to append.
+    """
     return _call("CONCAT_WS", separator, first, *others)
 
 
 def null_of(data_type: DataType) -> Expression:
-    """NULL of a type."""
+    """Return a typed NULL literal.
+
+    Args:
+        data_type: The type of the NULL value.
+    """
     return Expression(Cast(node_of(None), data_type))
 
 
 def current_date() -> Expression:
-    """Today."""
+    """Return the current date, as SQL's `CURRENT_DATE` does."""
     return _call("CURRENT_DATE")
 
 
 def current_time() -> Expression:
-    """The time of day now."""
+    """Return the current time of day, as SQL's `CURRENT_TIME` does."""
     return _call("CURRENT_TIME")
 
 
 def current_timestamp() -> Expression:
-    """The time now."""
+    """Return the current timestamp, as SQL's `CURRENT_TIMESTAMP` does."""
     return _call("CURRENT_TIMESTAMP")
 
 
 def current_watermark(rowtimeAttribute: Any) -> Expression:
-    """How far event time has come; NULL before the first watermark."""
+    """Return the current watermark of a rowtime attribute, or NULL before the first watermark."""
     return _call("CURRENT_WATERMARK", rowtimeAttribute)
 
 
 def current_database() -> Expression:
-    """The name of the database in which names are looked up."""
+    """Return the name of the current database, in which unqualified names are resolved."""
     return _call("CURRENT_DATABASE")
 
 
 def local_time() -> Expression:
-    """The time of day now."""
+    """Return the current local time of day, as SQL's `LOCALTIME` does."""
     return _call("LOCALTIME")
 
 
 def local_timestamp() -> Expression:
-    """The time now, as clocks show it."""
+    """Return the current local date and time, as SQL's `LOCALTIMESTAMP` does."""
     return _call("LOCALTIMESTAMP")
 
 
 def date_format(timestamp: Any, format: Any) -> Expression:
-    """A time in a form."""
+    """Return a timestamp formatted as a string.
+
+    Args:
+        timestamp: The timestamp to format.
+        format: A Java-style date and time pattern, such as `"yyyy-MM-dd HH:mm:ss"`.
+    """
     return _call("DATE_FORMAT", timestamp, format)
 
 
 def to_date(date_str: Any, format: Any = None) -> Expression:
-    """The day that a text is."""
+    """Parse a string as a date.
+
+    Args:
+        date_str: The string to parse.
+        format: A Java-style date pattern. Defaults to `"yyyy-MM-dd"`.
+
+    Returns:
+        The date, or NULL if the string cannot be parsed.
+    """
     return _call("TO_DATE", date_str, *([] if format is None else [format]))
 
 
 def to_timestamp(timestamp_str: Any, format: Any = None) -> Expression:
-    """The time that a text is."""
+    """Parse a string as a timestamp.
+
+    Args:
+        timestamp_str: The string to parse.
+        format: A Java-style date and time pattern. By default, the string is parsed as ISO 8601,
+            such as `"2024-01-31 12:00:00"`.
+
+    Returns:
+        The timestamp, or NULL if the string cannot be parsed.
+    """
     return _call("TO_TIMESTAMP", timestamp_str, *([] if format is None else [format]))
 
 
 def to_timestamp_ltz(numeric_epoch_time: Any, precision: Any = 3) -> Expression:
-    """The point in time so many seconds or milliseconds after 1970."""
+    """Return the TIMESTAMP_LTZ value for a numeric epoch time.
+
+    Args:
+        numeric_epoch_time: The time since the Unix epoch, in the unit set by `precision`.
+        precision: 0 for seconds, or 3 (the default) for milliseconds.
+    """
     return _call("TO_TIMESTAMP_LTZ", numeric_epoch_time, precision)
 
 
 def timestamp_diff(time_point_unit: Any, time_point1: Any, time_point2: Any) -> Expression:
-    """How many whole units there are from one time to the other."""
+    """Return the number of whole time units from `time_point1` to `time_point2`.
+
+    Args:
+        time_point_unit: The unit, as a `TimePointUnit` or its name.
+        time_point1: The start time.
+        time_point2: The end time.
+    """
     unit = Word(getattr(time_point_unit, "name", str(time_point_unit)).upper())
     nodes = (unit, node_of(time_point1), node_of(time_point2))
     return Expression(Call("TIMESTAMPDIFF", nodes))
 
 
 def convert_tz(date_str: Any, tz_from: Any, tz_to: Any) -> Expression:
-    """A time as text, in another time zone."""
+    """Convert a timestamp string from one time zone to another.
+
+    Args:
+        date_str: The timestamp, in the format `yyyy-MM-dd HH:mm:ss`.
+        tz_from: The source time zone, such as `"UTC"`.
+        tz_to: The target time zone, such as `"Europe/Berlin"`.
+
+    Returns:
+        A string in the same format, or NULL if `date_str` cannot be parsed.
+    """
     return _call("CONVERT_TZ", date_str, tz_from, tz_to)
 
 
 def from_unixtime(unixtime: Any, format: Any = None) -> Expression:
-    """The time so many seconds after 1970, as text."""
+    """Return a Unix timestamp formatted as a string in the session time zone.
+
+    Args:
+        unixtime: The number of seconds since the Unix epoch.
+        format: A Java-style date and time pattern. Defaults to `"yyyy-MM-dd HH:mm:ss"`.
+    """
     return _call("FROM_UNIXTIME", unixtime, *([] if format is None else [format]))
 
 
 def unix_timestamp(date_str: Any = None, format: Any = None) -> Expression:
-    """How many seconds after 1970 a time is; without arguments: now."""
-    return _call("UNIX_TIMESTAMP", *[one for one in (date_str, format) if one is not None])
+    """Return the number of seconds since the Unix epoch.
+
+    Args:
+        date_str: A timestamp string in the session time zone. Defaults to the current time.
+        format: The Java-style pattern of `date_str`. Defaults to `"yyyy-MM-dd HH:mm:ss"`.
+    """
+    return _call("UNIX_TIMESTAMP", *[arg for arg in (date_str, format) if arg is not None])
 
 
 def temporal_overlaps(
     left_time_point: Any, left_temporal: Any, right_time_point: Any, right_temporal: Any
 ) -> Expression:
-    """Whether two times overlap: each is a point in time, and an interval from there on."""
+    """Return whether two time periods overlap, including at their endpoints.
+
+    Args:
+        left_time_point: The start of the first period.
+        left_temporal: The length of the first period, as an interval.
+        right_time_point: The start of the second period.
+        right_temporal: The length of the second period, as an interval.
+    """
     left, right = lit_of(left_time_point), lit_of(right_time_point)
     overlaps: Expression = (left + left_temporal >= right) & (right + right_temporal >= left)
     return overlaps
 
 
 def json_string(value: Any) -> Expression:
-    """A value as JSON."""
+    """Return a value serialized as a JSON string.
+
+    Args:
+        value: The value to serialize.
+    """
     return _call("JSON_STRING", value)
 
 
 def json_object(on_null: Any = JsonOnNull.NULL, *args: Any) -> Expression:
-    """A JSON object of keys and values in turn."""
+    """Return a JSON object string built from keys and values.
+
+    Args:
+        on_null: `JsonOnNull.NULL` (the default) to write NULL values as JSON null, or
+            `JsonOnNull.ABSENT` to omit their entries.
+        *args: Alternating keys and values.
+    """
     return _json("JSON_OBJECT", on_null, args)
 
 
 def json_array(on_null: Any = JsonOnNull.ABSENT, *args: Any) -> Expression:
-    """A JSON array of values."""
+    """Return a JSON array string built from values.
+
+    Args:
+        on_null: `JsonOnNull.ABSENT` (the default) to omit NULL values, or `JsonOnNull.NULL` to
+            write them as JSON null.
+        *args: The array elements.
+    """
     return _json("JSON_ARRAY", on_null, args)
 
 
 def json_object_agg(on_null: Any, key_expr: Any, value_expr: Any) -> Expression:
-    """A JSON object of a group's keys and values."""
+    """Return an aggregate that collects a group's keys and values into a JSON object.
+
+    Args:
+        on_null: `JsonOnNull.NULL` to write NULL values as JSON null, or `JsonOnNull.ABSENT` to omit
+            their entries.
+        key_expr: The key for each row.
+        value_expr: The value for each row.
+    """
     return _call("JSON_OBJECTAGG", key_expr, _kept_json(on_null, value_expr))
 
 
 def json_array_agg(on_null: Any, item_expr: Any) -> Expression:
-    """A JSON array of a group's values."""
+    """Return an aggregate that collects a group's values into a JSON array.
+
+    Args:
+        on_null: `JsonOnNull.NULL` to write NULL values as JSON null, or `JsonOnNull.ABSENT` to omit
+            them.
+        item_expr: The array element for each row.
+    """
     return _call("JSON_ARRAYAGG", _kept_json(on_null, item_expr))
 
 
 def _kept_json(on_null: Any, value: Any) -> Expression:
-    given = lit_of(value)
-    return Expression(kept_json(given.node, on_null.name), None, given.functions)
+    expression = lit_of(value)
+    return Expression(kept_json(expression.node, on_null.name), None, expression.functions)
 
 
 def _json(name: str, on_null: Any, args: Sequence[Any]) -> Expression:
-    parts = [Expression(json_part(one.node), None, one.functions) for one in map(lit_of, args)]
+    parts = [Expression(json_part(arg.node), None, arg.functions) for arg in map(lit_of, args)]
     return _call(name, on_null, *parts)
 
 
 def map_from_arrays(key: Any, value: Any) -> Expression:
-    """A map of keys and values that stand in two arrays."""
+    """Return a MAP built from an array of keys and an array of values.
+
+    Args:
+        key: The array of keys.
+        value: The array of values, in the same order as the keys.
+    """
     return _call("MAP_FROM_ARRAYS", key, value)
 
 
 def negative(v: Any) -> Expression:
-    """The number with the other sign."""
+    """Return a number with its sign reversed.
+
+    Args:
+        v: The number to negate.
+    """
     return -lit_of(v)
 
 
 def log(v: Any, base: Any = None) -> Expression:
-    """The logarithm, the natural one if no base is given."""
+    """Return the logarithm of a number.
+
+    Args:
+        v: The number.
+        base: The base. Defaults to e, for the natural logarithm.
+    """
     return lit_of(v).log(base)
 
 
 def atan2(y: Any, x: Any) -> Expression:
-    """The angle of a point."""
+    """Return the angle in radians between the positive x-axis and the point (x, y).
+
+    Args:
+        y: The y-coordinate.
+        x: The x-coordinate.
+    """
     return _call("ATAN2", y, x)
 
 
 def rand(seed: Any = None) -> Expression:
-    """A random number from 0 to 1."""
+    """Return a pseudorandom DOUBLE from 0 (inclusive) to 1 (exclusive).
+
+    Args:
+        seed: An optional integer seed that makes the result reproducible.
+    """
     return _call("RAND", *([] if seed is None else [seed]))
 
 
 def rand_integer(bound: Any, seed: Any = None) -> Expression:
-    """A random whole number from 0 to below a bound."""
+    """Return a pseudorandom integer from 0 (inclusive) to `bound` (exclusive).
+
+    Args:
+        bound: The exclusive upper bound.
+        seed: An optional integer seed that makes the result reproducible.
+    """
     return _call("RAND_INTEGER", *([bound] if seed is None else [seed, bound]))
 
 
 def row_interval(rows: int) -> Expression:
-    """A number of rows, for windows."""
+    """Return a row-count interval for use in window definitions.
+
+    Args:
+        rows: The number of rows.
+    """
     return lit(rows)
 
 
 def e() -> Expression:
-    """The constant."""
+    """Return Euler's number e, the base of the natural logarithm."""
     return _call("E")
 
 
 def pi() -> Expression:
-    """The constant."""
+    """Return the mathematical constant pi."""
     return _call("PI")
 
 
 def uuid() -> Expression:
-    """A random identifier."""
+    """Return a random UUID string."""
     return _call("UUID")
 
 
 def source_watermark() -> Expression:
-    """In a schema: event time comes from the stream."""
+    """Return a watermark expression for a `Schema` that uses the source's watermarks."""
     return _call("SOURCE_WATERMARK")
 
 
-#: Limits of an `Over` window, as in `over_window.preceding(UNBOUNDED_RANGE)`.
+#: Bounds of an `Over` window, as in `over_window.preceding(UNBOUNDED_RANGE)`.
 UNBOUNDED_ROW: Final = col("$unbounded_row")
 UNBOUNDED_RANGE: Final = col("$unbounded_range")
 CURRENT_ROW: Final = col("$current_row")

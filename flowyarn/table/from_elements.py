@@ -1,4 +1,4 @@
-"""Rows that a program has itself, as tables: `from_elements`."""
+"""Implementation of `from_elements`, which creates a table from in-memory rows."""
 
 from __future__ import annotations
 
@@ -26,13 +26,13 @@ from flowyarn.table.table import Table
 def table_of(
     session: TableSession, elements: Iterable[Any], schema: DataType | Sequence[str] | None
 ) -> Table:
-    """Rows as a table; see `TableEnvironment.from_elements`."""
-    given = list(elements)
-    if given and all(isinstance(element, Expression) for element in given):
-        return _computed(session, given, schema)
+    """Create a table from elements. See `TableEnvironment.from_elements`."""
+    element_list = list(elements)
+    if element_list and all(isinstance(element, Expression) for element in element_list):
+        return _computed(session, element_list, schema)
     rows = [
         tuple(element) if isinstance(element, tuple | list | Row) else (element,)
-        for element in given
+        for element in element_list
     ]
     fields = schema.fields if isinstance(schema, RowType) else _fields_of(rows, schema)
     columns_type = DataTypes.ROW(
@@ -48,7 +48,7 @@ def table_of(
 
 
 def _fields_of(rows: Sequence[tuple[Any, ...]], names: Any) -> tuple[RowField, ...]:
-    """Columns by the values that they have."""
+    """Infer the column types from the values in the rows."""
     if not rows:
         raise ProgramError("from_elements needs at least one element, or a DataTypes.ROW")
     names = list(names or [f"_{number + 1}" for number in range(len(rows[0]))])
@@ -59,23 +59,27 @@ def _fields_of(rows: Sequence[tuple[Any, ...]], names: Any) -> tuple[RowField, .
 def _with_local_times(
     rows: list[tuple[Any, ...]], fields: Sequence[RowField], zone_name: str
 ) -> list[RowField]:
-    """Columns as rows have them: datetimes for points in time are of the session's clocks."""
-    zone, given = time_zone(zone_name), list(fields)
+    """Return the input fields, using TIMESTAMP for TIMESTAMP_LTZ columns that contain datetimes.
+
+    Naive datetimes are interpreted in the session time zone. Aware datetimes in `rows` are
+    converted to that zone in place.
+    """
+    zone, input_fields = time_zone(zone_name), list(fields)
     for index, field in enumerate(fields):
         if field.data_type.name != "TIMESTAMP_LTZ":
             continue
         if any(isinstance(row[index], datetime.datetime) for row in rows):
-            given[index] = replace(field, data_type=DataTypes.TIMESTAMP(6))
+            input_fields[index] = replace(field, data_type=DataTypes.TIMESTAMP(6))
             for number, row in enumerate(rows):
                 time = row[index]
                 if time is not None and time.tzinfo is not None:
                     time = time.astimezone(zone).replace(tzinfo=None)
                     rows[number] = (*row[:index], time, *row[index + 1 :])
-    return given
+    return input_fields
 
 
 def _computed(session: TableSession, rows: Sequence[Expression], schema: Any) -> Table:
-    """Rows that are computed: `row(1, col(...))`."""
+    """Create a table from row expressions such as `row(1, col(...))`."""
     nodes = [row.node for row in rows]
     values = Values(
         tuple(

@@ -1,4 +1,4 @@
-"""Tables whose rows are grouped: by keys, by windows, or each with rows around it."""
+"""Tables grouped by keys, group windows or over windows."""
 
 from __future__ import annotations
 
@@ -19,26 +19,47 @@ from flowyarn.table.window import GroupWindow, OverWindow
 if TYPE_CHECKING:
     from flowyarn.table.table import Table
 
-#: The name of the column of times that is made of a column of milliseconds, for windows.
+#: Name of the timestamp column that is derived from an epoch milliseconds column for windowing.
 _WINDOW_TIME: Final = "$WINDOW_TIME"
 
 
 class GroupedTable:
-    """Groups of rows."""
+    """A table grouped by keys, as returned by `Table.group_by`.
+
+    Args:
+        table: The input table.
+        keys: The grouping expressions.
+    """
 
     def __init__(self, table: Table, keys: Sequence[Expression]) -> None:
         self._table = table
         self._keys = list(keys)
 
     def select(self, *fields: Any) -> Table:
-        """Keys and aggregates."""
-        given = as_expressions(fields)
+        """Select grouping keys and aggregates.
+
+        Args:
+            *fields: Expressions over the grouping keys and aggregate function calls.
+
+        Returns:
+            A table with one row per group.
+        """
+        expressions = as_expressions(fields)
         keys = tuple([key.node for key in self._keys])
-        items = self._table._items(given)
-        return self._table._select(items, [*self._keys, *given], group_by=keys)
+        items = self._table._items(expressions)
+        return self._table._select(items, [*self._keys, *expressions], group_by=keys)
 
     def aggregate(self, func: Any) -> AggregatedTable:
-        """An aggregate of the user's, to be selected with the keys."""
+        """Apply a user-defined aggregate function to each group.
+
+        Args:
+            func: The aggregate function or a call to it. Use `alias` on the call to name the result
+                columns.
+
+        Returns:
+            An intermediate table. Call its `select` method to choose from the grouping keys and the
+            result columns.
+        """
         return _with_aggregate(self._table._call(func), self._keys, self.select)
 
     flat_aggregate = aggregate
@@ -47,7 +68,10 @@ class GroupedTable:
 def _with_aggregate(
     call: Expression, keys: Sequence[Expression], select: Callable[..., Table]
 ) -> AggregatedTable:
-    """Keys, and the columns of one aggregate: a ROW has several, and an array of them rows."""
+    """Select the keys and the result columns of one aggregate call.
+
+    A ROW result is flattened into columns. A table aggregate's array result is unnested into rows.
+    """
     names = [] if call.given_name is None else [call.given_name, *call.more_names]
     result = select(*keys, call.alias("$made"))
     data_type, column = result._relation.fields[-1].data_type, col("$made")
@@ -65,45 +89,47 @@ def _with_aggregate(
 
 
 class AggregatedTable:
-    """Groups with one aggregate, of which columns can be selected."""
+    """The result of `aggregate` or `flat_aggregate`, to be completed with `select`."""
 
     def __init__(self, table: Table) -> None:
         self._table = table
 
     def select(self, *fields: Any) -> Table:
-        """Keys, the aggregate's columns, and `col("w").start` and `.end` of windows."""
+        """Select keys, aggregate result columns and window properties such as `col("w").start`."""
 
         def change(node: Node) -> Node | None:
             is_part = isinstance(node, Call) and node.name.startswith("$WINDOW_")
             return Name((node.name,)) if is_part else None  # type: ignore[attr-defined]
 
-        given = as_expressions(fields)
+        expressions = as_expressions(fields)
         return self._table.select(
             *[
-                Expression(rewritten(one.node, change), one.given_name, one.functions)
-                for one in given
+                Expression(
+                    rewritten(expression.node, change), expression.given_name, expression.functions
+                )
+                for expression in expressions
             ]
         )
 
 
 class WindowedTable:
-    """A table with windows to group by."""
+    """A table with a group window, to be completed with `group_by`."""
 
     def __init__(self, table: Table, window: GroupWindow) -> None:
         self._table = table
         self._window = window
 
     def group_by(self, *fields: Any) -> WindowGroupedTable:
-        """Groups of rows by window, and keys."""
-        given = as_expressions(fields)
+        """Group the rows by the window's alias and any additional keys."""
+        keys = as_expressions(fields)
         window = Name((self._window.name,))
-        if window not in [one.node for one in given]:
+        if window not in [key.node for key in keys]:
             raise ProgramError(f"group by the window {self._window.name!r}, too")
-        return WindowGroupedTable(self._table, self._window, given)
+        return WindowGroupedTable(self._table, self._window, keys)
 
 
 def _timed(table: Table, window: GroupWindow) -> tuple[Table, GroupWindow]:
-    """A table with a time for its windows: in a batch they may go by a column of milliseconds."""
+    """In batch mode, derive a timestamp column if the window is defined on epoch milliseconds."""
     time, *lengths = window.call.arguments
     if window.call.name == ROW_WINDOWS or not table._session.config.settings.batch:
         return table, window
@@ -115,7 +141,13 @@ def _timed(table: Table, window: GroupWindow) -> tuple[Table, GroupWindow]:
 
 
 class WindowGroupedTable:
-    """Groups of rows by window."""
+    """A table grouped by a window and optional keys.
+
+    Args:
+        table: The input table.
+        window: The group window.
+        keys: The grouping expressions, including the window's alias.
+    """
 
     def __init__(self, table: Table, window: GroupWindow, keys: Sequence[Expression]) -> None:
         self._table = table
@@ -126,7 +158,7 @@ class WindowGroupedTable:
 
     @staticmethod
     def _placed(window: GroupWindow, expression: Expression) -> Expression:
-        """An expression in which the window's name stands for the window."""
+        """Replace the window's alias and properties in an expression with window function calls."""
         name = Name((window.name,))
 
         def change(node: Node) -> Node | None:
@@ -140,30 +172,61 @@ class WindowGroupedTable:
         )
 
     def aggregate(self, func: Any) -> AggregatedTable:
-        """An aggregate of the user's, to be selected with the keys."""
+        """Apply a user-defined aggregate function to each group in each window.
+
+        Args:
+            func: The aggregate function or a call to it. Use `alias` on the call to name the result
+                columns.
+
+        Returns:
+            An intermediate table. Call its `select` method to choose from the grouping keys, the
+            result columns and the window properties.
+        """
         window, parts = col(self._window.name), []
         if self._window.call.name != ROW_WINDOWS:
-            told = {"START": window.start, "END": window.end, "ROWTIME": window.rowtime}
-            parts = [part.alias(f"$WINDOW_{name}") for name, part in told.items()]
+            properties = {"START": window.start, "END": window.end, "ROWTIME": window.rowtime}
+            parts = [part.alias(f"$WINDOW_{name}") for name, part in properties.items()]
         return _with_aggregate(self._table._call(func), [*self._keys, *parts], self.select)
 
     flat_aggregate = aggregate
 
     def select(self, *fields: Any) -> Table:
-        """Keys, aggregates, and `col("w").start` and `.end`."""
+        """Select grouping keys, aggregates and window properties.
+
+        Args:
+            *fields: Expressions over the grouping keys, aggregate function calls and window
+                properties such as `col("w").start` and `col("w").end`.
+
+        Returns:
+            A table with one row per group and window.
+        """
         return self._groups.select(
             *[self._placed(self._window, expression) for expression in as_expressions(fields)]
         )
 
 
 class OverWindowedTable:
-    """A table with windows for aggregates with `over`."""
+    """A table with over windows, as returned by `Table.over_window`.
+
+    Args:
+        table: The input table.
+        windows: The windows that aggregates can reference with `over`.
+    """
 
     def __init__(self, table: Table, windows: Sequence[OverWindow]) -> None:
         self._table = table
         self._windows = tuple([(window.name, window.window) for window in windows])
 
     def select(self, *fields: Any) -> Table:
-        """Columns and aggregates."""
-        given = as_expressions(fields)
-        return self._table._select(self._table._items(given), given, windows=self._windows)
+        """Select columns and over-window aggregates.
+
+        Args:
+            *fields: Column expressions and aggregates such as `col("a").sum.over(col("w"))`.
+
+        Returns:
+            A table with the selected columns, computed for each input row.
+        """
+        expressions = as_expressions(fields)
+        return self._table._select(
+            self._table._items(expressions), expressions, windows=self._windows
+        )

@@ -1,4 +1,4 @@
-"""Tables in notebooks: their rows in a cell, also while a stream still changes them."""
+"""Display of tables in notebook cells, with live updates for streaming queries."""
 
 from __future__ import annotations
 
@@ -16,41 +16,43 @@ from flowyarn.table.functions.temporal import UTC
 if TYPE_CHECKING:
     from flowyarn.table.table_result import TableResult
 
-#: So many rows are shown.
+#: Maximum number of rows to display.
 ROWS_MAX: Final = 20
-#: So many rows are remembered, of a stream that runs for days; those that came first are forgotten.
+#: Maximum number of rows to retain. For a long-running stream, the oldest rows are evicted.
 KEPT_MAX: Final = 10_000
-#: A stream that is only looked at is read for so long (s), and any table for so many changes.
+#: Preview limits: seconds to read a stream, and number of changes to read from any table.
 LOOK_S: Final = 5.0
 CHANGES_MAX: Final = 10_000
-#: How often a cell is drawn anew (s).
+#: Interval between redraws of a cell, in seconds.
 DRAWN_S: Final = 0.5
 
 _NULL: Final = '<td style="opacity: 0.5">NULL</td>'
 
 
 class Contents:
-    """The rows that a table has after some changes. A row that is updated keeps its place.
+    """The materialized rows of a changelog. An updated row keeps its position.
 
     Args:
-        fields: its columns.
-        newest: show the rows that came last: those of a stream. Else the first ones.
+        fields: The columns of the table.
+        newest: Whether to display the last rows, as for a stream, instead of the first rows.
     """
 
     def __init__(self, fields: Sequence[RowField], *, newest: bool = False) -> None:
         self._fields = tuple(fields)
         self._newest = newest
-        self._texts: list[Callable[[Any], Any]] = [text_of(one.data_type, UTC) for one in fields]
-        #: Place -> the cells of its row; and the places of each row.
+        self._texts: list[Callable[[Any], Any]] = [
+            text_of(field.data_type, UTC) for field in fields
+        ]
+        #: The HTML cells of the row at each position, and the reverse mapping.
         self._rows: dict[int, str] = {}
         self._places: dict[str, list[int]] = {}
-        #: The place of a row whose new version comes next.
+        #: The position freed by an UPDATE_BEFORE, which the row's new version reuses.
         self._free: int | None = None
         self._total = 0
         self.changes = 0
 
     def add(self, row: Row) -> None:
-        """Take a change."""
+        """Apply a changelog row."""
         cells = "".join(
             _NULL if value is None else f"<td>{escape(str(text(value)))}</td>"
             for text, value in zip(self._texts, row, strict=True)
@@ -71,7 +73,7 @@ class Contents:
         self.changes += 1
 
     def _remove(self, cells: str) -> int | None:
-        """Take a row away; its place, unless it was forgotten."""
+        """Remove a row and return its position, or None if the row was already evicted."""
         places = self._places.get(cells)
         if places is None:
             return None
@@ -82,27 +84,27 @@ class Contents:
         return place
 
     def html(self, goes_on: str = "") -> str:
-        """Some rows as a table.
+        """Render up to `ROWS_MAX` rows as an HTML table.
 
         Args:
-            goes_on: what is said of a table of which there is more.
+            goes_on: A suffix for the row count that indicates an incomplete result.
         """
         names = "".join(
-            f'<th title="{escape(str(one.data_type))}">{escape(one.name)}</th>'
-            for one in self._fields
+            f'<th title="{escape(str(field.data_type))}">{escape(field.name)}</th>'
+            for field in self._fields
         )
         places = sorted(self._rows)
         places = places[-ROWS_MAX:] if self._newest else places[:ROWS_MAX]
-        shown = "".join(f"<tr>{self._rows[place]}</tr>" for place in places)
-        told = f"{self._total} row{'' if self._total == 1 else 's'}"
+        body = "".join(f"<tr>{self._rows[place]}</tr>" for place in places)
+        caption = f"{self._total} row{'' if self._total == 1 else 's'}"
         if self._total > len(places):
-            told = f"the {'last' if self._newest else 'first'} {len(places)} of {told}"
-        head = f"<thead><tr>{names}</tr></thead><tbody>{shown}</tbody>"
-        return f"<table>{head}</table><small>{escape(told + goes_on)}</small>"
+            caption = f"the {'last' if self._newest else 'first'} {len(places)} of {caption}"
+        head = f"<thead><tr>{names}</tr></thead><tbody>{body}</tbody>"
+        return f"<table>{head}</table><small>{escape(caption + goes_on)}</small>"
 
 
 class _Reader:
-    """Reads rows on a thread of its own, so that a cell can be drawn while none comes."""
+    """Background row reader that lets a cell be redrawn while no rows arrive."""
 
     def __init__(self, contents: Contents, rows: Iterable[Row], most: int | None) -> None:
         self.error: Exception | None = None
@@ -112,7 +114,7 @@ class _Reader:
         self._thread.start()
 
     def ended(self, timeout_s: float | None) -> bool:
-        """Wait for the last row, for so long at most (None: as it takes); whether it has come."""
+        """Wait up to `timeout_s` (indefinitely if None) and return whether reading has finished."""
         self._thread.join(timeout_s)
         return not self._thread.is_alive()
 
@@ -123,20 +125,20 @@ class _Reader:
                     self._contents.add(row)
                 if self._contents.changes == self._most:
                     return
-        except Exception as error:  # the cell shows what a user's function has raised
+        except Exception as error:  # The cell displays errors from user functions.
             self.error = error
 
 
 def look(result: TableResult) -> str:
-    """The rows of a table as HTML: all of them where they end soon, else those that came first.
+    """Return an HTML preview of a result, truncated if a time or size limit is reached.
 
     Raises:
-        FlowyarnError: the query has failed.
+        FlowyarnError: If the query fails.
     """
     contents = Contents(result.fields)
     reader = _Reader(contents, result.collect(), CHANGES_MAX)
     try:
-        # What a batch gives is no result before its end, however long that takes.
+        # A batch result is not valid until the job finishes, so wait without a timeout.
         is_over = _look_at_stream(reader, result) if result.with_kinds else reader.ended(None)
     except KeyboardInterrupt:
         _end(result)
@@ -155,8 +157,11 @@ def look(result: TableResult) -> str:
 
 
 def _look_at_stream(reader: _Reader, result: TableResult) -> bool:
-    """Wait for the last row, for LOOK_S from when the job runs: a cluster may have to bring up
-    containers first. Whether it has come."""
+    """Wait up to `LOOK_S` for the last row and return whether reading has finished.
+
+    The timeout starts once the job is running, because a cluster may have to start containers
+    first.
+    """
     client = result.get_job_client()
     until_s: float | None = None
     while not reader.ended(DRAWN_S / 5):
@@ -170,42 +175,45 @@ def _look_at_stream(reader: _Reader, result: TableResult) -> bool:
 
 
 def follow(result: TableResult) -> Contents:
-    """Show the rows in a notebook's cell, and draw them anew while they change.
+    """Display the rows in a notebook cell and redraw them as they change.
 
-    Stopping the cell ends the query. Gives what was shown last.
+    Interrupting the cell cancels the query.
+
+    Returns:
+        The contents that were displayed last.
 
     Raises:
-        FlowyarnError: the query has failed.
+        FlowyarnError: If the query fails.
     """
     contents = Contents(result.fields, newest=result.with_kinds)
     handle = show(contents, ", it begins")
     reader = _Reader(contents, result.collect(), None)
-    began = time.monotonic()
-    goes_on = ""
+    start_s = time.monotonic()
+    suffix = ""
     try:
         while not reader.ended(DRAWN_S):
             with reader.lock:
-                drawn = _bundle(contents, f" after {time.monotonic() - began:.0f} s")
-            handle.update(drawn, raw=True)
+                bundle = _bundle(contents, f" after {time.monotonic() - start_s:.0f} s")
+            handle.update(bundle, raw=True)
     except KeyboardInterrupt:
         _end(result)
-        goes_on = ", stopped"
+        suffix = ", stopped"
     with reader.lock:
-        handle.update(_bundle(contents, goes_on), raw=True)
-    if reader.error is not None and not goes_on:
+        handle.update(_bundle(contents, suffix), raw=True)
+    if reader.error is not None and not suffix:
         raise reader.error
     return contents
 
 
 def show(contents: Contents, goes_on: str = "") -> Any:
-    """Show rows in a notebook's cell; gives what can update them there."""
+    """Display rows in a notebook cell and return the display handle for updating them."""
     from IPython.display import display
 
     return display(_bundle(contents, goes_on), raw=True, display_id=True)
 
 
 def _bundle(contents: Contents, goes_on: str) -> dict[str, str]:
-    """Rows as notebooks take them, and a word for those that show no HTML."""
+    """Return a MIME bundle with the rows as HTML and a plain-text fallback."""
     return {"text/html": contents.html(goes_on), "text/plain": f"{contents.changes} changes"}
 
 

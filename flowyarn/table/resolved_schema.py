@@ -1,4 +1,4 @@
-"""The columns that a table turns out to have: `ResolvedSchema` of `pyflink.table.catalog`."""
+"""The resolved schema of a table, like `ResolvedSchema` in `pyflink.table.catalog`."""
 
 from __future__ import annotations
 
@@ -18,24 +18,24 @@ class PhysicalColumn:
     data_type: DataType
 
     def get_name(self) -> str:
-        """Its name."""
+        """Return the column name."""
         return self.name
 
     def get_data_type(self) -> DataType:
-        """Its type."""
+        """Return the column's data type."""
         return self.data_type
 
     def is_physical(self) -> bool:
-        """Whether it is in the rows themselves."""
+        """Return whether the column is part of the row data, which is always true."""
         return True
 
 
 class ResolvedSchema:
-    """Names and types of columns, after expressions and times are settled.
+    """The column names and types of a table after resolving expressions and time attributes.
 
     Args:
-        fields: the columns.
-        times: which of them are ROWTIME or PROCTIME, by position.
+        fields: The columns, in order.
+        times: A mapping from the position of each time attribute to ROWTIME or PROCTIME.
     """
 
     def __init__(self, fields: Sequence[RowField], times: Mapping[int, str] | None = None) -> None:
@@ -43,30 +43,30 @@ class ResolvedSchema:
         self._times = dict(times or {})
 
     def get_columns(self) -> list[PhysicalColumn]:
-        """The columns, in order."""
+        """Return the columns in order."""
         return [PhysicalColumn(field.name, field.data_type) for field in self._fields]
 
     def get_column(self, column: int | str) -> PhysicalColumn | None:
-        """A column by its name, or its position from 0 on; None if there is none."""
+        """Return a column by name or 0-based position, or None if it does not exist."""
         columns = self.get_columns()
         if isinstance(column, int):
             return columns[column] if 0 <= column < len(columns) else None
-        return next((one for one in columns if one.name == column), None)
+        return next((candidate for candidate in columns if candidate.name == column), None)
 
     def get_column_count(self) -> int:
-        """How many columns there are."""
+        """Return the number of columns."""
         return len(self._fields)
 
     def get_column_names(self) -> list[str]:
-        """The names, in order."""
+        """Return the column names in order."""
         return [field.name for field in self._fields]
 
     def get_column_data_types(self) -> list[DataType]:
-        """The types, in order."""
+        """Return the column data types in order."""
         return [field.data_type for field in self._fields]
 
     def to_physical_row_data_type(self) -> RowType:
-        """The type of the rows."""
+        """Return a non-nullable ROW type with one field per column."""
         return RowType(self._fields, False)
 
     to_source_row_data_type = to_sink_row_data_type = to_physical_row_data_type

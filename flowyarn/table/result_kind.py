@@ -1,4 +1,4 @@
-"""Whether a statement gives rows: `pyflink.table.result_kind`."""
+"""The kinds of statement results, as in `pyflink.table.result_kind`."""
 
 from __future__ import annotations
 
@@ -8,7 +8,12 @@ __all__ = ["ResultKind"]
 
 
 class ResultKind(Enum):
-    """Whether a statement gives rows of interest."""
+    """The kind of result that a statement produces.
+
+    Attributes:
+        SUCCESS: The statement succeeded and has no meaningful result rows.
+        SUCCESS_WITH_CONTENT: The statement succeeded and has result rows.
+    """
 
     SUCCESS = 0
     SUCCESS_WITH_CONTENT = 1

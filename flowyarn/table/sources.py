@@ -1,4 +1,4 @@
-"""`pyflink.table.sources`: tables to be read, as objects."""
+"""The legacy table sources at PyFlink's import path, `pyflink.table.sources`."""
 
 from flowyarn.table.csv_tables import CsvTableSource, TableSource
 

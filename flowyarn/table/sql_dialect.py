@@ -1,4 +1,4 @@
-"""Whose SQL is understood: `pyflink.table.sql_dialect`."""
+"""SQL dialects, as in `pyflink.table.sql_dialect`."""
 
 from enum import Enum
 
@@ -6,7 +6,7 @@ __all__ = ["SqlDialect"]
 
 
 class SqlDialect(Enum):
-    """Dialects that Flink knows."""
+    """The SQL dialects that Flink defines."""
 
     DEFAULT = 0
     HIVE = 1

@@ -1,4 +1,4 @@
-"""Several INSERTs that are one job: `pyflink.table.statement_set`."""
+"""Execution of multiple INSERT statements as one job, as in `pyflink.table.statement_set`."""
 
 from __future__ import annotations
 
@@ -22,22 +22,47 @@ __all__ = ["StatementSet"]
 
 
 class StatementSet:
-    """Collects what is written to tables; `execute` starts one job for all."""
+    """A set of INSERT statements that `execute` submits as a single job.
+
+    Use `TableEnvironment.create_statement_set()` to create a statement set.
+
+    Args:
+        session: The session in which the statements are planned and executed.
+        insertions: The initial insertions. The list is used directly, not copied. By default, the
+            set is empty.
+    """
 
     def __init__(self, session: TableSession, insertions: list[Insertion] | None = None) -> None:
         self._session = session
         self._insertions = [] if insertions is None else insertions
 
     def add_insert_sql(self, stmt: str) -> StatementSet:
-        """Add an INSERT.
+        """Add an INSERT statement.
+
+        Args:
+            stmt: The SQL statement.
+
+        Returns:
+            This statement set.
 
         Raises:
-            SqlError: it is none, or is wrong.
+            SqlError: If the statement is invalid or is not an INSERT.
         """
         return self.add_statement(parse_statement(stmt), SqlText(stmt))
 
     def add_statement(self, node: Node, text: SqlText) -> StatementSet:
-        """Add an INSERT that was read already."""
+        """Add an INSERT statement that has already been parsed.
+
+        Args:
+            node: The syntax tree of the statement.
+            text: The SQL source, used to report error positions.
+
+        Returns:
+            This statement set.
+
+        Raises:
+            SqlError: If the statement is invalid or is not an INSERT.
+        """
         if not isinstance(node, Insert):
             raise text.error("an INSERT was expected", node.position)
         self._insertions.append(InsertBinder(self._session, text).insertion(node))
@@ -49,28 +74,52 @@ class StatementSet:
         table: Table,
         overwrite: bool = False,
     ) -> StatementSet:
-        """Add the rows of a table, to be written to another.
+        """Add a statement that writes the rows of a table to a sink table.
 
         Args:
-            target_path_or_descriptor: where they are written to.
-            table: has the rows.
-            overwrite: as INSERT OVERWRITE: they replace what is there.
+            target_path_or_descriptor: The path of a registered sink table, or a `TableDescriptor`
+                for the sink.
+            table: The table whose rows are written.
+            overwrite: Whether to replace the sink's existing data, as INSERT OVERWRITE does.
+
+        Returns:
+            This statement set.
         """
         target, name = InsertBinder(self._session).named_target(target_path_or_descriptor)
         self._insertions.append(Insertion(table._relation, target, name, overwrite))
         return self
 
     def attach_as_datastream(self) -> None:
-        """Let the next `execute()` of the streams' environment do it."""
+        """Add the statements to the `StreamExecutionEnvironment` and clear this set.
+
+        The statements run with the environment's next `execute()` call.
+        """
         write(self._session.translation(), self._insertions)
         self._insertions.clear()
 
     def explain(self, *extra_details: ExplainDetail) -> str:
-        """How the job is carried out."""
+        """Return the execution plan of the statements.
+
+        Args:
+            *extra_details: Additional details to include, such as `ExplainDetail.CHANGELOG_MODE`.
+        """
         return self._session.explain_insertions(self._insertions, extra_details)
 
     def execute(self, job_name: str = "") -> TableResult:
-        """Start the job."""
+        """Submit all statements as one job and clear this set.
+
+        The call does not wait for the job to finish unless `table.dml-sync` is enabled.
+
+        Args:
+            job_name: The job name. Defaults to the `pipeline.name` option or, if that is not set, a
+                name derived from the sink tables.
+
+        Returns:
+            A result that can be used to wait for the job or to get its job client.
+
+        Raises:
+            SqlError: If the set is empty.
+        """
         if not self._insertions:
             raise SqlError("there is nothing to insert")
         insertions = list(self._insertions)

@@ -1,7 +1,8 @@
-"""What methods of tables take as expressions: these, and texts, as older programs write them.
+"""Conversion of `Table` method arguments, including legacy expression strings, to expressions.
 
-Until 1.15 PyFlink took texts in a language of Flink's own: `"a.cast(DOUBLE) / 2 as half, b.sum"`.
-It is read as a dialect of SQL's expressions, whose methods are those of `Expression`.
+Until version 1.15, PyFlink accepted strings in Flink's expression language, such as
+`"a.cast(DOUBLE) / 2 as half, b.sum"`. This module parses that language as a dialect of SQL
+expressions that can call the methods of `Expression`.
 """
 
 from __future__ import annotations
@@ -25,9 +26,9 @@ from flowyarn.table.sql.tokens import SqlText, Token, TokenKind
 N = TypeVar("N", bound=Node)
 T = TypeVar("T")
 
-#: Java's operators -> SQL's.
+#: Java operators and their SQL equivalents.
 _OPERATORS: Final = {"==": "=", "===": "=", "!=": "<>", "!==": "<>", "&&": "AND", "||": "OR"}
-#: Types that SQL calls otherwise.
+#: Legacy type names and their SQL types.
 _TYPES: Final = {
     "BYTE": DataTypes.TINYINT(),
     "SHORT": DataTypes.SMALLINT(),
@@ -37,16 +38,19 @@ _TYPES: Final = {
     "SQL_TIME": DataTypes.TIME(),
     "SQL_TIMESTAMP": DataTypes.TIMESTAMP(3),
 }
-#: The letter behind a number -> its type.
+#: Numeric literal suffixes and their types.
 _NUMBERS: Final = {"L": DataTypes.BIGINT(), "F": DataTypes.FLOAT(), "D": DataTypes.DOUBLE()}
-#: The limits of a window with `over`; `expressions.py` has them as columns of such names.
+#: Bounds of an over window. `expressions.py` represents them as specially named columns.
 _LIMITS: Final = ("UNBOUNDED_ROW", "UNBOUNDED_RANGE", "CURRENT_ROW", "CURRENT_RANGE")
-#: Functions that have another name inside.
+#: Functions that have a different internal name.
 _INSIDE: Final = {"WITHCOLUMNS": "$WITH_COLUMNS", "WITHOUTCOLUMNS": "$WITHOUT_COLUMNS"}
 
 
 class _Text(SqlText):
-    """Has Java's operators, numbers and double quotes, too. A number does not end in a point."""
+    """A SQL tokenizer that also accepts Java operators, numeric suffixes and double-quoted strings.
+
+    A number cannot end with a dot.
+    """
 
     pattern = re.compile(
         r"""(?P<java>===?|!=?=?|&&|\|\|)
@@ -69,23 +73,23 @@ class _Text(SqlText):
 
 
 class _Parser(StatementParser):
-    """Reads expressions with methods."""
+    """A parser for expressions with method call syntax."""
 
     def whole(self, content: Callable[[], T]) -> T:
-        """Something that is all of the text."""
-        found = content()
+        """Parse with `content` and require it to consume the entire input."""
+        result = content()
         if not self.ended:
             self.fail("the end of the text")
-        return found
+        return result
 
     def item(self) -> Expression:
-        """An expression, perhaps with names: `a as b`, `a.as(b)`, `f(a) as (b, c)`."""
-        found = Expression(self.expression())
+        """Parse an expression with optional aliases: `a as b`, `a.as(b)` or `f(a) as (b, c)`."""
+        expression = Expression(self.expression())
         if not (self.take("AS") or self.take(".", "AS")):
-            return found
+            return expression
         if self.at("("):
-            return found.alias(*self.in_brackets(lambda: self.several(self._any_name)))
-        return found.alias(self._any_name())
+            return expression.alias(*self.in_brackets(lambda: self.several(self._any_name)))
+        return expression.alias(self._any_name())
 
     def _any_name(self) -> str:
         return self.name(any_word=True)
@@ -113,7 +117,7 @@ class _Parser(StatementParser):
                 return value
 
     def _method(self, value: Node) -> Node:
-        """What stands behind a point: a method, a function of the user's, or a field."""
+        """Parse the method call, user-defined function call or field access after a dot."""
         position = self.token.position
         name = "then" if self.take("?") else self._any_name()
         word = name.upper()
@@ -157,7 +161,7 @@ class _Parser(StatementParser):
         elif (word in RESERVED and word != "CASE") or (
             word == "INTERVAL" and following.kind is not TokenKind.STRING
         ):
-            return Name((self._any_name(),))  # the language reserves none of SQL's words
+            return Name((self._any_name(),))  # SQL keywords are not reserved in this language.
         return super()._primary()
 
     def _name_or_call(self) -> Node:
@@ -187,34 +191,34 @@ class _Parser(StatementParser):
 
 @cache
 def _methods() -> dict[str, str]:
-    """Names without `_`, in upper case -> the methods of expressions: `isNull` is `is_null`."""
+    """Map uppercase names without underscores to `Expression` methods (`ISNULL` to `is_null`)."""
     return {name.replace("_", "").upper(): name for name in method_names()}
 
 
 def _applied(value: Node, method: str, arguments: Sequence[Node]) -> Node:
-    """What a method of expressions gives.
+    """Apply an `Expression` method to a node and return the resulting node.
 
     Raises:
-        ProgramError: it takes other arguments.
+        ProgramError: If the method does not accept the arguments.
     """
-    given: list[Any] = [Expression(one) for one in arguments]
+    args: list[Any] = [Expression(argument) for argument in arguments]
     first = arguments[0] if arguments else None
     if method == "get" and isinstance(first, Literal):
-        given[0] = first.value
+        args[0] = first.value
     elif isinstance(first, Name) and method in ("extract", "floor", "ceil"):
-        given[0] = TimePointUnit.__members__.get(first.parts[0].upper(), given[0])
-    found = getattr(Expression(value), method)
-    if given or not isinstance(found, Expression):
+        args[0] = TimePointUnit.__members__.get(first.parts[0].upper(), args[0])
+    result = getattr(Expression(value), method)
+    if args or not isinstance(result, Expression):
         try:
-            found = found(*given)
+            result = result(*args)
         except TypeError:
-            raise ProgramError(f"{method} does not take {len(given)} arguments") from None
-    node: Node = found.node
+            raise ProgramError(f"{method} does not take {len(args)} arguments") from None
+    node: Node = result.node
     return node
 
 
 def with_method_calls(node: N, functions: Mapping[str, Any]) -> N:
-    """A tree in which `upperCase(a)` is `a.upperCase`, unless the user has such a function."""
+    """Rewrite calls such as `upperCase(a)` to `a.upperCase`, unless a UDF has that name."""
 
     def change(one: Node) -> Node | None:
         if not isinstance(one, Call) or one.name.lower() in functions:
@@ -232,7 +236,7 @@ def with_method_calls(node: N, functions: Mapping[str, Any]) -> N:
 
 
 def as_old_type(given: DataType | str) -> DataType:
-    """A data type, or what a text means: SQL's names, and older ones such as `"LONG"`."""
+    """Convert a `DataType`, a SQL type name or a legacy name such as `"LONG"` to a `DataType`."""
     if isinstance(given, DataType):
         return given
     parser = _Parser(_Text(str(given)))
@@ -240,7 +244,7 @@ def as_old_type(given: DataType | str) -> DataType:
 
 
 def as_expression(value: Any) -> Expression:
-    """An expression; older programs have texts."""
+    """Return an expression unchanged, or parse a legacy expression string."""
     if isinstance(value, str):
         parser = _Parser(_Text(value))
         return parser.whole(parser.item)
@@ -250,7 +254,7 @@ def as_expression(value: Any) -> Expression:
 
 
 def as_expressions(values: Sequence[Any]) -> list[Expression]:
-    """Expressions; a text may have several, as older programs write them: `"a, b AS c"`."""
+    """Convert values to expressions. A legacy string may contain several, as in `"a, b AS c"`."""
     expressions: list[Expression] = []
     for value in values:
         if isinstance(value, str):

@@ -1,4 +1,4 @@
-"""The options of a session: `pyflink.table.table_config`."""
+"""Configuration of a table environment. Mirrors `pyflink.table.table_config`."""
 
 from __future__ import annotations
 
@@ -19,56 +19,95 @@ _CODE_LENGTH: Final = "table.generated-code.max-length"
 
 
 class TableConfig:
-    """The options of a session's jobs: those of its streams' environment."""
+    """The configuration of a table environment's jobs.
+
+    A table environment shares these options with its underlying `StreamExecutionEnvironment`.
+
+    Args:
+        configuration: The configuration to read and modify in place. If `None`, an empty
+            configuration is created.
+    """
 
     def __init__(self, configuration: Configuration | None = None) -> None:
         self._configuration = Configuration() if configuration is None else configuration
 
     @staticmethod
     def get_default() -> TableConfig:
-        """One in which nothing is set."""
+        """Return a new `TableConfig` with no options set."""
         return TableConfig()
 
     def get_configuration(self) -> Configuration:
-        """The options themselves: setting them has effect."""
+        """Return the underlying configuration. Changes to it affect this `TableConfig`."""
         return self._configuration
 
     def get(self, key: str, default_value: str) -> str:
-        """An option's value as text."""
+        """Return the value of an option as a string.
+
+        Args:
+            key: The option's key.
+            default_value: The value to return if the option is unset or empty.
+        """
         return self._configuration.get_string(key, None) or default_value
 
     def set(self, key: str, value: Any) -> TableConfig:
-        """Set an option."""
+        """Set an option.
+
+        Args:
+            key: The option's key.
+            value: The value, which is stored as a string.
+
+        Returns:
+            This `TableConfig`, for chaining.
+        """
         self._configuration.set_string(key, format_value(value))
         return self
 
     def add_configuration(self, configuration: Configuration) -> None:
-        """Set several options."""
+        """Copy all options from a configuration, overwriting existing values.
+
+        Args:
+            configuration: The options to add.
+        """
         self._configuration.add_all(configuration)
 
     def to_map(self) -> dict[str, str]:
-        """The options that are set."""
+        """Return the options that are set, as a dictionary of strings."""
         return self._configuration.to_dict()
 
     def get_sql_dialect(self) -> SqlDialect:
-        """Whose SQL is understood: Flink's."""
+        """Return the SQL dialect. Only Flink's default dialect is supported."""
         return SqlDialect[self._configuration.get(options.TABLE_DIALECT)]
 
     def set_sql_dialect(self, sql_dialect: SqlDialect) -> None:
-        """Refuse another dialect than Flink's own."""
+        """Check that the SQL dialect is Flink's default, the only supported dialect.
+
+        Args:
+            sql_dialect: Must be `SqlDialect.DEFAULT`.
+
+        Raises:
+            ConfigurationError: If `sql_dialect` is any other dialect.
+        """
         if sql_dialect is not SqlDialect.DEFAULT:
             raise ConfigurationError("only Flink's own dialect of SQL is understood, not Hive's")
 
     def set_python_executable(self, python_exec: str) -> None:
-        """Set the Python that runs the user's functions."""
+        """Set the Python interpreter that runs user-defined functions.
+
+        Args:
+            python_exec: The path of the interpreter.
+        """
         self.set(options.PYTHON_EXECUTABLE.key, python_exec)
 
     def get_python_executable(self) -> str | None:
-        """The Python that runs the user's functions; None: that of the cluster."""
+        """Return the Python interpreter for user-defined functions, or `None` for the cluster's."""
         return self._configuration.get(options.PYTHON_EXECUTABLE)
 
     def get_local_timezone(self) -> str:
-        """The name of the session's time zone."""
+        """Return the name of the session time zone, by default this machine's time zone.
+
+        Raises:
+            ConfigurationError: If the configured time zone is unknown.
+        """
         name = self._configuration.get(options.TABLE_TIME_ZONE)
         if name == "default":
             name = _local_zone()
@@ -81,43 +120,65 @@ class TableConfig:
         return name
 
     def set_local_timezone(self, timezone_id: str) -> None:
-        """Set the session's time zone."""
+        """Set the session time zone, which is used to display and convert TIMESTAMP_LTZ values.
+
+        Args:
+            timezone_id: A time zone name, such as `UTC` or `Europe/Berlin`.
+        """
         self.set(options.TABLE_TIME_ZONE.key, timezone_id)
 
     def get_idle_state_retention(self) -> datetime.timedelta:
-        """How long state is kept that nobody uses; 0: for ever."""
+        """Return how long idle state is retained. Zero means that state never expires."""
         ttl = self._configuration.get(options.TABLE_STATE_TTL)
         return datetime.timedelta(milliseconds=ttl.to_millis())
 
     def set_idle_state_retention(self, duration: datetime.timedelta) -> None:
-        """Set how long state is kept that nobody uses."""
+        """Set how long idle state is retained (`table.exec.state.ttl`).
+
+        Args:
+            duration: The retention time, rounded to milliseconds. Zero, the default, means that
+                state never expires.
+        """
         self.set(options.TABLE_STATE_TTL.key, f"{round(duration.total_seconds() * 1000)} ms")
 
     def set_idle_state_retention_time(
         self, min_time: datetime.timedelta, max_time: datetime.timedelta
     ) -> None:
-        """`set_idle_state_retention(min_time)`, as older programs say it."""
+        """Set the idle state retention. This is the legacy form of `set_idle_state_retention`.
+
+        Args:
+            min_time: The retention time. Zero means that state never expires.
+            max_time: Ignored.
+        """
         self.set_idle_state_retention(min_time)
 
     def get_min_idle_state_retention_time(self) -> int:
-        """`get_idle_state_retention`, in milliseconds."""
+        """Return the idle state retention in milliseconds. Zero means that state never expires."""
         return self._configuration.get(options.TABLE_STATE_TTL).to_millis()
 
     def get_max_idle_state_retention_time(self) -> int:
-        """When such state is gone at the latest; Flink says half as long again."""
+        """Return the maximum idle state retention in milliseconds: 1.5 times the minimum, as in
+        Flink.
+        """
         return self.get_min_idle_state_retention_time() * 3 // 2
 
     def set_max_generated_code_length(self, max_generated_code_length: int) -> None:
-        """Set an option that tunes Flink's Java code: jobs leave it out, as all such options."""
+        """Set `table.generated-code.max-length`, for compatibility with PyFlink.
+
+        Jobs ignore this option, like all options that tune Flink's generated Java code.
+
+        Args:
+            max_generated_code_length: The value that `get_max_generated_code_length` returns.
+        """
         self.set(_CODE_LENGTH, max_generated_code_length)
 
     def get_max_generated_code_length(self) -> int:
-        """What was set, or Flink's default."""
+        """Return `table.generated-code.max-length`, or Flink's default of 4000 if it is unset."""
         return int(self.get(_CODE_LENGTH, "4000"))
 
     @property
     def settings(self) -> Settings:
-        """What the translation of queries needs to know."""
+        """The settings that are needed to translate queries."""
         return Settings(
             zone=self.get_local_timezone(),
             batch=self._configuration.get(options.RUNTIME_MODE) == "BATCH",
@@ -129,13 +190,13 @@ class TableConfig:
 
 
 def _local_zone() -> str:
-    """The name of this machine's time zone; UTC where it has no name."""
+    """Return the name of this machine's time zone, or UTC if it cannot be determined."""
     import os
     from pathlib import Path
 
-    named = os.environ.get("TZ", "").lstrip(":")
-    if named:
-        return named
-    place = str(Path("/etc/localtime").resolve())
-    _, separator, name = place.partition("/zoneinfo/")
+    env_zone = os.environ.get("TZ", "").lstrip(":")
+    if env_zone:
+        return env_zone
+    zone_path = str(Path("/etc/localtime").resolve())
+    _, separator, name = zone_path.partition("/zoneinfo/")
     return name if separator else "UTC"

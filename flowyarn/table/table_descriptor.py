@@ -1,4 +1,4 @@
-"""A table by its columns, its connector and the options of that."""
+"""Descriptors that define a table by its schema, connector, format and options."""
 
 from __future__ import annotations
 
@@ -13,11 +13,11 @@ __all__ = ["FormatDescriptor", "TableDescriptor"]
 
 
 def format_prefix(option: str, name: str) -> str:
-    """What the options of a format begin with.
+    """Return the prefix of a format's option keys, such as `value.json.`.
 
     Args:
-        option: the option that names the format, such as `value.format`.
-        name: of the format.
+        option: The key of the option that selects the format, such as `value.format`.
+        name: The name of the format.
     """
     return f"{option.removesuffix('format')}{name}."
 
@@ -31,61 +31,88 @@ class PendingChange(Enum):
 
 @dataclass(frozen=True)
 class TableDescriptor:
-    """The definition of an external table, from `for_connector` or CREATE TABLE."""
+    """The definition of an external table, created with `for_connector` or CREATE TABLE.
+
+    Args:
+        connector: The name of the connector.
+        schema: The table's schema. Empty by default.
+        options: The connector and format options, without the `connector` key.
+        partition_keys: The names of the partition columns.
+        comment: The table's comment, or `None`.
+        pending: The DDL change that read-only mode has not applied to the external table, or
+            `None`.
+
+    Example:
+        >>> from flowyarn.table import TableDescriptor
+        >>> builder = TableDescriptor.for_connector("datagen")
+        >>> builder.option("number-of-rows", 10).build().get_options()
+        {'connector': 'datagen', 'number-of-rows': '10'}
+    """
 
     connector: str
     schema: Schema = Schema()
     options: dict[str, str] = field(default_factory=dict)
     partition_keys: tuple[str, ...] = ()
     comment: str | None = None
-    #: The change that the external table lacks, because read-only mode has skipped it.
+    #: The DDL change that read-only mode has not applied to the external table.
     pending: PendingChange | None = None
 
     @staticmethod
     def for_connector(connector: str) -> TableDescriptor.Builder:
-        """Start with the name of a connector."""
+        """Return a builder for a table that uses the specified connector.
+
+        Args:
+            connector: The name of the connector, such as `kafka`.
+        """
         return TableDescriptor.Builder(connector)
 
     def get_schema(self) -> Schema | None:
-        """The columns; None if none were declared."""
+        """Return the schema, or `None` if no schema was declared."""
         return None if self.schema == Schema() else self.schema
 
     def get_options(self) -> dict[str, str]:
-        """The connector's options."""
+        """Return all options, including the `connector` option."""
         return {"connector": self.connector, **self.options}
 
     def format_of(self, option: str = "format") -> FormatDescriptor:
-        """The format that an option names, such as `value.format`, with its own options."""
+        """Return a descriptor of the format that an option selects, with the format's options.
+
+        Args:
+            option: The key of the option that selects the format, such as `value.format`.
+
+        Raises:
+            KeyError: If `option` is not set.
+        """
         name = self.options[option]
         prefix = format_prefix(option, name)
-        own = {
+        format_options = {
             key.removeprefix(prefix): value
             for key, value in self.options.items()
             if key.startswith(prefix)
         }
-        return FormatDescriptor(name, own)
+        return FormatDescriptor(name, format_options)
 
     def get_partition_keys(self) -> list[str]:
-        """The columns by which data is divided."""
+        """Return the names of the partition columns."""
         return list(self.partition_keys)
 
     def get_comment(self) -> str | None:
-        """What is said about the table."""
+        """Return the table's comment, or `None` if it has no comment."""
         return self.comment
 
     class Builder:
-        """Collects what there is to say."""
+        """A builder for a `TableDescriptor`."""
 
         def __init__(self, connector: str) -> None:
             self._made = TableDescriptor(connector)
 
         def schema(self, schema: Schema) -> TableDescriptor.Builder:
-            """The columns."""
+            """Set the table's schema."""
             self._made = replace(self._made, schema=schema)
             return self
 
         def option(self, key: str | ConfigOption[Any], value: Any) -> TableDescriptor.Builder:
-            """An option of the connector."""
+            """Set a connector option. The value is stored as a string."""
             name = key.key if isinstance(key, ConfigOption) else key
             options = {**self._made.options, name: format_value(value)}
             self._made = replace(self._made, options=options)
@@ -94,11 +121,13 @@ class TableDescriptor:
         def format(
             self, format: str | FormatDescriptor, format_option: ConfigOption[str] | None = None
         ) -> TableDescriptor.Builder:
-            """The connector's format; a `FormatDescriptor` brings its own options.
+            """Set the connector's format.
 
             Args:
-                format: its name, or a descriptor.
-                format_option: the option that names it; None: `format`.
+                format: The name of the format, or a `FormatDescriptor` whose options are also
+                    added.
+                format_option: The option that selects the format. If `None`, the `format` option is
+                    used.
             """
             option = "format" if format_option is None else format_option.key
             if not isinstance(format, FormatDescriptor):
@@ -109,52 +138,61 @@ class TableDescriptor:
             return self.option(option, format.format)
 
         def partitioned_by(self, *partition_keys: str) -> TableDescriptor.Builder:
-            """The columns by which data is divided."""
+            """Set the columns by which the table is partitioned."""
             self._made = replace(self._made, partition_keys=partition_keys)
             return self
 
         def comment(self, comment: str) -> TableDescriptor.Builder:
-            """What is said about the table."""
+            """Set the table's comment."""
             self._made = replace(self._made, comment=comment)
             return self
 
         def build(self) -> TableDescriptor:
-            """The descriptor."""
+            """Return the configured `TableDescriptor`."""
             return self._made
 
 
 @dataclass(frozen=True)
 class FormatDescriptor:
-    """A format with its options."""
+    """The definition of a format, such as JSON or CSV, and its options.
+
+    Args:
+        format: The name of the format.
+        options: The format's options, with keys that omit the format's prefix.
+    """
 
     format: str
     options: dict[str, str] = field(default_factory=dict)
 
     def get_format(self) -> str:
-        """The format's name."""
+        """Return the name of the format."""
         return self.format
 
     def get_options(self) -> dict[str, str]:
-        """Its options, without the format's name before them."""
+        """Return the format's options, with keys that omit the format's prefix."""
         return self.options
 
     @staticmethod
     def for_format(format: str) -> FormatDescriptor.Builder:
-        """Start with the name of a format."""
+        """Return a builder for the specified format.
+
+        Args:
+            format: The name of the format, such as `json`.
+        """
         return FormatDescriptor.Builder(format)
 
     class Builder:
-        """Collects options."""
+        """A builder for a `FormatDescriptor`."""
 
         def __init__(self, format: str) -> None:
             self._format = format
             self._options: dict[str, str] = {}
 
         def option(self, key: str | ConfigOption[Any], value: Any) -> FormatDescriptor.Builder:
-            """An option of the format."""
+            """Set a format option. Omit the format's prefix from the key."""
             self._options[key.key if isinstance(key, ConfigOption) else key] = format_value(value)
             return self
 
         def build(self) -> FormatDescriptor:
-            """The descriptor."""
+            """Return the configured `FormatDescriptor`."""
             return FormatDescriptor(self._format, dict(self._options))

@@ -1,4 +1,4 @@
-"""What a statement gives: `pyflink.table.table_result`."""
+"""The result of a statement. Corresponds to `pyflink.table.table_result`."""
 
 from __future__ import annotations
 
@@ -22,24 +22,28 @@ __all__ = ["TableResult"]
 if TYPE_CHECKING:
     from flowyarn.table.notebook import Contents
 
-#: Data type -> the width of its column in printed results, for rows that are printed as they come.
+#: Printed column width by data type, for rows that are printed as they arrive.
 _WIDTHS: Final = {"TINYINT": 4, "SMALLINT": 6, "INT": 11, "BIGINT": 20, "BOOLEAN": 5, "DATE": 10}
 _NULL: Final = "<NULL>"
 
 
 class TableResult:
-    """The rows of a query, or what there is to say of another statement.
+    """The result of executing a query or another statement.
 
     Args:
-        rows: as queries give them.
-        job_client: of the job that makes them, or that writes a table.
-        width: how many characters of a text are shown.
-        is_text: there is one text, which is printed as it is: a plan, or a statement.
+        fields: The result columns. Empty if the statement produces no rows.
+        rows: The result rows, in the representation that queries return.
+        job_client: The client of the job that produces the rows or writes to a table. `None` if the
+            statement started no job.
+        with_kinds: Whether the result is a changelog, whose row kinds are printed.
+        width: The maximum printed width of a string value, in characters.
+        is_text: Whether the result is a single string that is printed verbatim, such as a plan or a
+            statement.
 
     Attributes:
-        fields: the columns.
-        with_kinds: rows may change: it is shown what each does.
-        is_text: see above.
+        fields: The result columns.
+        with_kinds: Whether the result is a changelog.
+        is_text: Whether the result is a single string that is printed verbatim.
     """
 
     def __init__(
@@ -57,50 +61,62 @@ class TableResult:
         self.with_kinds = with_kinds
         self._width = width
         self.is_text = is_text
-        #: What a notebook has shown.
+        #: The contents already displayed in a notebook, if any.
         self._contents: Contents | None = None
 
     @classmethod
     def of_texts(cls, names: Sequence[str], rows: Iterable[Sequence[str | None]]) -> TableResult:
-        """What a statement such as SHOW tells: texts, none of which is cut off."""
+        """Return a result of STRING columns that are never truncated, as used for SHOW.
+
+        Args:
+            names: The column names.
+            rows: The rows, each with one string or `None` per column.
+        """
         fields = [RowField(name, DataTypes.STRING()) for name in names]
         return cls(fields, [Row(*row) for row in rows], width=sys.maxsize)
 
     def get_job_client(self) -> JobClient | None:
-        """The job; None for a statement that started none."""
+        """Return the job's client, or `None` if the statement did not start a job."""
         return self._job_client
 
     def get_result_kind(self) -> ResultKind:
-        """Whether there are rows of interest."""
+        """Return `SUCCESS_WITH_CONTENT` if the result has columns, otherwise `SUCCESS`."""
         return ResultKind.SUCCESS_WITH_CONTENT if self.fields else ResultKind.SUCCESS
 
     def get_table_schema(self) -> TableSchema:
-        """The columns."""
+        """Return the result columns as a `TableSchema`."""
         names = [field.name for field in self.fields]
         return TableSchema(names, [field.data_type for field in self.fields])
 
     def get_resolved_schema(self) -> ResolvedSchema:
-        """The columns."""
+        """Return the result columns as a `ResolvedSchema`."""
         return ResolvedSchema(self.fields)
 
     def wait(self, timeout_ms: int | None = None) -> None:
-        """Wait for the end of the job.
+        """Block until the job finishes. Returns immediately if no job was started.
+
+        Args:
+            timeout_ms: The maximum time to wait, in milliseconds. `None` waits indefinitely.
 
         Raises:
-            JobFailedError: it failed.
+            JobFailedError: If the job fails.
+            TimeoutError: If the job does not finish within the timeout.
         """
         if self._job_client is not None:
             timeout_s = None if timeout_ms is None else timeout_ms / 1000
             self._job_client.get_job_execution_result().result(timeout_s)
 
     def collect(self) -> CloseableIterator:
-        """The rows, as they come. Closing the iterator ends the job."""
+        """Return an iterator that yields the result rows as they arrive.
+
+        Closing the iterator before all rows have been read cancels the job.
+        """
         if isinstance(self._rows, CloseableIterator):
             return self._rows
         return CloseableIterator(iter(self._rows))
 
     def _ipython_display_(self) -> None:
-        """Show the rows in a notebook's cell, as they change."""
+        """Display the rows in a notebook cell and update them as they change."""
         if not self.fields or self.is_text:
             print("\n".join(self.lines(self.collect())))
             return
@@ -109,38 +125,55 @@ class TableResult:
         if self._contents is None:
             self._contents = follow(self)
         else:
-            show(self._contents)  # rows can be read once, and cells are run again
+            show(self._contents)  # Rows can be read only once, but cells can be rerun.
 
     def print(self) -> None:
-        """Print the rows as a table, each as it comes."""
+        """Print the result as a table.
+
+        Changelog rows are printed as they arrive. Other results are printed after all rows have
+        been read.
+        """
         with self.collect() as rows:
             for line in self.lines(rows):
                 print(line, flush=True)
 
     def lines(self, rows: Iterable[Row]) -> Iterator[str]:
-        """The lines of such a table."""
+        """Format rows as the lines that `print` writes.
+
+        Args:
+            rows: The rows to format. They must match the result columns.
+
+        Returns:
+            An iterator over the lines, without trailing newlines.
+        """
         if not self.fields:
             yield "OK"
             return
-        texts = [_text_of(field.data_type) for field in self.fields]
+        formatters = [_text_of(field.data_type) for field in self.fields]
         names = [field.name for field in self.fields]
         if self.is_text:
             yield from [str(value) for row in rows for value in row]
             return
-        shown: Iterable[list[str]]
+        formatted_rows: Iterable[list[str]]
         if self.with_kinds:
             names, widths = ["op", *names], [2, *map(self._width_of, self.fields)]
-            shown = ([row.get_row_kind().short_string, *_shown(row, texts)] for row in rows)
+            formatted_rows = (
+                [row.get_row_kind().short_string, *_shown(row, formatters)] for row in rows
+            )
         else:
-            # All rows are known before the first is printed, so columns are as wide as their texts.
-            shown = [[_cut(one, self._width) for one in _shown(row, texts)] for row in rows]
-            widths = [max(map(_columns, column)) for column in zip(names, *shown, strict=True)]
+            # All rows are read before printing starts, so column widths can fit the values.
+            formatted_rows = [
+                [_cut(cell, self._width) for cell in _shown(row, formatters)] for row in rows
+            ]
+            widths = [
+                max(map(_columns, column)) for column in zip(names, *formatted_rows, strict=True)
+            ]
         border = "+".join(["", *["-" * (width + 2) for width in widths], ""])
         yield border
         yield _line(names, widths)
         yield border
         count = 0
-        for row in shown:
+        for row in formatted_rows:
             count += 1
             yield _line(row, widths)
         if count:
@@ -161,32 +194,32 @@ class TableResult:
 
 
 def _text_of(data_type: DataType) -> Callable[[Any], str]:
-    """What writes values as they are shown. Points in time are local ones already."""
+    """Return a formatter for values of a type. Timestamps are already in local time."""
     write = text_of(data_type, UTC)
     return lambda value: _NULL if value is None else str(write(value))
 
 
 def _shown(row: Row, texts: Sequence[Callable[[Any], str]]) -> list[str]:
-    return [text(value) for text, value in zip(texts, row, strict=True)]
+    return [formatter(value) for formatter, value in zip(texts, row, strict=True)]
 
 
 def _columns(text: str) -> int:
-    """How wide a text is on a terminal."""
-    return sum([2 if unicodedata.east_asian_width(one) in "WF" else 1 for one in text])
+    """Return the display width of a string in terminal columns."""
+    return sum([2 if unicodedata.east_asian_width(char) in "WF" else 1 for char in text])
 
 
 def _cut(text: str, width: int) -> str:
     if _columns(text) <= width:
         return text
-    shown = text[: width - 3]
-    while _columns(shown) > width - 3:
-        shown = shown[:-1]
-    return f"{shown}..."
+    prefix = text[: width - 3]
+    while _columns(prefix) > width - 3:
+        prefix = prefix[:-1]
+    return f"{prefix}..."
 
 
 def _line(texts: Sequence[str], widths: Sequence[int]) -> str:
     cells = []
     for text, width in zip(texts, widths, strict=True):
-        shown = _cut(text, width)
-        cells.append(f" {' ' * (width - _columns(shown))}{shown} ")
+        truncated = _cut(text, width)
+        cells.append(f" {' ' * (width - _columns(truncated))}{truncated} ")
     return "|".join(["", *cells, ""])

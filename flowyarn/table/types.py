@@ -1,4 +1,4 @@
-"""`pyflink.table.types`: data types by their SQL names."""
+"""SQL data types of the Table API, compatible with `pyflink.table.types`."""
 
 from functools import partial
 from typing import TYPE_CHECKING

@@ -1,10 +1,12 @@
-"""Functions of the user's for queries: `pyflink.table.udf`.
+"""User-defined functions for the Table API and SQL, compatible with `pyflink.table.udf`.
 
-@udf(result_type=DataTypes.STRING())
-def greeting(name):
-    return f"Hello, {name}"
-
-t_env.create_temporary_function("greeting", greeting)
+Example:
+    >>> from flowyarn.table import DataTypes
+    >>> from flowyarn.table.udf import udf
+    >>> @udf(result_type=DataTypes.STRING())
+    ... def greeting(name):
+    ...     return f"Hello, {name}"
+    >>> t_env.create_temporary_function("greeting", greeting)
 """
 
 from __future__ import annotations
@@ -44,104 +46,176 @@ __all__ = [
 
 
 class FunctionContext:
-    """What a function may ask when it is opened."""
+    """Runtime information that is passed to `UserDefinedFunction.open`.
+
+    Args:
+        runtime_context: The runtime context of the subtask that runs the function.
+    """
 
     def __init__(self, runtime_context: RuntimeContext) -> None:
         self._context = runtime_context
 
     def get_metric_group(self) -> MetricGroup:
-        """Where it registers metrics."""
+        """Return the metric group in which the function can register metrics."""
         return self._context.get_metrics_group()
 
     def get_job_parameter(self, key: str, default_value: str) -> str:
-        """A parameter of the job."""
+        """Return the value of a global job parameter.
+
+        Args:
+            key: The name of the parameter.
+            default_value: The value to return if the parameter is not set or is empty.
+        """
         return self._context.get_job_parameter(key, default_value) or default_value
 
 
 class UserDefinedFunction(ABC):  # noqa: B024
-    """Base of all functions for queries."""
+    """Base class for user-defined functions in the Table API and SQL."""
 
     def open(self, function_context: FunctionContext) -> None:  # noqa: B027
-        """Prepare: called once for each parallel instance."""
+        """Initialize the function. Called once in each parallel subtask.
+
+        Args:
+            function_context: Provides access to metrics and job parameters.
+        """
 
     def close(self) -> None:  # noqa: B027
-        """Tidy up."""
+        """Release the resources that the function uses."""
 
     def is_deterministic(self) -> bool:
-        """Whether the same arguments always give the same."""
+        """Return whether the same arguments always produce the same result.
+
+        The default implementation returns True.
+        """
         return True
 
 
 class ScalarFunction(UserDefinedFunction):
-    """Gives a value of values."""
+    """A user-defined function that maps zero or more values to a single value."""
 
     @abstractmethod
     def eval(self, *args: Any) -> Any:
-        """The value."""
+        """Return the result of the function for the arguments.
+
+        Args:
+            *args: The argument values of the call.
+        """
 
 
 class TableFunction(UserDefinedFunction):
-    """Gives any number of rows of values."""
+    """A user-defined function that maps zero or more values to any number of rows."""
 
     @abstractmethod
     def eval(self, *args: Any) -> Iterable[Any]:
-        """The rows: tuples or Rows; plain values for one column."""
+        """Return or yield the output rows for the arguments.
+
+        Each row is a tuple or a `Row`. A row with a single column can also be a plain value.
+
+        Args:
+            *args: The argument values of the call.
+        """
 
 
 class AggregateFunction(UserDefinedFunction):
-    """Gives one value of the rows of a group."""
+    """A user-defined function that aggregates the rows of a group into a single value."""
 
     @abstractmethod
     def create_accumulator(self) -> Any:
-        """What is kept of a group without rows; it is changed by the other methods."""
+        """Return a new accumulator for an empty group.
+
+        The accumulator holds the intermediate result and must be mutable, because `accumulate`,
+        `retract` and `merge` update it in place.
+        """
 
     @abstractmethod
     def accumulate(self, accumulator: Any, *args: Any) -> None:
-        """Take a row into account."""
+        """Add an input row to the accumulator.
+
+        Args:
+            accumulator: The accumulator to update in place.
+            *args: The argument values for the row.
+        """
 
     @abstractmethod
     def get_value(self, accumulator: Any) -> Any:
-        """The group's value."""
+        """Return the aggregation result for a group.
+
+        Args:
+            accumulator: The accumulator of the group.
+        """
 
     def retract(self, accumulator: Any, *args: Any) -> None:
-        """Take a row back; needed where rows may change."""
+        """Remove a previously accumulated row from the accumulator.
+
+        Override this method if the input is an updating table.
+
+        Args:
+            accumulator: The accumulator to update in place.
+            *args: The argument values for the retracted row.
+
+        Raises:
+            ProgramError: If the subclass does not override this method.
+        """
         raise ProgramError(f"{type(self).__name__}.retract is needed: rows of its input may change")
 
     def merge(self, accumulator: Any, accumulators: Sequence[Any]) -> None:
-        """Take other accumulators into one; needed for sessions and sliding windows."""
+        """Merge other accumulators into an accumulator.
+
+        Override this method to use the function with session windows or sliding windows.
+
+        Args:
+            accumulator: The accumulator to update in place.
+            accumulators: The accumulators to merge into `accumulator`.
+
+        Raises:
+            ProgramError: If the subclass does not override this method.
+        """
         raise ProgramError(f"{type(self).__name__}.merge is needed for these windows")
 
     def get_result_type(self) -> DataType | str | None:
-        """The type of the value."""
+        """Return the result type as a `DataType` or an SQL type string.
+
+        The default implementation returns None. In that case, pass `result_type` to `udaf` or
+        `udtaf`.
+        """
         return None
 
     def get_accumulator_type(self) -> DataType | str | None:
-        """The type of the accumulator; it is not needed here."""
+        """Return the data type of the accumulator, or None by default.
+
+        This method exists for compatibility with PyFlink. flowyarn does not need the type.
+        """
         return None
 
 
 class TableAggregateFunction(AggregateFunction):
-    """Gives any number of rows of the rows of a group."""
+    """A user-defined function that aggregates the rows of a group into any number of rows."""
 
     @abstractmethod
     def emit_value(self, accumulator: Any) -> Iterable[Any]:
-        """The group's rows: Row or tuples; plain values for one column."""
+        """Return or yield the result rows for a group.
+
+        Each row is a tuple or a `Row`. A row with a single column can also be a plain value.
+
+        Args:
+            accumulator: The accumulator of the group.
+        """
 
     def get_value(self, accumulator: Any) -> Any:
         raise ProgramError(f"{type(self).__name__} gives rows: flat_aggregate(...)")
 
 
-# ------------------------------------------------------------------------------ as queries see them
+# ---------------------------------------------------------------------------------------- wrappers
 
 
 class FunctionWrapper:
-    """A function of the user's with the types that were declared for it.
+    """A user-defined function together with its declared types.
 
-    Called with expressions of the Table API, it gives one.
+    Calling the wrapper with Table API expressions returns a call expression.
 
     Attributes:
-        name: as messages say it.
-        input_types: None: any.
+        name: The function name used in error messages.
+        input_types: The declared argument types, or None to accept any types.
     """
 
     def __init__(
@@ -177,30 +251,30 @@ class FunctionWrapper:
         self._types: Sequence[DataType] = ()
 
     def alias(self, *names: str) -> Self:
-        """The function with names for its columns, to be called with whole rows."""
+        """Return a copy with the given output column names, for use in row-based operations."""
         renamed = copy.copy(self)
         renamed.aliases = names
         return renamed
 
     def taking(self, types: Sequence[DataType], zone: datetime.tzinfo) -> Self:
-        """The function for arguments of these types.
+        """Return the function specialized for the given argument types.
 
-        It gets rows as Row, with their names (a vectorized one: as a DataFrame), and points in time
-        as clocks of the session show them.
+        The function receives ROW values as `Row` objects with field names, or as a DataFrame if it
+        is vectorized. It receives TIMESTAMP_LTZ values in the session time zone.
 
         Args:
-            types: of the arguments.
-            zone: the session's time zone.
+            types: The data types of the arguments.
+            zone: The session time zone.
         """
-        given = [_as_given(zone, data_type) for data_type in types]
-        if not self.vectorized and not any(given):
+        converters = [_as_given(zone, data_type) for data_type in types]
+        if not self.vectorized and not any(converters):
             return self
         typed = copy.copy(self)
-        typed._types, typed._given = types, given if any(given) else []
+        typed._types, typed._given = types, converters if any(converters) else []
         return typed
 
     def arguments(self, values: Sequence[Any]) -> Sequence[Any]:
-        """Values as the function gets them."""
+        """Convert internal values to the arguments that the function receives."""
         if not self._given:
             return values
         return [
@@ -209,7 +283,7 @@ class FunctionWrapper:
         ]
 
     def is_deterministic(self) -> bool:
-        """Whether the same arguments always give the same; unless the function says, they do."""
+        """Return whether the function is deterministic, which is the default."""
         return self._deterministic
 
     def open(self, runtime_context: RuntimeContext) -> None:
@@ -222,19 +296,19 @@ class FunctionWrapper:
 
     @property
     def eval(self) -> Callable[..., Any]:
-        """What is called with the arguments' values."""
+        """The callable that evaluates the function for argument values."""
         function: Callable[..., Any] = getattr(self.function, "eval", None) or self.function
         return (lambda *values: function(*self.arguments(values))) if self._given else function
 
     def __call__(self, *args: Any) -> Expression:
-        """The function of expressions."""
+        """Return an expression that calls the function with the argument expressions."""
         from flowyarn.table.expression import call_function
 
         return call_function(self, args)
 
 
 class ScalarFunctionWrapper(FunctionWrapper):
-    """A function that gives a value."""
+    """Wrapper for a scalar function."""
 
     def __init__(self, function: Any, input_types: Any, result_type: Any, *more: Any) -> None:
         super().__init__(function, input_types, *more)
@@ -248,15 +322,16 @@ class ScalarFunctionWrapper(FunctionWrapper):
 
     @property
     def eval(self) -> Callable[..., Any]:
-        """What is called with the arguments' values; gives one of the declared type."""
+        """The callable that evaluates the function and converts the result to the declared type."""
         call, result = super().eval, self._result
         return lambda *values: result(call(*values))
 
     def of_columns(self, columns: Sequence[Sequence[Any]], count: int) -> list[Any]:
-        """The values of many rows, by a function that takes a `pandas.Series` for each argument.
+        """Evaluate a vectorized function for `count` rows, passing one `pandas.Series` per
+        argument.
 
         Raises:
-            ProgramError: it does not give a value for each row.
+            ProgramError: If the function does not return exactly one value per row.
         """
         import numpy as np
 
@@ -265,10 +340,10 @@ class ScalarFunctionWrapper(FunctionWrapper):
         pd = load_pandas()
 
         if self._given:
-            rows = [self.arguments(one) for one in zip(*columns, strict=True)]
+            rows = [self.arguments(row) for row in zip(*columns, strict=True)]
             columns = list(zip(*rows, strict=True))
-        given = [column_of(*pair) for pair in zip(self._types, columns, strict=True)]
-        results = getattr(self.function, "eval", self.function)(*given)
+        arguments = [column_of(*pair) for pair in zip(self._types, columns, strict=True)]
+        results = getattr(self.function, "eval", self.function)(*arguments)
         hint = "a function with func_type='pandas' gives a Series as long as its arguments"
         if isinstance(results, np.ndarray | list):
             results = pd.Series(results)
@@ -285,7 +360,7 @@ class ScalarFunctionWrapper(FunctionWrapper):
 
 
 class TableFunctionWrapper(FunctionWrapper):
-    """A function that gives rows."""
+    """Wrapper for a table function."""
 
     def __init__(self, function: Any, input_types: Any, result_types: Any, *more: Any) -> None:
         super().__init__(function, input_types, *more)
@@ -296,11 +371,11 @@ class TableFunctionWrapper(FunctionWrapper):
         if len(types) == 1 and isinstance(types[0], RowType):
             self.names, types = types[0].names, types[0].field_types()
         self.result_types = types
-        columns = [RowField(f"f{index}", one) for index, one in enumerate(types)]
+        columns = [RowField(f"f{index}", data_type) for index, data_type in enumerate(types)]
         self._result = declared(RowType(columns), self.name)
 
     def rows(self, *arguments: Any) -> Iterator[tuple[Any, ...]]:
-        """The rows that the function gives."""
+        """Call the function and yield its rows, converted to the declared types."""
         results = self.eval(*arguments)
         if results is None:
             return
@@ -311,28 +386,28 @@ class TableFunctionWrapper(FunctionWrapper):
 
 
 class AggregateFunctionWrapper(FunctionWrapper):
-    """A function that gives a value of a group."""
+    """Wrapper for an aggregate function."""
 
     def __init__(self, function: Any, input_types: Any, result_type: Any, *more: Any) -> None:
         super().__init__(function, input_types, *more)
-        found = result_type
-        if found is None and isinstance(self.function, AggregateFunction):
-            found = self.function.get_result_type()
-        if found is None:
+        declared_type = result_type
+        if declared_type is None and isinstance(self.function, AggregateFunction):
+            declared_type = self.function.get_result_type()
+        if declared_type is None:
             raise ProgramError(f"the result type of {self.name} is missing")
-        self.result_type = as_type(found)
+        self.result_type = as_type(declared_type)
         self._result = declared(self.result_type, self.name)
 
     def accumulate(self, accumulator: Any, *values: Any) -> None:
-        """Take a row into account."""
+        """Add an input row to the accumulator."""
         self.function.accumulate(accumulator, *self.arguments(values))
 
     def retract(self, accumulator: Any, *values: Any) -> None:
-        """Take a row back."""
+        """Remove a previously accumulated row from the accumulator."""
         self.function.retract(accumulator, *self.arguments(values))
 
     def get_value(self, accumulator: Any) -> Any:
-        """The group's value, of the declared type."""
+        """Return the aggregation result, converted to the declared type."""
         return self._result(self.function.get_value(accumulator))
 
     def __getattr__(self, name: str) -> Any:
@@ -342,7 +417,9 @@ class AggregateFunctionWrapper(FunctionWrapper):
 
 
 class TableAggregateFunctionWrapper(AggregateFunctionWrapper):
-    """A function that gives rows of a group: for queries one value, an array of them."""
+    """Wrapper for a table aggregate function, planned as an aggregate with an array of rows as its
+    result.
+    """
 
     def __init__(self, function: Any, input_types: Any, result_type: Any, *more: Any) -> None:
         row_type = as_type(result_type or function.get_result_type())
@@ -352,16 +429,17 @@ class TableAggregateFunctionWrapper(AggregateFunctionWrapper):
     def get_value(self, accumulator: Any) -> list[tuple[Any, ...]]:
         values = self.function.emit_value(accumulator)
         results: list[tuple[Any, ...]] = self._result(
-            [tuple(one) if isinstance(one, Row | tuple | list) else (one,) for one in values]
+            [tuple(row) if isinstance(row, Row | tuple | list) else (row,) for row in values]
         )
         return results
 
 
 class _PandasAggregate(AggregateFunction):
-    """An aggregate that is given all values of a group at once, as pandas.Series.
+    """An aggregate that buffers the rows of a group and passes each column as a `pandas.Series`.
 
     Args:
-        function: of columns; or an `AggregateFunction`, whose `accumulate` gets them.
+        function: A callable that takes the columns, or an `AggregateFunction` whose `accumulate`
+            method takes them.
     """
 
     def __init__(self, function: Any) -> None:
@@ -376,7 +454,6 @@ class _PandasAggregate(AggregateFunction):
             self._function.close()
 
     def create_accumulator(self) -> list[Any]:
-        """No rows."""
         return []
 
     def accumulate(self, accumulator: list[Any], *args: Any) -> None:
@@ -386,8 +463,8 @@ class _PandasAggregate(AggregateFunction):
         accumulator.remove(args)
 
     def merge(self, accumulator: list[Any], accumulators: Sequence[list[Any]]) -> None:
-        for one in accumulators:
-            accumulator.extend(one)
+        for other in accumulators:
+            accumulator.extend(other)
 
     def get_value(self, accumulator: list[Any]) -> Any:
         from flowyarn.table.data_frames import load_pandas
@@ -402,9 +479,9 @@ class _PandasAggregate(AggregateFunction):
             for column in zip(*accumulator, strict=True)
         ]
         if isinstance(self._function, AggregateFunction):
-            whole = self._function.create_accumulator()
-            self._function.accumulate(whole, *columns)
-            result = self._function.get_value(whole)
+            group_accumulator = self._function.create_accumulator()
+            self._function.accumulate(group_accumulator, *columns)
+            result = self._function.get_value(group_accumulator)
         else:
             result = self._function(*columns)
         if isinstance(result, Row | tuple | list):
@@ -413,7 +490,7 @@ class _PandasAggregate(AggregateFunction):
 
 
 def _plain(value: Any) -> Any:
-    """A value of numpy's as one of Python's."""
+    """Convert a NumPy scalar to a Python value, and return other values unchanged."""
     return value.item() if hasattr(value, "item") else value
 
 
@@ -422,9 +499,9 @@ def _listed(types: Any) -> list[Any]:
 
 
 def _as_given(zone: datetime.tzinfo, data_type: DataType) -> Callable[[Any], Any] | None:
-    """What makes a value that users' functions know; None where it is one.
+    """Return a converter from internal values to function arguments, or None if none is needed.
 
-    Rows have names, and a point in time knows its zone.
+    The converter adds field names to rows and the time zone to TIMESTAMP_LTZ values.
     """
     if data_type.name == "TIMESTAMP_LTZ":
         return lambda moment: moment.replace(tzinfo=datetime.UTC).astimezone(zone)
@@ -434,17 +511,17 @@ def _as_given(zone: datetime.tzinfo, data_type: DataType) -> Callable[[Any], Any
     inner = [_as_given(zone, field_type) for field_type in data_type.field_types()]
 
     def row(values: Any) -> Row:
-        known = [
+        converted = [
             value if convert is None or value is None else convert(value)
             for convert, value in zip(inner, values, strict=True)
         ]
-        return make([known])[0]
+        return make([converted])[0]
 
     return row
 
 
 def as_type(given: DataType | str) -> DataType:
-    """A data type, or what a text such as "INT" means."""
+    """Return the argument as a `DataType`, parsing an SQL type string such as "INT"."""
     if isinstance(given, str):
         return parse_type(given)
     if not isinstance(given, DataType):
@@ -453,7 +530,9 @@ def as_type(given: DataType | str) -> DataType:
 
 
 class _Unnest:
-    """The elements of an array, or the pairs of a map, as rows, perhaps with their number."""
+    """The UNNEST table function: one row per array element or map entry, with optional
+    ordinality.
+    """
 
     def __init__(self, fields: list[RowField], spreads: bool, numbered: bool) -> None:
         number = [RowField("ORDINALITY", DataTypes.INT(False))] if numbered else []
@@ -464,17 +543,16 @@ class _Unnest:
         self._numbered = numbered
 
     def is_deterministic(self) -> bool:
-        """An array's elements stay the same."""
         return True
 
     def open(self, runtime_context: RuntimeContext) -> None:
-        """Nothing is opened."""
+        """Do nothing, because UNNEST needs no resources."""
 
     def close(self) -> None:
-        """Nothing is closed."""
+        """Do nothing, because UNNEST holds no resources."""
 
     def rows(self, values: Any) -> Iterator[tuple[Any, ...]]:
-        """A row for each element."""
+        """Return one row per array element or map entry."""
         elements = values.items() if isinstance(values, dict) else map(self._row, values or ())
         if not self._numbered:
             return iter(elements)
@@ -487,11 +565,11 @@ class _Unnest:
 
 
 def unnest(given: DataType, numbered: bool = False) -> _Unnest | None:
-    """What gives the elements of such a collection; None if it is none.
+    """Return the UNNEST function for an ARRAY or MAP type, or None for any other type.
 
     Args:
-        given: the type of the collection.
-        numbered: each with its number, from 1 on.
+        given: The type of the collection.
+        numbered: Whether to append the 1-based position of each element (WITH ORDINALITY).
     """
     if given.name == "MAP":
         key, value = given.parameters
@@ -508,10 +586,10 @@ def unnest(given: DataType, numbered: bool = False) -> _Unnest | None:
 
 
 def wrapped(function: Any) -> FunctionWrapper:
-    """A function as queries see it, whose own methods say the types of its results.
+    """Return a `FunctionWrapper` for a function, using the result type that it declares itself.
 
     Raises:
-        ProgramError: they do not.
+        ProgramError: If the function does not declare a result type.
     """
     if isinstance(function, FunctionWrapper):
         return function
@@ -540,17 +618,29 @@ def udf(
     func_type: str = "general",
     udf_type: str | None = None,
 ) -> Any:
-    """Make a function of values one for queries; also as a decorator.
+    """Create a user-defined scalar function. Can also be used as a decorator.
 
     Args:
-        f: a function, or a `ScalarFunction`.
-        input_types: of its arguments; None: any.
-        result_type: a DataType, or its SQL name.
-        deterministic: False: the same arguments may give something else each time. Where rows are
-            taken back later, what was computed for them is kept then.
-        name: as messages say it.
-        func_type: "pandas": it is given a `pandas.Series` of many rows for each argument.
-        udf_type: the older name of `func_type`.
+        f: A callable or a `ScalarFunction`. If None, a decorator is returned.
+        input_types: The argument type or a list of argument types. None accepts any types.
+        result_type: The result type, as a `DataType` or an SQL type string. Required.
+        deterministic: Whether the same arguments always produce the same result. If False, the
+            results for rows that can be retracted later are stored in state. Defaults to
+            `f.is_deterministic()` for a `ScalarFunction` and to True otherwise.
+        name: The function name used in error messages. Defaults to the name of `f`.
+        func_type: "general" to call the function once per row, or "pandas" for a vectorized
+            function that receives one `pandas.Series` per argument for a batch of rows.
+        udf_type: The legacy name of `func_type`. Takes precedence if it is set.
+
+    Returns:
+        A function that can be registered or called in Table API expressions, or a decorator that
+        creates such a function if `f` is None.
+
+    Raises:
+        ArgumentTypeError: If `f` is neither a callable nor a `UserDefinedFunction`.
+        ArgumentValueError: If `func_type` is unknown, or if `deterministic` contradicts
+            `f.is_deterministic()`.
+        ProgramError: If `result_type` is missing or a declared type is invalid.
     """
     vectorized = _check_kind(udf_type or func_type)
     if f is None:
@@ -567,10 +657,25 @@ def udtf(
     deterministic: bool | None = None,
     name: str | None = None,
 ) -> Any:
-    """Make a function that gives rows one for queries; also as a decorator. See `udf`.
+    """Create a user-defined table function. Can also be used as a decorator.
 
     Args:
-        result_types: the types of the rows' columns, or a ROW.
+        f: A `TableFunction`, or a callable that returns or yields rows. If None, a decorator is
+            returned.
+        input_types: The argument type or a list of argument types. None accepts any types.
+        result_types: The types of the output columns, as a list, a single type or a ROW type.
+            Required.
+        deterministic: Whether the same arguments always produce the same rows. See `udf`.
+        name: The function name used in error messages. Defaults to the name of `f`.
+
+    Returns:
+        A function that can be registered or called in Table API expressions, or a decorator that
+        creates such a function if `f` is None.
+
+    Raises:
+        ArgumentTypeError: If `f` is neither a callable nor a `UserDefinedFunction`.
+        ArgumentValueError: If `deterministic` contradicts `f.is_deterministic()`.
+        ProgramError: If `result_types` is missing or a declared type is invalid.
     """
     if f is None:
         return lambda function: TableFunctionWrapper(
@@ -588,21 +693,38 @@ def udaf(
     name: str | None = None,
     func_type: str = "general",
 ) -> Any:
-    """Make an `AggregateFunction` one for queries; also as a decorator. See `udf`.
+    """Create a user-defined aggregate function. Can also be used as a decorator.
 
     Args:
-        func_type: "pandas": `f` is a function of `pandas.Series`, of all rows of a group.
-        accumulator_type: ignored: accumulators may be any objects.
+        f: An `AggregateFunction` instance or class. With `func_type="pandas"`, any callable is also
+            accepted. If None, a decorator is returned.
+        input_types: The argument type or a list of argument types. None accepts any types.
+        result_type: The result type, as a `DataType` or an SQL type string. Defaults to
+            `f.get_result_type()`. Required with `func_type="pandas"`.
+        accumulator_type: Ignored, because an accumulator can be any object.
+        deterministic: Ignored. Accepted for compatibility with PyFlink.
+        name: The function name used in error messages.
+        func_type: "general" to accumulate one row at a time, or "pandas" to pass all rows of a
+            group at once, as one `pandas.Series` per argument.
+
+    Returns:
+        A function that can be registered or called in Table API expressions, or a decorator that
+        creates such a function if `f` is None.
+
+    Raises:
+        ArgumentValueError: If `func_type` is unknown.
+        ProgramError: If `func_type` is "general" and `f` is not an `AggregateFunction`, or if the
+            result type is missing or a declared type is invalid.
     """
     is_pandas = _check_kind(func_type)
 
     def wrap(function: Any) -> AggregateFunctionWrapper:
-        given = _PandasAggregate(function) if is_pandas else function
-        if isinstance(given, type):
-            given = given()
-        if not isinstance(given, AggregateFunction):
+        instance = _PandasAggregate(function) if is_pandas else function
+        if isinstance(instance, type):
+            instance = instance()
+        if not isinstance(instance, AggregateFunction):
             raise ProgramError(f"{function!r} is no AggregateFunction")
-        return AggregateFunctionWrapper(given, input_types, result_type, name)
+        return AggregateFunctionWrapper(instance, input_types, result_type, name)
 
     return wrap if f is None else wrap(f)
 
@@ -616,14 +738,36 @@ def udtaf(
     name: str | None = None,
     func_type: str = "general",
 ) -> Any:
-    """Make a `TableAggregateFunction` one for `flat_aggregate`; also as a decorator. See `udaf`."""
+    """Create a user-defined table aggregate function. Can also be used as a decorator.
+
+    Use the function with `flat_aggregate`.
+
+    Args:
+        f: A `TableAggregateFunction` instance or class. If None, a decorator is returned.
+        input_types: The argument type or a list of argument types. None accepts any types.
+        result_type: The type of each output row, as a `DataType` or an SQL type string. Defaults to
+            `f.get_result_type()`.
+        accumulator_type: Ignored, because an accumulator can be any object.
+        deterministic: Ignored. Accepted for compatibility with PyFlink.
+        name: The function name used in error messages. Defaults to the class name of `f`.
+        func_type: Must be "general". Vectorized table aggregate functions are not supported.
+
+    Returns:
+        A function that can be passed to `flat_aggregate`, or a decorator that creates such a
+        function if `f` is None.
+
+    Raises:
+        ArgumentValueError: If `func_type` is unknown.
+        ProgramError: If `func_type` is "pandas", if `f` is not a `TableAggregateFunction`, or if
+            the result type is missing or a declared type is invalid.
+    """
     if _check_kind(func_type):
         raise ProgramError("functions that give rows of a group have no func_type='pandas'")
 
     def wrap(function: Any) -> TableAggregateFunctionWrapper:
-        given = function() if isinstance(function, type) else function
-        if not isinstance(given, TableAggregateFunction):
+        instance = function() if isinstance(function, type) else function
+        if not isinstance(instance, TableAggregateFunction):
             raise ProgramError(f"{function!r} is no TableAggregateFunction")
-        return TableAggregateFunctionWrapper(given, input_types, result_type, name)
+        return TableAggregateFunctionWrapper(instance, input_types, result_type, name)
 
     return wrap if f is None else wrap(f)

@@ -1,6 +1,9 @@
-"""Windows of the Table API: `pyflink.table.window`.
+"""Group windows and over windows of the Table API, compatible with `pyflink.table.window`.
 
-table.window(Tumble.over(lit(10).minutes).on(col("ts")).alias("w")).group_by(col("w"), col("a"))
+For example, to group a table by a tumbling window and a key:
+
+    window = Tumble.over(lit(10).minutes).on(col("ts")).alias("w")
+    table.window(window).group_by(col("w"), col("a"))
 """
 
 from __future__ import annotations
@@ -22,12 +25,15 @@ __all__ = ["GroupWindow", "Over", "OverWindow", "Session", "Slide", "Tumble"]
 
 
 def _limit(value: Any) -> Node:
-    """Where a window with `over` begins or ends; a text is an expression: `"2.rows"`."""
+    """Return the syntax node for a bound of an over window, parsing a string such as `"2.rows"`."""
     return as_expression(value).node if isinstance(value, str) else node_of(value)
 
 
 def _length(value: Expression | str) -> Expression:
-    """How long windows are. Programs of PyFlink before 1.13 write `"10.minutes"` and `"2.rows"`."""
+    """Return a window length as an expression.
+
+    Also accepts the string syntax of PyFlink before 1.13, such as `"10.minutes"` and `"2.rows"`.
+    """
     if not isinstance(value, str):
         return value
     with suppress(ProgramError):
@@ -38,11 +44,11 @@ def _length(value: Expression | str) -> Expression:
 
 
 class GroupWindow:
-    """Windows to group by.
+    """A named group window, created with `Tumble`, `Slide` or `Session`.
 
-    Attributes:
-        name: by which expressions know them.
-        call: the window in GROUP BY.
+    Args:
+        name: The alias by which expressions refer to the window.
+        call: The window function call that represents the window in GROUP BY.
     """
 
     def __init__(self, name: str, call: Call) -> None:
@@ -51,7 +57,7 @@ class GroupWindow:
 
 
 class _Open:
-    """A window of which not everything is said yet."""
+    """A builder for a group window that is not fully specified yet."""
 
     def __init__(self, kind: str, lengths: Sequence[Any], time: Any = None) -> None:
         self._kind = kind
@@ -59,15 +65,15 @@ class _Open:
         self._time = time
 
     def every(self, slide: Expression | str) -> _Open:
-        """How far it is from one window to the next."""
+        """Set the slide, which is the distance between the starts of consecutive windows."""
         return _Open(self._kind, [_length(slide), *self._lengths], self._time)
 
     def on(self, time_field: Any) -> _Open:
-        """The column that windows go by."""
+        """Set the time attribute by which rows are assigned to windows."""
         return _Open(self._kind, self._lengths, as_expression(time_field))
 
     def alias(self, alias: str) -> GroupWindow:
-        """Give the windows a name."""
+        """Assign an alias and return the completed window."""
         if self._time is None:
             raise ProgramError(f"the window {alias!r} has no time: call on(...)")
         if (self._kind == "HOP") != (len(self._lengths) == 2):
@@ -85,70 +91,119 @@ class _Open:
 
 
 class Tumble:
-    """Windows of a length, or of so many rows, one behind the other."""
+    """Builder for tumbling windows, which have a fixed duration or row count and do not overlap."""
 
     @staticmethod
     def over(size: Expression | str) -> _Open:
-        """Their length."""
+        """Start defining a tumbling window of the given size.
+
+        Args:
+            size: A time interval such as `lit(10).minutes`, or a row count such as
+                `row_interval(10)`. The strings `"10.minutes"` and `"10.rows"` are also accepted.
+
+        Returns:
+            A window builder. Call `on` and `alias` to complete the window.
+
+        Raises:
+            ProgramError: If `size` is a string that is not a valid window length.
+        """
         return _Open("TUMBLE", [_length(size)])
 
 
 class Slide:
-    """Windows of a length, or of so many rows, that begin at shorter intervals."""
+    """Builder for sliding windows, which have a fixed duration or row count and can overlap."""
 
     @staticmethod
     def over(size: Expression | str) -> _Open:
-        """Their length."""
+        """Start defining a sliding window of the given size.
+
+        Args:
+            size: A time interval such as `lit(10).minutes`, or a row count such as
+                `row_interval(10)`. The strings `"10.minutes"` and `"10.rows"` are also accepted.
+
+        Returns:
+            A window builder. Call `every`, `on` and `alias` to complete the window.
+
+        Raises:
+            ProgramError: If `size` is a string that is not a valid window length.
+        """
         return _Open("HOP", [_length(size)])
 
 
 class Session:
-    """Windows that end when nothing came for some time."""
+    """Builder for session windows, which close after a period of inactivity."""
 
     @staticmethod
     def with_gap(gap: Expression | str) -> _Open:
-        """For how long nothing comes."""
+        """Start defining a session window with the given gap.
+
+        Args:
+            gap: The period of inactivity that closes a session, such as `lit(10).minutes` or the
+                string `"10.minutes"`.
+
+        Returns:
+            A window builder. Call `on` and `alias` to complete the window.
+
+        Raises:
+            ProgramError: If `gap` is a string that is not a valid window length.
+        """
         return _Open("SESSION", [_length(gap)])
 
 
 class Over:
-    """The rows before each row, for aggregates with `over`.
+    """Builder for over windows, which aggregate a range of preceding rows for each row.
 
-    Over.partition_by(col("a")).order_by(col("ts")).preceding(lit(1).hours).alias("w")
+    For example:
+
+        Over.partition_by(col("a")).order_by(col("ts")).preceding(lit(1).hours).alias("w")
     """
 
     @classmethod
     def partition_by(cls, *partition_by: Any) -> OverWindowPartitioned:
-        """Rows that have these in common."""
+        """Start defining an over window that is partitioned by the given keys.
+
+        Args:
+            *partition_by: The expressions to partition the rows by.
+
+        Returns:
+            A window builder. Call `order_by` next.
+        """
         return OverWindowPartitioned(partition_by)
 
     @classmethod
     def order_by(cls, order_by: Any) -> OverWindowPartitionedOrdered:
-        """All rows, in the order of their time."""
+        """Start defining an unpartitioned over window that is ordered by a time attribute.
+
+        Args:
+            order_by: The time attribute to order the rows by.
+
+        Returns:
+            A window builder. Optionally call `preceding`, then call `alias` to complete the window.
+        """
         return OverWindowPartitioned(()).order_by(order_by)
 
 
 class OverWindowPartitioned:
-    """A window of which the order is not said yet."""
+    """A builder for a partitioned over window whose order is not specified yet."""
 
     def __init__(self, partition_by: Sequence[Any]) -> None:
-        self._partition_by = tuple([one.node for one in as_expressions(partition_by)])
+        self._partition_by = tuple([key.node for key in as_expressions(partition_by)])
 
     def order_by(self, order_by: Any) -> OverWindowPartitionedOrdered:
-        """The rows' time."""
+        """Set the time attribute to order the rows by."""
         node = as_expression(order_by).node
         item = node if isinstance(node, SortItem) else SortItem(node)
         return OverWindowPartitionedOrdered(OverNode(self._partition_by, (item,)))
 
 
 class OverWindowPartitionedOrdered:
-    """A window that reaches from the first row to each row, if nothing else is said."""
+    """A builder for an ordered over window, by default from the first row to the current row."""
 
     def __init__(self, window: OverNode) -> None:
         self._window = window
 
     def preceding(self, preceding: Any) -> OverWindowPartitionedOrdered:
-        """How many rows before each row, or for how long before it, count."""
+        """Set the start of the window as a row count or a time interval before the current row."""
         node = _limit(preceding)
         now = FrameBound(node_of(0))
         if isinstance(node, Name) and node.parts[0] in _UNBOUNDED:
@@ -159,20 +214,25 @@ class OverWindowPartitionedOrdered:
         return OverWindowPartitionedOrdered(replace(self._window, frame=frame))
 
     def following(self, following: Any) -> OverWindowPartitionedOrdered:
-        """Where the window ends: at each row itself."""
+        """Set the end of the window, which must be CURRENT_ROW or CURRENT_RANGE."""
         node = _limit(following)
         if not isinstance(node, Name) or node.parts[0] not in ("$current_row", "$current_range"):
             raise ProgramError("a window ends at CURRENT_ROW or CURRENT_RANGE")
         return self
 
     def alias(self, alias: str) -> OverWindow:
-        """Give the window a name."""
+        """Assign an alias and return the completed window."""
         return OverWindow(alias, self._window)
 
 
 @dataclass(frozen=True)
 class OverWindow:
-    """A window by its name."""
+    """A named over window, created with `Over`.
+
+    Args:
+        name: The alias by which expressions refer to the window.
+        window: The partitioning, order and frame of the window.
+    """
 
     name: str
     window: OverNode

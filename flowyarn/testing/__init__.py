@@ -1,15 +1,15 @@
-"""Harnesses to test your own functions and operators with: no cluster, no threads, no waiting.
+"""Test harnesses that run functions and operators without a cluster, threads or waiting.
 
-from flowyarn.testing import OperatorHarness
+Test a single function with `OperatorHarness`:
 
-with OperatorHarness.keyed_process(MyFunction(), key=lambda r: r[0]) as harness:
-    harness.process_element(("a", 1), timestamp=1000)
-    harness.process_watermark(5000)
-    assert harness.records == [...]
+    with OperatorHarness.keyed_process(MyFunction(), key=lambda r: r[0]) as harness:
+        harness.process_element(("a", 1), timestamp=1000)
+        harness.process_watermark(5000)
+        assert harness.records == [...]
 
-Whole programs are tested embedded: `execute_and_collect`, or a `CollectSink` at each end. Sources
-and sinks of your own are proved by `check_source` and `check_sink`. A `FailedCall` is what `flow
-debug --test` writes of a record on which a function has failed.
+Test a whole program in embedded mode, with `execute_and_collect` or one `CollectSink` per output.
+Verify custom sources and sinks with `check_source` and `check_sink`. A `FailedCall` describes a
+record on which a function failed, and is written by `flow debug --test`.
 """
 
 from flowyarn.records.failed_call import FailedCall

@@ -1,11 +1,10 @@
-"""One answer whatever the batching: the test that every operator has to pass.
+"""A randomized check that an operator's output does not depend on batching.
 
-A *script* is what happens to an operator: records, watermarks, time that passes. Played record by
-record it gives the expected output. Played again with records cut into batches at random, with
-watermarks inside of batches, with an output that refuses at random, and with snapshots between any
-two, written while it goes on and then gone back to, it must give the same. So it must, now and then
-(it takes its time), where the records of a keyed operator are shared by several subtasks, of which
-there are more or fewer after each restore.
+A script is a sequence of records, watermarks and processing time advances. Running it one record at
+a time produces the expected output. The output must be the same with random batch boundaries,
+watermarks inside batches, random backpressure, and snapshots that are written during processing and
+then restored. Keyed operators are also run as several subtasks that are rescaled on restore. That
+run is slow, so only a fraction of the checks include it.
 """
 
 from __future__ import annotations
@@ -27,37 +26,69 @@ from flowyarn.testing.output import Emitted
 from flowyarn.testing.rescaling import Subtasks, results
 from flowyarn_engine.state.snapshot import write_snapshot
 
-#: How many of the checks of keyed operators change the parallelism, too.
+#: The fraction of checks of keyed operators that also test rescaling.
 RESCALED_SHARE: Final = 0.25
 
-#: How many batches are given to functions record by record, as where a call may take long.
+#: The fraction of batches passed to functions one record at a time, as is done for slow calls.
 SINGLE_RECORD_SHARE: Final = 0.25
 
 
 @dataclass
 class Script:
-    """What happens to an operator, in order."""
+    """A sequence of input events for `check_operator`.
+
+    The methods append events and return the script, so calls can be chained.
+
+    Args:
+        steps: The initial events, as `(kind, value, timestamp, input index)` tuples. Empty by
+            default.
+
+    Example:
+        >>> from flowyarn.testing import Script
+        >>> script = Script().record("a", timestamp=1000).watermark(2000).time(500)
+        >>> [step[0] for step in script.steps]
+        ['record', 'watermark', 'time']
+    """
 
     steps: list[tuple[str, Any, int | None, int]] = field(default_factory=list)
 
     def record(self, value: Any, timestamp: int | None = None, input: int = 0) -> Script:
-        """A record of an input."""
+        """Append a record.
+
+        Args:
+            value: The record.
+            timestamp: The event time in milliseconds, or None for no timestamp.
+            input: The zero-based index of the input that receives the record.
+        """
         self.steps.append(("record", value, timestamp, input))
         return self
 
     def records(self, values: Sequence[Any], input: int = 0) -> Script:
-        """Records without timestamps."""
+        """Append several records without timestamps.
+
+        Args:
+            values: The records, in order.
+            input: The zero-based index of the input that receives the records.
+        """
         for value in values:
             self.record(value, None, input)
         return self
 
     def watermark(self, timestamp_ms: int) -> Script:
-        """A watermark."""
+        """Append a watermark that applies to all inputs.
+
+        Args:
+            timestamp_ms: The timestamp of the watermark in milliseconds.
+        """
         self.steps.append(("watermark", timestamp_ms, None, 0))
         return self
 
     def time(self, by_ms: int) -> Script:
-        """Processing time passes."""
+        """Append an advance of processing time.
+
+        Args:
+            by_ms: The number of milliseconds to advance by.
+        """
         self.steps.append(("time", by_ms, None, 0))
         return self
 
@@ -74,22 +105,38 @@ def check_operator(
     checkpoints: bool = True,
     compare: Callable[[list[Emitted]], Any] = list,
 ) -> list[Emitted]:
-    """Play a script record by record and in random batches; both must emit the same.
+    """Check that an operator emits the same output for single records and random batches.
+
+    The batched run adds random backpressure, snapshots and restores. For some seeds, a keyed
+    operator is also run with changing parallelism.
 
     Args:
-        make: makes a fresh harness; is given `room=` (see `OperatorHarness`) and must pass it on.
-        script: what happens.
-        seed: of the random cuts.
-        input_types: where given, records of that input have a type, and come as columns now and
-            then.
-        watermarks: put watermarks into batches (only for operators with one input).
-        end: end the inputs at the end of the script.
-        side_outputs: tags to compare too.
-        checkpoints: take snapshots and restore from them now and then; BATCH mode has none.
-        compare: applied to both outputs before they are compared (sort, say).
+        make: A factory that creates a new harness. It is called with the keyword argument `room`,
+            which it must pass to `OperatorHarness`.
+        script: The input events.
+        seed: The seed for batch boundaries and all other random choices.
+        input_types: The record type of each input, or None for an untyped input. Batches of a typed
+            input are randomly passed in columnar form.
+        watermarks: Whether to embed watermarks in batches. Only valid for operators with one input.
+        end: Whether to end the inputs after the script.
+        side_outputs: The tags of side outputs to compare as well.
+        checkpoints: Whether to take and restore snapshots at random. BATCH mode has no snapshots.
+        compare: A function applied to both outputs before the comparison, for example to sort them.
 
     Returns:
-        What was emitted, record by record.
+        The main output of the record-by-record run, with consecutive watermarks merged.
+
+    Raises:
+        AssertionError: If the outputs differ.
+
+    Example:
+        >>> from flowyarn.testing import OperatorHarness, Script, check_operator
+        >>> doubled = env.from_collection([0]).map(lambda n: n * 2)
+        >>> def make(room):
+        ...     return OperatorHarness.of(doubled, room=room)
+        >>> emitted = check_operator(make, Script().records([1, 2, 3]))
+        >>> [element.value for element in emitted if element.kind == "record"]
+        [2, 4, 6]
     """
     with make(room=None) as harness:
         for step in script.steps:
@@ -99,8 +146,8 @@ def check_operator(
         expected = _coalesced(harness.emitted)
         expected_sides = {tag: _coalesced(harness.side_emitted(tag)) for tag in side_outputs}
     rng = random.Random(seed)
-    refuse = rng.random() < 0.5
-    with make(room=lambda: not (refuse and rng.random() < 0.3)) as harness:
+    backpressure = rng.random() < 0.5
+    with make(room=lambda: not (backpressure and rng.random() < 0.3)) as harness:
         groups = _cut(script.steps, rng, watermarks)
         if checkpoints and not harness.batch:
             _play_with_failures(
@@ -120,12 +167,15 @@ def check_operator(
     if checkpoints and keyed and not harness.batch and rng.random() < RESCALED_SHARE:
         subtasks = _play_rescaled(make(room=None), script, rng, input_types, end)
         for output, emitted in [(None, expected), *expected_sides.items()]:
-            found, wanted = subtasks.results(output), results(emitted)
-            # A record for all subtasks (of a broadcast side) may be answered by each of them.
+            actual_counts, expected_counts = subtasks.results(output), results(emitted)
+            # Every subtask receives a broadcast record, and each may emit output for it.
             if None in harness.keys:
-                found, wanted = Counter(set(found)), Counter(set(wanted))
-            lost, more = wanted - found, found - wanted
-            assert not lost and not more, f"seed {seed}, rescaled: lost {lost}, too much {more}"
+                actual_counts, expected_counts = (
+                    Counter(set(actual_counts)),
+                    Counter(set(expected_counts)),
+                )
+            lost, extra = expected_counts - actual_counts, actual_counts - expected_counts
+            assert not lost and not extra, f"seed {seed}, rescaled: lost {lost}, too much {extra}"
     return expected
 
 
@@ -136,17 +186,17 @@ def _play_rescaled(
     input_types: Sequence[TypeInformation | None],
     end: bool,
 ) -> Subtasks:
-    """Play a script with several subtasks, now and then with more or fewer after a checkpoint."""
+    """Run a script on several subtasks, rescaling them at random points."""
     subtasks = Subtasks(template, rng.randint(1, 3))
     for group in _cut(script.steps, rng, watermarks=False):
         for index, subtask in enumerate(subtasks.running):
-            own = [
+            subtask_steps = [
                 step
                 for step in group
                 if step[0] != "record" or index in subtasks.of_record(step[1], step[3])
             ]
-            if own:
-                _play(subtask, own, rng, input_types)
+            if subtask_steps:
+                _play(subtask, subtask_steps, rng, input_types)
         if rng.random() < 0.2:
             subtasks.rescale(rng.randint(1, 3))
     for subtask in subtasks.running:
@@ -157,17 +207,17 @@ def _play_rescaled(
 
 
 def _coalesced(emitted: Sequence[Emitted]) -> list[Emitted]:
-    """Of watermarks with nothing in between only the last says something."""
-    kept: list[Emitted] = []
-    for one in emitted:
-        if kept and one.kind == kept[-1].kind == "watermark":
-            kept.pop()
-        kept.append(one)
-    return kept
+    """Collapse each run of consecutive watermarks to its last watermark."""
+    result: list[Emitted] = []
+    for element in emitted:
+        if result and element.kind == result[-1].kind == "watermark":
+            result.pop()
+        result.append(element)
+    return result
 
 
 class _Checkpoint:
-    """A snapshot that is written while the script goes on."""
+    """A snapshot that is written incrementally while the script continues."""
 
     def __init__(self, harness: OperatorHarness, step: int) -> None:
         self.step = step
@@ -179,11 +229,13 @@ class _Checkpoint:
         self._writing = write_snapshot(self._file, pieces)
 
     def write(self, pieces_max: int) -> bool:
-        """Write some pieces; whether these were the last."""
+        """Write up to `pieces_max` pieces, and return whether the snapshot is complete."""
         return len(list(islice(self._writing, pieces_max))) < pieces_max
 
     def fail(self) -> int:
-        """Everything after the barrier is lost; the step to go on with."""
+        """Simulate a failure by restoring this snapshot, and return the script position to resume
+        at.
+        """
         self._harness.restore(read_snapshot(self._file), self._position)
         return self.step
 
@@ -191,7 +243,7 @@ class _Checkpoint:
 def _play_with_failures(
     harness: OperatorHarness, groups: Sequence[Any], play: Callable[[Any], None], rng: random.Random
 ) -> None:
-    """Play all groups, taking checkpoints and going back to them now and then."""
+    """Run all groups, taking and restoring checkpoints at random."""
     step, checkpoint = 0, None
     while step < len(groups):
         play(groups[step])
@@ -210,7 +262,10 @@ def _play_with_failures(
 def _cut(
     steps: list[tuple[str, Any, int | None, int]], rng: random.Random, watermarks: bool
 ) -> list[list[tuple[str, Any, int | None, int]]]:
-    """Steps in groups: each a batch of one input, with watermarks inside if `watermarks`."""
+    """Split script steps into random groups, each with the records of at most one input.
+
+    If `watermarks` is true, a group of records may also contain watermarks.
+    """
     groups: list[list[tuple[str, Any, int | None, int]]] = []
     for step in steps:
         last = groups[-1] if groups else None

@@ -1,4 +1,4 @@
-"""A sink for tests: what a job wrote is in it when the job has ended."""
+"""A test sink that collects the output of an embedded job."""
 
 from __future__ import annotations
 
@@ -18,14 +18,18 @@ from flowyarn.system import cloudpickle_io
 
 
 class CollectSink(Sink):
-    """Keeps the records of an embedded job, each once, also where the job recovered from a failure.
+    """A sink that collects the records of an embedded job exactly once, even after a recovery.
 
-        sink = CollectSink()
-        stream.sink_to(sink)
-        env.execute()
-        assert sink.records == [1, 2]
+    A job can have several of these sinks. To iterate over the records of a single stream as they
+    are produced, use `execute_and_collect` instead.
 
-    A job may have several; `execute_and_collect` gives the records of one stream as they come.
+    Example:
+        >>> from flowyarn.testing import CollectSink
+        >>> sink = CollectSink()
+        >>> _ = env.from_collection([1, 2]).sink_to(sink)
+        >>> _ = env.execute()
+        >>> sink.records
+        [1, 2]
     """
 
     only_reads = True
@@ -36,20 +40,23 @@ class CollectSink(Sink):
 
     @property
     def records(self) -> list[Any]:
-        """The records so far, those of the first subtask first."""
+        """The records collected so far, ordered by subtask index."""
         return [value for value, _ in self._read()]
 
     def texts(self) -> list[str]:
-        """The records so far as `print()` writes them: a Row is `+I[a, 1]`, None `null`."""
+        """Return the records collected so far, formatted as `print()` writes them.
+
+        For example, a `Row` becomes `+I[a, 1]` and None becomes `null`.
+        """
         return [to_java_string(value, type_info) for value, type_info in self._read()]
 
     def clear(self) -> None:
-        """Forget the records so far."""
+        """Discard the records collected so far."""
         for file in Path(self._directory).iterdir():
             file.unlink()
 
     def _read(self) -> Iterator[tuple[Any, TypeInformation | None]]:
-        for path in sorted(Path(self._directory).iterdir(), key=lambda one: int(one.name)):
+        for path in sorted(Path(self._directory).iterdir(), key=lambda entry: int(entry.name)):
             with open(path, "rb") as file:
                 while True:
                     try:
@@ -62,7 +69,18 @@ class CollectSink(Sink):
     def create_writer(
         self, context: SinkWriterContext, recovered: Sequence[Any] = ()
     ) -> SinkWriter:
-        """Goes on where the restored checkpoint was, or writes the subtask's file anew."""
+        """Create the writer of one subtask.
+
+        The subtask's file is truncated to its length in the restored checkpoint, or emptied if
+        there is no restored state.
+
+        Args:
+            context: The context that provides the subtask index and the input type.
+            recovered: The restored writer state, as `(file name, length in bytes)` pairs.
+
+        Returns:
+            A writer that appends to the subtask's file.
+        """
         path = Path(self._directory, str(context.subtask_index))
         lengths = dict(recovered)
         return _Writer(path, lengths.get(path.name, 0), context.input_type)
@@ -76,7 +94,7 @@ class _Writer(SinkWriter):
         self._type = input_type
 
     def write_batch(self, batch: RecordBatch, watermark: int) -> None:
-        """Seen by the test at once."""
+        """Write a batch without buffering, so that the test can read it immediately."""
         self._file.write(cloudpickle_io.dumps((batch.rows(), self._type), "a record"))
 
     def snapshot_state(self, checkpoint_id: int) -> list[Any]:

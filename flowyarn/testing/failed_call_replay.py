@@ -1,6 +1,6 @@
-"""A failed call, made again here: in an operator of its own that has the same state.
+"""Local replay of a failed call in a standalone operator with the recorded state.
 
-It takes the program for that, as it was deployed or as it is now.
+A replay needs the program, in either its deployed or its current version.
 """
 
 from __future__ import annotations
@@ -37,36 +37,38 @@ def call_again(
     *,
     may_import: bool = False,
 ) -> FailedCallReplay:
-    """The function in a job's step, ready to be called with the same.
+    """Create a replay of a failed call from the matching operator of a job graph.
 
     Args:
-        call: which call.
-        graph: the job, as it was deployed or as the program makes it now.
-        load_blob: gives a blob of it by its digest.
-        files: where its cached files are, by name.
-        may_import: Whether the call is the job's own, so that its classes may be imported.
+        call: The failed call.
+        graph: The job graph, either as deployed or as the program builds it now.
+        load_blob: A function that returns a blob of the job by its digest.
+        files: The paths of the job's cached files, by name.
+        may_import: Whether the call comes from the job itself, so that its classes may be imported.
 
     Raises:
-        ProgramError: the job has no such step, or the step no such function.
+        ProgramError: If the job has no operator with the recorded ID or name.
     """
-    said = call.said
-    operators = [one for vertex in graph.vertices for one in vertex.operators]
-    same = [one for one in operators if one.id == said["operator_id"]]
-    same = same or [one for one in operators if one.name == said["operator"]]
-    if not same:
+    call_data = call.said
+    operators = [operator for vertex in graph.vertices for operator in vertex.operators]
+    matches = [operator for operator in operators if operator.id == call_data["operator_id"]]
+    matches = matches or [
+        operator for operator in operators if operator.name == call_data["operator"]
+    ]
+    if not matches:
         raise ProgramError(
-            f"the program has no operator {said['operator']!r}",
-            detail=f"it has {', '.join(one.name for one in operators)}",
+            f"the program has no operator {call_data['operator']!r}",
+            detail=f"it has {', '.join(operator.name for operator in operators)}",
             hint="a uid(...) keeps an operator the same whatever else changes",
         )
-    blob: OperatorBlob = loads(load_blob(same[0].blob))
-    vertex = next(one for one in graph.vertices if same[0] in one.operators)
-    keys_behind = [
+    blob: OperatorBlob = loads(load_blob(matches[0].blob))
+    vertex = next(operator for operator in graph.vertices if matches[0] in operator.operators)
+    partitioners = [
         loads(load_blob(edge.partitioner_blob))
         for edge in graph.edges
         if edge.source == vertex.id and edge.partitioner_blob
     ]
-    clock = ManualClock(said.get("at_ms", 0))
+    clock = ManualClock(call_data.get("at_ms", 0))
     configuration = {**graph.configuration, "state.backend.type": "hashmap"}
     harness = OperatorHarness(
         blob.spec,
@@ -75,22 +77,22 @@ def call_again(
         clock=clock,
         configuration=configuration,
         cached_files=files,
-        subtask_index=said.get("subtask", 0),
-        parallelism=max(1, said.get("subtask", 0) + 1),
+        subtask_index=call_data.get("subtask", 0),
+        parallelism=max(1, call_data.get("subtask", 0) + 1),
     )
-    return FailedCallReplay(said, harness, keys_behind, may_import)
+    return FailedCallReplay(call_data, harness, partitioners, may_import)
 
 
 class FailedCallReplay:
-    """The function of a failed call, in an operator of its own that has the same state.
+    """A standalone operator that replays a failed call with the recorded state.
 
-    Use it as a context: that opens and closes the user's functions.
+    Use it as a context manager, which opens and closes the user functions.
 
     Args:
-        said: the call.
-        harness: of the operator.
-        more: where its function may be, too.
-        may_import: See `call_again`.
+        said: The recorded data of the failed call.
+        harness: The harness that runs the operator.
+        more: Additional objects to search for the function, such as downstream partitioners.
+        may_import: Whether the classes of recorded values may be imported.
     """
 
     def __init__(
@@ -103,20 +105,20 @@ class FailedCallReplay:
         self._more = more
 
     def __enter__(self) -> FailedCallReplay:
-        said, operator = self._said, self._operator
-        self._key = self._restored(said["key"]) if "key" in said else None
-        self._window = self._restored(said.get("window"))
-        if "key" in said:
+        call_data, operator = self._said, self._operator
+        self._key = self._restored(call_data["key"]) if "key" in call_data else None
+        self._window = self._restored(call_data.get("window"))
+        if "key" in call_data:
             backend = _backend(operator)
             states = [
-                KeyState(name, content, self._restored(value), of_window)
-                for name, content, of_window, value in said["state"]
+                KeyState(name, content, self._restored(value), window_scoped)
+                for name, content, window_scoped, value in call_data["state"]
             ]
             put_state(backend, self._key, self._window, states)
-            for name, timers in said["timers"].items():
+            for name, timers in call_data["timers"].items():
                 for time_ms, namespace in self._restored(timers):
                     backend.timer_queue(name).add(time_ms, self._key, namespace)
-        for name, entries in said.get("broadcast", {}).items():
+        for name, entries in call_data.get("broadcast", {}).items():
             operator.operator_state.put_broadcast(name, self._restored(entries))  # type: ignore[attr-defined]
         self._harness.open()
         return self
@@ -125,28 +127,32 @@ class FailedCallReplay:
         self._harness.chain.close()
 
     def prepare(self) -> Callable[[], Any]:
-        """What calls the function with the same, and gives its results, as a list of many.
+        """Return a callable that invokes the function with the recorded arguments.
+
+        The callable returns the function's result, converting an iterator to a list.
 
         Raises:
-            ProgramError: the step has no such function any more, or the program no such class.
+            ProgramError: If the function or a recorded class no longer exists in the program.
         """
-        said, operator = self._said, self._operator
-        if said["function"][0].endswith(".open"):
+        call_data, operator = self._said, self._operator
+        if call_data["function"][0].endswith(".open"):
             return lambda: None  # the function was opened already, when the context was entered
         function = self._function()
         if isinstance(function, MethodType):
-            for name, value in said.get("attributes", {}).items():
+            for name, value in call_data.get("attributes", {}).items():
                 with _invalid_case():
                     set_attribute(function.__self__, name, self._restored(value))
-        if "watermark" in said:
-            operator.timers.watermark = said["watermark"]  # type: ignore[attr-defined]
-        if "key" in said:
+        if "watermark" in call_data:
+            operator.timers.watermark = call_data["watermark"]  # type: ignore[attr-defined]
+        if "key" in call_data:
             _backend(operator).key = self._key
             if self._window is not None:
                 operator.cursor.key = self._key, self._window  # type: ignore[attr-defined]
         parts = parts_of(operator)
-        arguments = [self._restored(value, parts) for value in said["arguments"]]
-        keywords = {name: self._restored(v, parts) for name, v in said.get("keywords", {}).items()}
+        arguments = [self._restored(value, parts) for value in call_data["arguments"]]
+        keywords = {
+            name: self._restored(v, parts) for name, v in call_data.get("keywords", {}).items()
+        }
 
         def call() -> Any:
             result = function(*arguments, **keywords)
@@ -161,16 +167,18 @@ class FailedCallReplay:
             return restored(tree, self._find_class, parts)
 
     def _function(self) -> Callable[..., Any]:
-        """The function of that name; one that was renamed is known by its part in the step."""
+        """Look up the function by name, or by its role in the operator if it was renamed."""
         blob = self._operator.context.blob
         functions = dict(callables_in(blob.spec, blob.keys, self._more))
         name, number = self._said["function"]
         if (name, number) in functions:
             return functions[name, number]
         method = name.rpartition(".")[2]
-        alike = [known for (other, _), known in functions.items() if other.endswith(f".{method}")]
-        if alike:
-            return alike[0]
+        candidates = [
+            function for (other, _), function in functions.items() if other.endswith(f".{method}")
+        ]
+        if candidates:
+            return candidates[0]
         if isinstance(part := getattr(blob.spec, "method", None), str):
             return method_of(blob.spec.function, part)  # type: ignore[attr-defined]
         raise ProgramError(
@@ -179,7 +187,7 @@ class FailedCallReplay:
         )
 
     def state(self) -> dict[str, Any]:
-        """What the key has now, by the states' names."""
+        """Return the current keyed state of the call's key, by state name."""
         if "key" not in self._said:
             return {}
         return {state.name: state.value for state in state_of_key(_backend(self._operator))}

@@ -1,4 +1,4 @@
-"""One operator, or a chain of them, on a clock that stands until it is moved."""
+"""A test harness that runs an operator or an operator chain on a manual clock."""
 
 from __future__ import annotations
 
@@ -43,23 +43,23 @@ from flowyarn_engine.operators.operator import (
 )
 from flowyarn_engine.state.snapshot import Piece, read_index, read_pieces, write_snapshot
 
-#: How long a harness waits for work of an operator on another thread, before the test fails.
+#: The time in seconds to wait for an operator's background thread before the test fails.
 MAIL_SECONDS_MAX: Final = 10.0
 
-#: A snapshot of a harness: operator id -> its state.
+#: A snapshot of a harness, which maps each operator ID to its state.
 Snapshot = dict[str, list[Piece]]
 
 
 def read_snapshot(file: BinaryIO) -> Snapshot:
-    """The pieces of a state file by operator id."""
-    found: Snapshot = {}
+    """Read the pieces of a state file, grouped by operator ID."""
+    snapshot: Snapshot = {}
     for section in read_index(file):
-        found.setdefault(section.operator_id, []).extend(read_pieces(file, section))
-    return found
+        snapshot.setdefault(section.operator_id, []).extend(read_pieces(file, section))
+    return snapshot
 
 
 class _Mailbox:
-    """Keeps what is posted until the harness runs it."""
+    """A mailbox that queues posted actions until the harness runs them."""
 
     def __init__(self) -> None:
         self.mail: deque[Callable[[], None]] = deque()
@@ -74,10 +74,10 @@ class _Mailbox:
         assert self.wait_for(MAIL_SECONDS_MAX), "nothing came by mail"
 
     def wait_for(self, seconds: float) -> bool:
-        """Wait so long for mail; whether there is some."""
-        came = self._arrived.wait(seconds)
+        """Wait up to `seconds` for mail, and return whether any arrived."""
+        arrived = self._arrived.wait(seconds)
         self._arrived.clear()
-        return came
+        return arrived
 
 
 class _Context:
@@ -126,28 +126,56 @@ def _metrics() -> Any:
 
 
 class OperatorHarness:
-    """Runs operators with everything under the test's control.
+    """A test harness that runs operators with manual control of input, time and checkpoints.
+
+    Create a harness with `of`, `process`, `keyed_process`, `co_process` or `broadcast_process`. Use
+    it as a context manager, which opens and closes the functions. On exit, the harness also checks
+    that no record was mutated after it was emitted.
 
     Args:
-        specs: one operator spec, or several that form a chain.
-        keys: how each input of the first operator is keyed (callable, KeySelector, FieldKey, None).
-        output_type: the declared type of the last operator's records, or None.
-        input_types: the types of the inputs, where the program says them.
-        clock: processing time.
-        batch: RuntimeExecutionMode.BATCH.
-        bounded: of a sink: its stream ends by itself.
-        checkpointed: the job takes checkpoints.
-        room: says whether the output has room; always, if not given.
-        side_outputs: tags whose records are kept.
+        *specs: One operator spec, or several that form a chain.
+        keys: The key of each input of the first operator, as a callable, `KeySelector` or
+            `FieldKey`, or None for a non-keyed input.
+        output_type: The declared output type of the last operator, or None.
+        convert_output: Whether to convert emitted records to `output_type`. By default, records are
+            converted if `output_type` is set.
+        clock: The processing time clock. Defaults to a new `ManualClock` at time 0.
+        batch: Whether to run in `RuntimeExecutionMode.BATCH`.
+        bounded: Whether the input stream of a sink is bounded.
+        checkpointed: Whether the simulated job has checkpointing enabled.
+        room: A callable that returns whether the main output can accept records, to simulate
+            backpressure. By default, the output is always available.
+        side_outputs: The tags of the side outputs to collect.
+        configuration: Options that override `default_configuration`.
+        cached_files: The paths of distributed cache files, by name.
+        subtask_index: The zero-based index of the simulated subtask.
+        parallelism: The parallelism of the simulated operator.
+        max_parallelism: The maximum parallelism, which is the number of key groups.
+        input_types: The record type of each input, or None where no type is declared.
 
     Attributes:
-        clock: move it with `advance_time`.
-        emitted: everything that the main output got, in order.
-        warnings: what the user would be warned of.
-        dead_letter: the errors of functions for which a record was put aside, where the option
-            `task.dead-letter.max-records` lets it.
-        default_configuration: options of all harnesses, unless they are given others:
-            `{"state.backend.type": "rocksdb"}` runs tests on the other state backend.
+        clock: The processing time clock. Advance it with `advance_time`.
+        emitted: All elements of the main output, in order.
+        warnings: The warnings that the operators reported for the user.
+        dead_letter: The exceptions that caused records to be dead-lettered, if the option
+            `task.dead-letter.max-records` allows dead letters.
+        default_configuration: The default options of all harnesses. For example,
+            `{"state.backend.type": "rocksdb"}` runs tests on the RocksDB state backend.
+
+    Example:
+        >>> from flowyarn.datastream import KeyedProcessFunction
+        >>> from flowyarn.testing import OperatorHarness
+        >>> class Reminder(KeyedProcessFunction):
+        ...     def process_element(self, value, ctx):
+        ...         ctx.timer_service().register_event_time_timer(5000)
+        ...     def on_timer(self, timestamp, ctx):
+        ...         yield ctx.get_current_key(), timestamp
+        >>> harness = OperatorHarness.keyed_process(Reminder(), key=lambda r: r[0])
+        >>> with harness:
+        ...     harness.process_element(("a", 1), timestamp=1000)
+        ...     harness.process_watermark(5000)
+        >>> harness.records
+        [('a', 5000)]
     """
 
     default_configuration: ClassVar[dict[str, str]] = {}
@@ -204,7 +232,7 @@ class OperatorHarness:
             output_type,
             convert_output,
         )
-        #: The one that was taken last; ids go on from here.
+        #: The ID of the latest checkpoint. The next checkpoint increments it.
         self.checkpoint_id = 0
         self._watermark = NO_TIMESTAMP
         self._opened = False
@@ -245,40 +273,81 @@ class OperatorHarness:
             bindings,
         )
 
-    # -------------------------------------------------------------------------- common recipes
+    # ----------------------------------------------------------------------------- factory methods
 
     @classmethod
     def of(cls, stream: DataStream, **options: Any) -> OperatorHarness:
-        """The last step of a stream, made as in a program: windows, joins and patterns too.
+        """Create a harness for the last operator of a stream.
 
-        The steps before it do not run: the harness is fed what would come from them.
+        This also works for windows, joins and patterns. Upstream operators do not run, so feed the
+        harness the records that they would emit.
+
+        Args:
+            stream: The stream that the operator under test produces.
+            **options: Additional keyword arguments for `OperatorHarness`.
+
+        Returns:
+            A harness that is not open yet.
+
+        Raises:
+            AssertionError: If the stream is not produced by an operator, as with a source or a
+                union.
         """
-        step = stream._transformation
-        assert isinstance(step, OperatorTransformation), f"{step.name} is no operator"
+        transformation = stream._transformation
+        assert isinstance(transformation, OperatorTransformation), (
+            f"{transformation.name} is no operator"
+        )
         return cls(
-            step.spec,
-            keys=step.keys or (None,) * len(step.inputs),
-            input_types=[one.output_type for one in step.inputs],
-            output_type=step.output_type,
-            convert_output=step.declared,
+            transformation.spec,
+            keys=transformation.keys or (None,) * len(transformation.inputs),
+            input_types=[upstream.output_type for upstream in transformation.inputs],
+            output_type=transformation.output_type,
+            convert_output=transformation.declared,
             **options,
         )
 
     @classmethod
     def process(cls, function: Any, **options: Any) -> OperatorHarness:
-        """A ProcessFunction on a stream without key."""
+        """Create a harness for a `ProcessFunction` on a non-keyed stream.
+
+        Args:
+            function: The function under test.
+            **options: Additional keyword arguments for `OperatorHarness`.
+
+        Returns:
+            A harness that is not open yet.
+        """
         return cls(ProcessSpec(function=function), keys=(None,), **options)
 
     @classmethod
     def keyed_process(cls, function: Any, key: Any, **options: Any) -> OperatorHarness:
-        """A KeyedProcessFunction."""
+        """Create a harness for a `KeyedProcessFunction`.
+
+        Args:
+            function: The function under test.
+            key: A callable or `KeySelector` that extracts the key from a record.
+            **options: Additional keyword arguments for `OperatorHarness`.
+
+        Returns:
+            A harness that is not open yet.
+        """
         return cls(KeyedProcessSpec(function=function), keys=(key,), **options)
 
     @classmethod
     def co_process(
         cls, function: Any, keys: tuple[Any, Any] | None = None, **options: Any
     ) -> OperatorHarness:
-        """A CoProcessFunction, or with `keys` a KeyedCoProcessFunction."""
+        """Create a harness for a `CoProcessFunction` or `KeyedCoProcessFunction`.
+
+        Args:
+            function: The function under test.
+            keys: The key selectors of the two inputs for a keyed function, or None for a non-keyed
+                function.
+            **options: Additional keyword arguments for `OperatorHarness`.
+
+        Returns:
+            A harness that is not open yet.
+        """
         spec = CoProcessSpec(function=function, keyed=keys is not None)
         return cls(spec, keys=keys or (None, None), **options)
 
@@ -286,14 +355,36 @@ class OperatorHarness:
     def broadcast_process(
         cls, function: Any, descriptors: Sequence[Any], key: Any = None, **options: Any
     ) -> OperatorHarness:
-        """A BroadcastProcessFunction, or with `key` a KeyedBroadcastProcessFunction."""
+        """Create a harness for a `BroadcastProcessFunction` or `KeyedBroadcastProcessFunction`.
+
+        Input 0 is the regular input, and input 1 is the broadcast input.
+
+        Args:
+            function: The function under test.
+            descriptors: The descriptors of the broadcast states.
+            key: The key selector of the regular input for a keyed function, or None for a non-keyed
+                function.
+            **options: Additional keyword arguments for `OperatorHarness`.
+
+        Returns:
+            A harness that is not open yet.
+        """
         spec = BroadcastProcessSpec(
             function=function, state_descriptors=tuple(descriptors), keyed=key is not None
         )
         return cls(spec, keys=(key, None), **options)
 
     def subtask(self, index: int, parallelism: int) -> OperatorHarness:
-        """The same operators as one of several subtasks, at the same time; not open yet."""
+        """Create a harness that runs the same operators as one of several parallel subtasks.
+
+        Args:
+            index: The zero-based subtask index.
+            parallelism: The total number of subtasks.
+
+        Returns:
+            A harness that is not open yet. It has a separate clock that starts at the current
+            processing time of this harness.
+        """
         specs, keys, input_types, output_type, convert_output = self._recipe
         return OperatorHarness(
             *specs,
@@ -312,10 +403,19 @@ class OperatorHarness:
             input_types=input_types,
         )
 
-    # -------------------------------------------------------------------------------- its life
+    # ----------------------------------------------------------------------------------- lifecycle
 
     def open(self, restored: Snapshot | None = None, watermark_ms: int | None = None) -> Self:
-        """Open the functions, with the state of a snapshot if one is given, and its watermark."""
+        """Open the functions, optionally restoring state first.
+
+        Args:
+            restored: The snapshot to restore, or None to start with empty state.
+            watermark_ms: The watermark in milliseconds to process after opening, usually the
+                watermark at the time of the snapshot. None processes no watermark.
+
+        Returns:
+            This harness.
+        """
         if restored is not None:
             self.task = replace(
                 self.task,
@@ -343,22 +443,41 @@ class OperatorHarness:
     def process_elements(
         self, *records: Any, timestamps: Sequence[int | None] | None = None, input: int = 0
     ) -> None:
-        """Process some records of one input as one batch."""
+        """Process several records of one input as a single batch.
+
+        Args:
+            *records: The records, in order.
+            timestamps: The event time of each record in milliseconds, or None for a record without
+                a timestamp. By default, no record has a timestamp.
+            input: The zero-based index of the input that receives the records.
+        """
         stamps = None
         if timestamps is not None:
             stamps = array("q", [NO_TIMESTAMP if t is None else t for t in timestamps])
         self.process_batch(RecordBatch.from_rows(list(records), stamps), input)
 
     def process_element(self, record: Any, timestamp: int | None = None, input: int = 0) -> None:
-        """Process one record."""
+        """Process one record.
+
+        Args:
+            record: The record.
+            timestamp: The event time in milliseconds, or None for no timestamp.
+            input: The zero-based index of the input that receives the record.
+        """
         self.process_elements(
             record, timestamps=None if timestamp is None else [timestamp], input=input
         )
 
     def process_batch(self, batch: RecordBatch, input: int = 0) -> None:
-        """Process a batch; with `pipeline.object-reuse` record by record.
+        """Process a record batch.
 
-        So it is seen what each looks like when it is given and when it is emitted.
+        With `pipeline.object-reuse`, a batch of rows without watermarks is processed one record at
+        a time. This lets the harness capture each record on input and on output to detect
+        mutations.
+
+        Args:
+            batch: The batch to process.
+            input: The zero-based index of the input that receives the batch.
         """
         if self._promised and batch.has_rows and not batch.watermarks:
             self._fed.remember(batch.rows())
@@ -375,29 +494,45 @@ class OperatorHarness:
         self.drain()
 
     def _wait_for_room(self) -> None:
-        """Feed no full operator, as a task would not, if it has room by itself after a while."""
+        """Block, as a task would, while an operator is full and waits for mail to free capacity."""
         self.drain()
         while self._waits_for_mail(full=True):
             self.mailbox.wait()
             self.run_mail()
 
     def process_watermark(self, timestamp_ms: int) -> None:
-        """Event time reached `timestamp_ms` on all inputs."""
+        """Advance the watermark of all inputs, firing the event-time timers that are due.
+
+        Args:
+            timestamp_ms: The timestamp of the watermark in milliseconds.
+        """
         self._wait_for_room()
         self._watermark = max(self._watermark, timestamp_ms)
         self.chain.process_watermark(timestamp_ms)
         self.drain()
 
     def status(self, idle: bool) -> None:
-        """All inputs became idle, or one active again."""
+        """Notify the operators of a change in the idleness of their inputs.
+
+        Args:
+            idle: True if all inputs became idle, or False if an input became active again.
+        """
         self.chain.process_status(idle)
 
     def advance_time(self, by_ms: int) -> None:
-        """Let processing time pass, stopping at every timer that is due on the way."""
+        """Advance processing time, stopping the clock at each due timer to fire it.
+
+        Args:
+            by_ms: The number of milliseconds to advance by.
+        """
         end_ms = self.clock.now_ms() + by_ms
         while True:
             due = min(
-                ((when, operator) for operator, all_ in self.timers.items() for when in all_),
+                (
+                    (when, operator)
+                    for operator, timestamps in self.timers.items()
+                    for when in timestamps
+                ),
                 default=None,
             )
             if due is None or due[0] > end_ms:
@@ -412,7 +547,11 @@ class OperatorHarness:
         self.clock.advance(end_ms - self.clock.now_ms())
 
     def run_mail(self) -> int:
-        """Run what was posted to the mailbox; how many there were."""
+        """Run all actions in the mailbox, then finish any suspended work.
+
+        Returns:
+            The number of actions that ran before the suspended work was resumed.
+        """
         ran = 0
         while self.mailbox.mail:
             self.mailbox.mail.popleft()()
@@ -421,7 +560,11 @@ class OperatorHarness:
         return ran
 
     def drain(self) -> None:
-        """Let suspended work go on until there is none, waiting for mail where it must."""
+        """Resume suspended work until none is left, waiting for mail if necessary.
+
+        Raises:
+            AssertionError: If an operator waits for mail and none arrives within 10 seconds.
+        """
         while self.chain.suspended:
             if self.chain.available():
                 self.chain.resume()
@@ -431,14 +574,14 @@ class OperatorHarness:
                 self.mailbox.mail.popleft()()
 
     def _waits_for_mail(self, full: bool = False) -> bool:
-        """Whether an operator (if so asked: a full one) goes on when it gets mail."""
+        """Return whether any operator waits for mail. With `full`, consider only full operators."""
         return any(
-            getattr(one, "waits_for_mail", False) and (one.full or not full)
-            for one in self.chain.operators.values()
+            getattr(operator, "waits_for_mail", False) and (operator.full or not full)
+            for operator in self.chain.operators.values()
         )
 
     def end_input(self) -> None:
-        """End all inputs: MAX_WATERMARK, end of input, finish."""
+        """Process `MAX_WATERMARK`, end all inputs and finish the operators."""
         self.process_watermark(MAX_WATERMARK)
         inputs = max(1, len(self._recipe[1]))
         for index in range(inputs):
@@ -448,14 +591,23 @@ class OperatorHarness:
             self.drain()
 
     def snapshot(self) -> Snapshot:
-        """Take a checkpoint now, write it and read it again."""
+        """Take a checkpoint, serialize it and read it back.
+
+        Returns:
+            The state by operator ID, which can be passed to `restore` or `open`.
+        """
         file = io.BytesIO()
         for _ in write_snapshot(file, self.start_snapshot()):
             pass
         return read_snapshot(file)
 
     def start_snapshot(self) -> dict[str, Iterator[Piece]]:
-        """Take a checkpoint now; operator id -> its state, which is written as it is iterated."""
+        """Start a checkpoint without serializing its state yet.
+
+        Returns:
+            An iterator of state pieces for each operator ID. The state is serialized during
+            iteration.
+        """
         self.checkpoint_id += 1
         request = CheckpointRequest(self.checkpoint_id, self.clock.now_ms())
         while not self.chain.prepare_barrier(request):
@@ -463,19 +615,27 @@ class OperatorHarness:
         return self.chain.snapshot(request)
 
     def notify_complete(self) -> None:
-        """The last checkpoint is complete."""
+        """Notify the operators that the latest checkpoint is complete."""
         self.chain.notify_checkpoint(self.checkpoint_id, True)
 
     def position(self) -> tuple[int, list[int]]:
-        """How far event time and outputs have come: for `restore`."""
-        return self._watermark, [len(one.emitted) for one in (self.output, *self._sides.values())]
+        """Return the current watermark and the element count of each output, for `restore`."""
+        return self._watermark, [
+            len(output.emitted) for output in (self.output, *self._sides.values())
+        ]
 
     def restore(self, restored: Snapshot, position: tuple[int, list[int]] | None = None) -> None:
-        """Drop the operators and go on with new ones from a snapshot, as after a failure.
+        """Simulate a recovery by replacing the operators with new instances restored from a
+        snapshot.
 
-        What was emitted stays, but for what came after `position`. The last watermark comes again,
-        as it would from sources that go back to the checkpoint; processing-time timers are asked
-        for again by the operators.
+        The last watermark is processed again, as it would be after the sources rewind to the
+        checkpoint. The operators register their processing-time timers again.
+
+        Args:
+            restored: The snapshot to restore.
+            position: The result of `position()` at the time of the snapshot. The watermark is reset
+                to that position, and later output is discarded. With None, the watermark and all
+                output are retained.
         """
         self.chain.close()
         self.timers.clear()
@@ -487,34 +647,48 @@ class OperatorHarness:
         self.chain = self._build()
         self.open(restored, None if self._watermark == NO_TIMESTAMP else self._watermark)
 
-    # ------------------------------------------------------------------------------- what came
+    # -------------------------------------------------------------------------------------- output
 
     @property
     def keys(self) -> tuple[Any, ...]:
-        """How each input is keyed."""
+        """The key of each input, or None for a non-keyed input."""
         return self._recipe[1]
 
     @property
     def emitted(self) -> list[Emitted]:
-        """Everything on the main output, in order."""
+        """All elements of the main output, in order."""
         return self.output.emitted
 
     @property
     def records(self) -> list[Any]:
         """The records of the main output."""
-        return [one.value for one in self.output.emitted if one.kind == "record"]
+        return [element.value for element in self.output.emitted if element.kind == "record"]
 
     @property
     def watermarks(self) -> list[int]:
         """The watermarks of the main output."""
-        return [one.value for one in self.output.emitted if one.kind == "watermark"]
+        return [element.value for element in self.output.emitted if element.kind == "watermark"]
 
     def side_output(self, tag: str) -> list[Any]:
-        """The records of a side output."""
-        return [one.value for one in self._sides[tag].emitted if one.kind == "record"]
+        """Return the records of a side output, in order.
+
+        Args:
+            tag: The tag of the side output.
+
+        Raises:
+            KeyError: If `tag` was not listed in `side_outputs`.
+        """
+        return [element.value for element in self._sides[tag].emitted if element.kind == "record"]
 
     def side_emitted(self, tag: str) -> list[Emitted]:
-        """Everything on a side output."""
+        """Return all elements of a side output, in order.
+
+        Args:
+            tag: The tag of the side output.
+
+        Raises:
+            KeyError: If `tag` was not listed in `side_outputs`.
+        """
         return self._sides[tag].emitted
 
 

@@ -1,4 +1,4 @@
-"""What an operator under test emitted, in order."""
+"""Collection of the elements that an operator under test emits."""
 
 from __future__ import annotations
 
@@ -16,12 +16,12 @@ from flowyarn_engine.network.elements import ControlElement, StreamStatus, Water
 
 
 class Emitted(NamedTuple):
-    """One thing that was emitted.
+    """An element that an operator emitted.
 
     Attributes:
-        kind: "record", "watermark" or "status".
-        value: the record, the watermark in ms, or whether the output became idle.
-        timestamp: a record's event time in ms, or None.
+        kind: `"record"`, `"watermark"` or `"status"`.
+        value: The record, the watermark in milliseconds, or whether the output became idle.
+        timestamp: The event time of a record in milliseconds, or None.
     """
 
     kind: str
@@ -30,25 +30,25 @@ class Emitted(NamedTuple):
 
 
 class MutationDetector:
-    """Knows what records looked like."""
+    """A detector of in-place changes to records, based on pickled copies."""
 
     def __init__(self) -> None:
         self._seen: list[tuple[list[Any], bytes]] = []
 
     def remember(self, rows: list[Any]) -> None:
-        """Note what mutable records look like now."""
+        """Store a pickled copy of the records unless they are all immutable."""
         if not all_immutable(rows):
             with suppress(SerializationError):
                 self._seen.append((list(rows), cloudpickle_io.dumps(rows, "records")))
 
     def check(self, done: str) -> None:
-        """Fail if a record looks different now.
+        """Assert that no remembered record has changed.
 
         Args:
-            done: what was done with the records before.
+            done: The participle phrase that completes "after it was" in the failure message.
 
         Raises:
-            AssertionError: one does.
+            AssertionError: If a record has changed.
         """
         for rows, seen in self._seen:
             for was, now in zip(cloudpickle_io.loads(seen), rows, strict=True):
@@ -58,10 +58,14 @@ class MutationDetector:
 
 
 class CollectingOutput:
-    """A result partition that keeps everything.
+    """A result partition for tests that stores the emitted elements in memory.
 
     Args:
-        room: says, each time it is asked, whether there is room; always, if not given.
+        room: A callable that `available` calls each time to decide whether the output can accept
+            records. By default, the output is always available.
+
+    Attributes:
+        emitted: The records, watermarks and status changes, in order.
     """
 
     by_pace = False
@@ -73,7 +77,15 @@ class CollectingOutput:
         self._shipped = MutationDetector()
 
     def emit(self, batch: RecordBatch) -> None:
-        """Keep records."""
+        """Collect the records of a batch.
+
+        Args:
+            batch: The batch, which must not contain watermarks.
+
+        Raises:
+            AssertionError: If the batch contains watermarks, or its numbers of timestamps and
+                records differ.
+        """
         assert not batch.watermarks, "marks do not leave a chain"
         stamps = batch.timestamps
         if stamps is not None:
@@ -85,23 +97,29 @@ class CollectingOutput:
 
     @property
     def records_out(self) -> int:
-        """How many records there are."""
-        return sum(one.kind == "record" for one in self.emitted)
+        """The number of collected records."""
+        return sum(element.kind == "record" for element in self.emitted)
 
     def batch_rows(self) -> int:
-        """Any number may come at once."""
+        """Return the preferred number of rows per batch, which is always the maximum."""
         return ROWS_MAX
 
     def check_unchanged(self) -> None:
-        """Fail if a record was changed after it was emitted: others may hold it by then.
+        """Assert that no record was mutated after it was emitted.
+
+        In a real job, downstream operators may still reference an emitted record.
 
         Raises:
-            AssertionError: one was.
+            AssertionError: If an emitted record has changed.
         """
         self._shipped.check("emitted")
 
     def broadcast(self, element: ControlElement) -> None:
-        """Keep watermarks and status."""
+        """Collect an advancing watermark or a stream status change.
+
+        Args:
+            element: The control element. All other control elements are ignored.
+        """
         if isinstance(element, Watermark):
             if element.timestamp_ms > self._watermark:
                 self._watermark = element.timestamp_ms
@@ -110,27 +128,43 @@ class CollectingOutput:
             self.emitted.append(Emitted("status", element.idle))
 
     def take_back(self, count: int) -> None:
-        """Forget all but the first so many."""
+        """Discard all elements after the first `count`, and reset the watermark accordingly.
+
+        Args:
+            count: The number of elements to retain.
+        """
         del self.emitted[count:]
-        marks = [one.value for one in self.emitted if one.kind == "watermark"]
-        self._watermark = max(marks, default=NO_TIMESTAMP)
+        watermarks = [element.value for element in self.emitted if element.kind == "watermark"]
+        self._watermark = max(watermarks, default=NO_TIMESTAMP)
 
     def available(self) -> bool:
-        """Whether there is room."""
+        """Return whether the output can accept records."""
         return self._room is None or self._room()
 
     def flush(self, until_ms: float = 0.0) -> None:
-        """Nothing is held back."""
+        """Do nothing, because this output does not buffer.
+
+        Args:
+            until_ms: Ignored.
+        """
 
     def next_flush_ms(self) -> float | None:
-        """Nothing is held back."""
+        """Return None, because this output does not buffer."""
         return None
 
     def on_available(self, wake: Callable[[], None]) -> None:
-        """Whoever asks `available` again finds out."""
+        """Do nothing. Callers must poll `available` instead.
+
+        Args:
+            wake: Ignored.
+        """
 
     def close(self, *, discard: bool) -> None:
-        """Nothing to release."""
+        """Do nothing, because this output has no resources to release.
+
+        Args:
+            discard: Ignored.
+        """
 
 
 def _is_same(was: Any, now: Any) -> bool:

@@ -1,4 +1,4 @@
-"""The same operator as several subtasks, of which there are more or fewer after a restore."""
+"""Simulation of an operator's parallel subtasks and of rescaling on restore."""
 
 from __future__ import annotations
 
@@ -14,16 +14,17 @@ from flowyarn_engine.keys.groups import key_group, subtask_for_key_group
 from flowyarn_engine.operators.functions.function_operator import key_reader
 from flowyarn_engine.state.snapshot import Piece, items_of, items_piece
 
-#: Emitted records without their order: (record, its timestamp, the last watermark before it) -> how
-#: often.
+#: A multiset of emitted records, keyed by (record repr, timestamp, preceding watermark).
 Results = Counter[tuple[str, int | None, int]]
 
 
 class Subtasks:
-    """Subtasks of a keyed operator. Each gets the records of its keys; an input without key, all.
+    """The parallel subtasks of a keyed operator.
+
+    Each subtask receives the records of its keys and all records of a non-keyed input.
 
     Args:
-        template: a harness of the operator, which is not used otherwise.
+        template: A harness from which the subtasks are created. It does not process records.
     """
 
     def __init__(self, template: OperatorHarness, parallelism: int) -> None:
@@ -39,47 +40,53 @@ class Subtasks:
         ]
 
     def of_record(self, record: Any, input_index: int) -> Sequence[int]:
-        """Who gets a record."""
+        """Return the indexes of the subtasks that receive a record."""
         key = self._template.keys[input_index]
         if key is None:
             return range(len(self.running))
-        most, parallelism = self._template.task.max_parallelism, len(self.running)
+        max_parallelism, parallelism = self._template.task.max_parallelism, len(self.running)
         (value,) = key_reader(key)(RecordBatch.from_rows([record]))
-        return [subtask_for_key_group(key_group(value, most), most, parallelism)]
+        return [
+            subtask_for_key_group(key_group(value, max_parallelism), max_parallelism, parallelism)
+        ]
 
     def rescale(self, parallelism: int) -> None:
-        """Take a checkpoint, and go on from it with so many subtasks."""
-        states = [one.snapshot() for one in self.running]
-        for one in self.running:
-            one.chain.close()
+        """Take a checkpoint and restore it into `parallelism` new subtasks."""
+        states = [subtask.snapshot() for subtask in self.running]
+        for subtask in self.running:
+            subtask.chain.close()
         self._gone += self.running
         now_ms, watermark_ms = self.running[0].clock.now_ms(), self.running[0].position()[0]
         self._template.clock.advance(now_ms - self._template.clock.now_ms())
-        known_ms = None if watermark_ms == NO_TIMESTAMP else watermark_ms
-        self._start(dealt_out(states, parallelism), known_ms)
+        restored_watermark_ms = None if watermark_ms == NO_TIMESTAMP else watermark_ms
+        self._start(dealt_out(states, parallelism), restored_watermark_ms)
 
     def results(self, tag: str | None = None) -> Results:
-        """What all have emitted, or what they have on a side output."""
+        """Count the records that all past and current subtasks emitted.
+
+        Args:
+            tag: The tag of a side output, or None for the main output.
+        """
         counts: Results = Counter()
-        for one in (*self._gone, *self.running):
-            counts += results(one.emitted if tag is None else one.side_emitted(tag))
+        for subtask in (*self._gone, *self.running):
+            counts += results(subtask.emitted if tag is None else subtask.side_emitted(tag))
         return counts
 
 
 def results(emitted: Iterable[Emitted]) -> Results:
-    """What an output got."""
+    """Count emitted records by value, timestamp and preceding watermark."""
     counts: Results = Counter()
     watermark_ms = NO_TIMESTAMP
-    for one in emitted:
-        if one.kind == "record":
-            counts[repr(one.value), one.timestamp, watermark_ms] += 1
-        elif one.kind == "watermark":
-            watermark_ms = one.value
+    for element in emitted:
+        if element.kind == "record":
+            counts[repr(element.value), element.timestamp, watermark_ms] += 1
+        elif element.kind == "watermark":
+            watermark_ms = element.value
     return counts
 
 
 def dealt_out(states: Sequence[Snapshot], parallelism: int) -> list[Snapshot]:
-    """The state of all subtasks as so many others get it."""
+    """Redistribute the state of all subtasks to `parallelism` new subtasks."""
     shares: list[Snapshot] = [{} for _ in range(parallelism)]
     broadcast: dict[tuple[str, str], int] = {}
     for writer, state in enumerate(states):
@@ -92,8 +99,10 @@ def dealt_out(states: Sequence[Snapshot], parallelism: int) -> list[Snapshot]:
                 ):
                     continue
                 for index, share in enumerate(shares):
-                    own = _items(piece, index, parallelism) if distribution == "list" else piece
-                    share.setdefault(operator_id, []).append(own)
+                    assigned_piece = (
+                        _items(piece, index, parallelism) if distribution == "list" else piece
+                    )
+                    share.setdefault(operator_id, []).append(assigned_piece)
     return shares
 
 

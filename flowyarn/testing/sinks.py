@@ -1,8 +1,7 @@
-"""A sink whose job is killed, stopped, and gets more or fewer subtasks: nothing is lost.
+"""A randomized check that a sink loses no records across failures, stops and rescaling.
 
-What is real: the sink and its writers, the engine's operators around them, and the coordinator that
-commits, with its thread. What is played: a job's master, which publishes checkpoints, or gives them
-up, and restarts everything.
+The sink, its writers, the engine's sink operators and the commit coordinator with its thread are
+real. The JobMaster, which completes or aborts checkpoints and restarts the job, is simulated.
 """
 
 from __future__ import annotations
@@ -27,7 +26,7 @@ from flowyarn_engine.operators.sinks.operator import COMMITTABLES_STATE, WRITER_
 from flowyarn_engine.rpc.attempts import run_of
 from flowyarn_engine.state.snapshot import items_of, items_piece
 
-#: How long the coordinator may take to handle its messages (s).
+#: The time in seconds that the coordinator may take to handle its messages.
 SETTLE_S: Final = 30.0
 KEY_GROUPS: Final = 128
 _OPERATOR: Final = "0" * 32
@@ -45,53 +44,65 @@ def check_sink(
     input_type: TypeInformation | None = None,
     bounded: bool = True,
 ) -> None:
-    """See that a sink keeps its promise, whatever happens to its job.
+    """Check that a sink meets its delivery guarantee under failures and rescaling.
 
-    Up to three subtasks write the records, in batches of some. Between any two batches a checkpoint
-    may be taken, which may be given up again, and the job may be killed: it goes on from its last
-    checkpoint. Or it is stopped, and another job goes on, with another number of subtasks. Try
-    several seeds, each with a target of its own.
-
-        @pytest.mark.parametrize("seed", range(8))
-        def test_nothing_is_lost(seed, tmp_path):
-            directory = str(tmp_path)
-            sink = FileSink.for_row_format(directory, Encoder.simple_string_encoder()).build()
-            check_sink(sink, range(100), lambda: numbers_in(directory), seed,
-            guarantee=EXACTLY_ONCE)
+    Up to three subtasks write the records in groups of random size. Between groups, a checkpoint
+    may complete or be aborted, and the job may be killed and recover from its last checkpoint. The
+    job may also be stopped and resumed as a new job with a random parallelism. Run the check with
+    several seeds, and use a separate target for each seed.
 
     Args:
-        sink: what writes; it is pickled, as for a cluster.
-        records: what is written, in this order.
-        written: reads what is in the target in the end.
-        seed: decides what happens when; the same seed has the same happen again.
-        guarantee: what the sink promises. With AT_LEAST_ONCE records may be there more than once.
-        expected: what `written` is to give, in any order, if not the records. Compared by `repr`.
-        key: of records of which the last one counts: those of a key go to one subtask.
-        input_type: the declared type of the records, if the sink needs one.
-        bounded: the stream ends by itself.
+        sink: The sink under test. It is pickled, as it would be for a cluster.
+        records: The records to write, in order.
+        written: A function that reads the contents of the target after the run.
+        seed: The random seed. The same seed reproduces the same sequence of events.
+        guarantee: The delivery guarantee of the sink. `AT_LEAST_ONCE` allows duplicates.
+        expected: The values that `written` must return, in any order. Defaults to `records`. Values
+            are compared by `repr`.
+        key: A key selector for upsert sinks, in which the last record of a key wins. Records with
+            the same key are sent to the same subtask.
+        input_type: The declared type of the records, if the sink needs one.
+        bounded: Whether the input stream is bounded.
 
     Raises:
-        AssertionError: something is missing in the target, or too much.
+        AssertionError: If the target is missing records or contains unexpected records.
+
+    Example:
+        >>> import tempfile
+        >>> from pathlib import Path
+        >>> from flowyarn.common import Encoder
+        >>> from flowyarn.datastream.connectors.base import DeliveryGuarantee
+        >>> from flowyarn.datastream.connectors.file_system import FileSink
+        >>> from flowyarn.testing import check_sink
+        >>> with tempfile.TemporaryDirectory() as directory:
+        ...     encoder = Encoder.simple_string_encoder()
+        ...     sink = FileSink.for_row_format(directory, encoder).build()
+        ...     def written():
+        ...         files = Path(directory).rglob("part-*")
+        ...         return [int(n) for f in files for n in f.read_text().split()]
+        ...     check_sink(
+        ...         sink, range(100), written, guarantee=DeliveryGuarantee.EXACTLY_ONCE
+        ...     )
     """
     run = SinkRun(sink, records, Random(seed), key=key, input_type=input_type, bounded=bounded)
     try:
         run.run()
     finally:
         run.close()
-    wanted = Counter(map(repr, records if expected is None else expected))
-    found = Counter(map(repr, written()))
+    expected_counts = Counter(map(repr, records if expected is None else expected))
+    actual_counts = Counter(map(repr, written()))
     if guarantee is not DeliveryGuarantee.EXACTLY_ONCE:
-        wanted, found = Counter(set(wanted)), Counter(set(found))
-    lost, more = wanted - found, found - wanted
-    assert not lost and not more, f"seed {seed}: lost {_shown(lost)}, too much {_shown(more)}"
+        expected_counts, actual_counts = Counter(set(expected_counts)), Counter(set(actual_counts))
+    lost, extra = expected_counts - actual_counts, actual_counts - expected_counts
+    assert not lost and not extra, f"seed {seed}: lost {_shown(lost)}, too much {_shown(extra)}"
 
 
 class _Checkpoint(NamedTuple):
-    """A complete one.
+    """A completed checkpoint.
 
     Attributes:
-        position: the first record that is not in it.
-        states: items of the writers' state.
+        position: The index of the first record that the checkpoint does not cover.
+        states: The state items of all writers.
     """
 
     number: int
@@ -102,7 +113,7 @@ class _Checkpoint(NamedTuple):
 
 
 class _Coordination:
-    """A coordinator's context: what is to run on its thread runs when the job waits for it."""
+    """A coordinator context that queues scheduled actions and runs them in `settle`."""
 
     operator_id = _OPERATOR
     operator_name = "Sink"
@@ -118,19 +129,19 @@ class _Coordination:
         self._actions: queue.SimpleQueue[Any] = queue.SimpleQueue()
 
     def send_event(self, subtask_index: int, payload: bytes) -> None:
-        """The coordinator of a sink tells its writers nothing."""
+        """Fail, because a sink coordinator never sends events to its writers."""
         raise AssertionError("an event to a writer")
 
     def fail_job(self, error: BaseException) -> None:
-        """It could not commit."""
+        """Record a commit failure, which `settle` raises."""
         self.failures.append(error)
 
     def call_later(self, delay_ms: int, action: object) -> None:
-        """See `settle`."""
+        """Queue the action for `settle`, ignoring the delay."""
         self._actions.put(action)
 
     def settle(self, coordinator: SinkCoordinator) -> None:
-        """Wait until the coordinator has done all that it was told to."""
+        """Run queued actions until the coordinator has processed all pending requests."""
         settled: list[bool] = []
         coordinator.when_settled(lambda: settled.append(True))
         while not settled:
@@ -140,10 +151,10 @@ class _Coordination:
 
 
 class SinkRun:
-    """A job that writes records, and the jobs after it; everything is decided by `rng`.
+    """A simulated job that writes records, and its successor jobs, all driven by `rng`.
 
     Attributes:
-        jobs: how many jobs there were before this one.
+        jobs: The number of jobs that preceded the current job.
     """
 
     def __init__(
@@ -170,7 +181,7 @@ class SinkRun:
         self._writers: list[OperatorHarness] = []
         self._all_writers: list[OperatorHarness] = []
         self._coordinator: SinkCoordinator | None = None  # None if the sink has nothing to commit
-        #: Coordinators of sleeping leaders, which do not know yet that another leader has replaced
+        #: Coordinators of paused leaders, which have not yet noticed that another leader replaced
         #: them.
         self._asleep: list[tuple[SinkCoordinator, _Coordination]] = []
 
@@ -207,7 +218,9 @@ class SinkRun:
             self._coordinator.close()
 
     def _start(self) -> None:
-        """All begin anew, from the last complete checkpoint."""
+        """Start a new attempt of the coordinator and all writers from the last completed
+        checkpoint.
+        """
         last, parallelism = self._last, self._parallelism
         self._attempts += 1
         self._restored = 0 if last is None else last.number
@@ -251,7 +264,7 @@ class SinkRun:
         return harness.open({_OPERATOR: [items_piece(WRITER_STATE, state)]} if state else None)
 
     def _write(self, count: int) -> None:
-        """Write some records, one batch each, and let time pass."""
+        """Write up to `count` records, one per batch, and then advance processing time."""
         for _ in range(min(count, len(self._records) - self._position)):
             record = self._records[self._position]
             index = self._rng.randrange(self._parallelism)
@@ -264,16 +277,18 @@ class SinkRun:
             writer.advance_time(self._rng.choice((0, 40, 2_000)))
 
     def _checkpoint(self) -> bool:
-        """Take one; whether the job lives on."""
+        """Attempt a checkpoint, and return False if the job should fail afterward."""
         rng = self._rng
         self._number += 1
         state = None if self._coordinator is None else self._coordinator.snapshot(self._number)
-        pieces = [one for writer in self._writers for one in writer.snapshot().get(_OPERATOR, ())]
+        pieces = [
+            piece for writer in self._writers for piece in writer.snapshot().get(_OPERATOR, ())
+        ]
         items = {
-            name: [item for one in pieces if one.state.name == name for item in items_of(one)]
+            name: [item for piece in pieces if piece.state.name == name for item in items_of(piece)]
             for name in (COMMITTABLES_STATE, WRITER_STATE)
         }
-        # The checkpoint is given up; the next one has a higher id all the same.
+        # The checkpoint is aborted. The next checkpoint still gets a higher ID.
         if rng.random() < 0.2:
             return rng.random() < 0.8
         self._last = _Checkpoint(
@@ -292,9 +307,9 @@ class SinkRun:
         return rng.random() < 0.9
 
     def _fail(self) -> None:
-        """All processes are killed; some writers live on for a while, where nobody reaches them.
+        """Simulate a crash in which some unreachable writers keep running as zombies.
 
-        Or their leader falls asleep, and another one takes the job over.
+        The coordinator is either closed or paused, as if another leader had taken over the job.
         """
         if self._coordinator is not None:
             if self._last is not None and self._rng.random() < 0.5:
@@ -307,14 +322,14 @@ class SinkRun:
                 writer.chain.close()
 
     def _wake(self) -> None:
-        """Who has proved long ago that it leads ends the job, and cleans up."""
+        """Resume the stale leaders, which still assume leadership, end the job and clean up."""
         for coordinator, context in self._asleep:
             coordinator.end(finished=False)
             context.settle(coordinator)
         self._asleep.clear()
 
     def _move(self) -> None:
-        """Stop the job, and go on as another one, with another parallelism."""
+        """Stop the job, and resume it as a new job with a random parallelism."""
         for writer in self._writers:
             writer.chain.close()
         if self._coordinator is not None:

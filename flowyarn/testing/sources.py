@@ -1,9 +1,9 @@
-"""A source whose job fails, is stopped, and gets more or fewer subtasks: each record comes once.
+"""Exactly-once testing of sources under failures, restarts and rescaling.
 
-What is real: the source, and the engine's operators and coordinator around it. What is played: the
-cluster. Events between the readers and the enumerator take their time, and the parts of a
-checkpoint are cut one after the other: the enumerator first, and what it says from then on is kept
-from a reader until that has been cut too.
+The source and the engine's operators and coordinator are real, and the cluster is simulated. Events
+between the readers and the enumerator are delayed. A checkpoint snapshots the enumerator first and
+then each reader. Events that the enumerator sends after its snapshot are held back from a reader
+until that reader has taken its own snapshot.
 """
 
 from __future__ import annotations
@@ -23,58 +23,60 @@ from flowyarn_engine.operators.operator import PollStatus
 from flowyarn_engine.operators.sources.operator import SPLITS_STATE
 from flowyarn_engine.state.snapshot import items_of, items_piece
 
-#: During this many steps the job may fail; after them it runs to its end.
+#: The number of simulation steps during which the job may fail. It then runs to completion.
 TROUBLED_STEPS: Final = 400
-#: The number of steps after the last record of an unbounded source, to see whether a record comes
-#: twice.
+#: The number of extra simulation steps after the last record of an unbounded source, to detect
+#: duplicates.
 MORE_STEPS: Final = 100
 PARALLELISM_MAX: Final = 3
-#: How long a source may give no record before the test says that it has lost the rest (s).
+#: The time without a record after which the remaining records count as lost, in seconds.
 RETRY_TIMEOUT_S: Final = 30.0
-#: How long one wait for a reader's own thread takes (s).
+#: The duration of one wait for a reader's background thread, in seconds.
 _WAIT_S: Final = 0.002
 
 
 def check_source(source: Source, expected: Iterable[Any], seed: int = 0) -> None:
-    """See that a source gives each record once, whatever happens to its job.
+    """Check that a source emits each record exactly once across failures and rescaling.
 
-    Up to three subtasks read it, in batches of some records. Between any two batches a checkpoint
-    may be taken, and the job may be killed or stopped: it goes on from its last checkpoint, or from
-    the beginning where it has none, with another number of subtasks. One to five hundred records
-    are enough; try several seeds.
-
-        @pytest.mark.parametrize("seed", range(8))
-        def test_each_record_once(seed):
-            check_source(NumberSequenceSource(1, 200), range(1, 201), seed)
+    Up to three subtasks read the source in small batches. Between any two batches, a checkpoint may
+    be taken and the job may be killed or stopped. The job then restarts with a random parallelism
+    from its last checkpoint, or from the beginning if it has none. One to five hundred records are
+    enough. Run the check with several seeds, for example with `pytest.mark.parametrize`.
 
     Args:
-        source: what is read; it is pickled, as for a cluster.
-        expected: its records, in any order. They are compared by their `repr`.
-        seed: decides what happens when; the same seed has the same happen again.
+        source: The source to check. It is pickled, as it would be for a cluster.
+        expected: The expected records, in any order. They are compared by their `repr`.
+        seed: The random seed. The same seed reproduces the same sequence of events.
 
     Raises:
-        AssertionError: records are lost, or too many, or no more come.
+        AssertionError: If records are lost, duplicated or unexpected, or if the source stalls.
+
+    Example:
+        >>> from flowyarn.datastream.connectors import NumberSequenceSource
+        >>> from flowyarn.testing.sources import check_source
+        >>> for seed in range(2):
+        ...     check_source(NumberSequenceSource(1, 200), range(1, 201), seed)
     """
-    wanted = Counter(map(repr, expected))
+    expected_counts = Counter(map(repr, expected))
     run = SourceRun(source, Random(seed))
     try:
         run.steps(TROUBLED_STEPS)
-        run.finish(wanted.total())
-        found = Counter(map(repr, run.records))
+        run.finish(expected_counts.total())
+        actual_counts = Counter(map(repr, run.records))
     finally:
         run.close()
-    lost, more = wanted - found, found - wanted
-    assert not lost and not more, f"seed {seed}: lost {_shown(lost)}, too much {_shown(more)}"
+    lost, extra = expected_counts - actual_counts, actual_counts - expected_counts
+    assert not lost and not extra, f"seed {seed}: lost {_shown(lost)}, too much {_shown(extra)}"
 
 
 def _shown(records: Counter[str]) -> str:
-    """How many there are, and some of them."""
-    some = ", ".join(list(records.elements())[:5])
-    return f"{records.total()}{f' ({some} ...)' if some else ''}"
+    """Format the number of records and up to five examples."""
+    examples = ", ".join(list(records.elements())[:5])
+    return f"{records.total()}{f' ({examples} ...)' if examples else ''}"
 
 
 class _Checkpoint(NamedTuple):
-    """A complete one: the enumerator's state, the readers' splits, and all records before it."""
+    """A completed checkpoint: enumerator state, reader splits and all records emitted so far."""
 
     enumerator: bytes
     splits: list[Any]
@@ -82,7 +84,7 @@ class _Checkpoint(NamedTuple):
 
 
 class _Coordinator(SourceCoordinator):
-    """What the enumerator would do on other threads is done when the run says so."""
+    """A coordinator that queues the enumerator's asynchronous calls for `SourceRun` to execute."""
 
     def call_async(
         self,
@@ -97,7 +99,7 @@ class _Coordinator(SourceCoordinator):
 
 
 class SourceRun:
-    """A job of nothing but a source. It is its coordinator's context, too."""
+    """A simulated job that consists of one source. It is also the coordinator's context."""
 
     job_id = operator_id = run = "0" * 32
     operator_name = "Source"
@@ -115,14 +117,13 @@ class SourceRun:
         self._begin(rng.randint(1, PARALLELISM_MAX))
 
     def _begin(self, parallelism: int) -> None:
-        """All begin, from the last complete checkpoint if there is one."""
+        """Start the coordinator and the readers from the last completed checkpoint, if any."""
         last = self._last
         self.parallelism = parallelism
         self.calls: list[tuple[Callable[[], Any], Callable[..., None], bool]] = []
         self.ended = [False] * parallelism
         self._before = [] if last is None else last.records
-        #: For each reader, events that are on their way to it: (last checkpoint before the event,
-        #: event).
+        #: The in-flight events of each reader, as (ID of the preceding checkpoint, event).
         self._down: list[deque[tuple[int, bytes | None]]] = [deque() for _ in range(parallelism)]
         self._up: list[deque[bytes]] = [deque() for _ in range(parallelism)]
         self._held: list[list[tuple[int, bytes | None]]] = [[] for _ in range(parallelism)]
@@ -143,13 +144,13 @@ class SourceRun:
             self._readers.append(reader)
             restored = None
             if last is not None:
-                own = last.splits[index::parallelism]
-                restored = {self.operator_id: [items_piece(SPLITS_STATE, own)]}
+                splits = last.splits[index::parallelism]
+                restored = {self.operator_id: [items_piece(SPLITS_STATE, splits)]}
             reader.open(restored)
             self._coordinator.subtask_ready(index, 0)
 
     def close(self) -> None:
-        """End all that runs."""
+        """Close the readers and the coordinator."""
         readers, self._readers = self._readers, []
         for reader in readers:
             reader.chain.close()
@@ -158,24 +159,24 @@ class SourceRun:
 
     @property
     def records(self) -> list[Any]:
-        """What came, but for what a failure took back."""
+        """The emitted records, excluding those rolled back by a failure."""
         return self._before + [record for reader in self._readers for record in reader.records]
 
-    # ------------------------------------------------------------------ the coordinator's context
+    # ------------------------------------------------------------------------- Coordinator context
 
     def send_event(self, subtask_index: int, payload: bytes) -> None:
-        """Send a reader something, which takes its time."""
+        """Queue an event for delayed delivery to a reader."""
         self._down[subtask_index].append((self._checkpoint_id, payload))
 
     def fail_job(self, error: BaseException) -> None:
-        """The enumerator cannot go on."""
+        """Raise a fatal error of the enumerator."""
         raise error
 
     def call_later(self, delay_ms: int, action: object) -> None:
-        """Only watermark alignment asks for that."""
+        """Reject the call, because only watermark alignment needs timers."""
         raise AssertionError("a source alone aligns no watermarks")
 
-    # ------------------------------------------------------------------------- what happens to it
+    # ---------------------------------------------------------------------------------- Simulation
 
     def steps(
         self,
@@ -184,57 +185,59 @@ class SourceRun:
         *,
         fails: bool = True,
     ) -> None:
-        """Let things happen, with checkpoints and failures in between.
+        """Run simulation steps, with random checkpoints and failures in between.
 
         Args:
-            count: how many things.
-            on_step: is called before each, with its number.
-            fails: the job may be killed.
+            count: The number of simulation steps.
+            on_step: A callback that receives the index of each iteration before it runs.
+            fails: Whether the job may be killed.
         """
         for number in range(count):
             on_step(number)
             self._step()
-            if self.rng.random() < 0.02 and all(cut == self._checkpoint_id for cut in self._cut):
+            if self.rng.random() < 0.02 and all(
+                checkpoint_id == self._checkpoint_id for checkpoint_id in self._cut
+            ):
                 self._checkpoint()
             if fails and self.rng.random() < 0.02:
                 self.close()
                 self._begin(self.rng.randint(1, PARALLELISM_MAX))
 
     def finish(self, count: int) -> None:
-        """Read to the end, or until there are so many records, if the source has none.
+        """Read a bounded source to its end, or an unbounded source until `count` records arrive.
 
         Raises:
-            AssertionError: nothing more comes.
+            AssertionError: If the source stalls.
         """
-        endless = self._source.boundedness is Boundedness.CONTINUOUS_UNBOUNDED
-        until_s = time.monotonic() + RETRY_TIMEOUT_S
-        while not all(self.ended) and not (endless and len(self.records) >= count):
+        is_unbounded = self._source.boundedness is Boundedness.CONTINUOUS_UNBOUNDED
+        deadline_s = time.monotonic() + RETRY_TIMEOUT_S
+        while not all(self.ended) and not (is_unbounded and len(self.records) >= count):
             if self._step():
-                until_s = time.monotonic() + RETRY_TIMEOUT_S
-            assert time.monotonic() < until_s, (
+                deadline_s = time.monotonic() + RETRY_TIMEOUT_S
+            assert time.monotonic() < deadline_s, (
                 f"the source gives nothing more: {len(self.records)} of {count} records came"
             )
-        for _ in range(MORE_STEPS if endless else 0):
+        for _ in range(MORE_STEPS if is_unbounded else 0):
             self._step()
 
     def _step(self) -> bool:
-        """Something happens to one subtask; whether anything came of it."""
+        """Perform a random action on a random subtask and return whether a poll made progress."""
         index = self.rng.randrange(self.parallelism)
         reader = self._readers[index]
-        what = self.rng.randrange(4)
+        action = self.rng.randrange(4)
         status = PollStatus.NOTHING
-        if what == 0 and self._up[index]:
+        if action == 0 and self._up[index]:
             assert self._coordinator is not None
             self._coordinator.handle_event(index, self._up[index].popleft())
-        elif what == 1:
+        elif action == 1:
             self._hear(index)
-        elif what == 2:
+        elif action == 2:
             self._call()
         elif not self.ended[index]:
             status = reader.chain.poll(self.rng.randrange(1, 5))
             self.ended[index] = status == PollStatus.END
             if status == PollStatus.NOTHING and not (any(self._up) or any(self._down)):
-                reader.mailbox.wait_for(_WAIT_S)  # the reader may work on a thread of its own
+                reader.mailbox.wait_for(_WAIT_S)  # the reader may use a background thread
             reader.run_mail()
         self._up[index].extend(payload for _, payload in reader.events)
         reader.events.clear()
@@ -242,19 +245,18 @@ class SourceRun:
 
     def _call(self) -> None:
         calls, self.calls = self.calls, []
-        for work, handler, again in calls:
+        for work, handler, is_periodic in calls:
             result, error = None, None
             try:
                 result = work()
             except Exception as raised:
-                # The error is passed to the handler of the asynchronous call.
                 error = raised
             handler(result, error)
-            if again:
-                self.calls.append((work, handler, again))
+            if is_periodic:
+                self.calls.append((work, handler, is_periodic))
 
     def _hear(self, index: int) -> None:
-        """Take an event, or the barrier, which may come later than what was said after the cut."""
+        """Deliver an event or the barrier, which may arrive after post-snapshot events."""
         if index in self._untriggered and self.rng.random() < 0.3:
             self._untriggered.discard(index)
             self._down[index].append((self._checkpoint_id, None))
@@ -264,7 +266,7 @@ class SourceRun:
         reader = self._readers[index]
         if payload is None:
             pieces = reader.snapshot()[self.operator_id]
-            splits = [one for piece in pieces for one in items_of(piece)]
+            splits = [split for piece in pieces for split in items_of(piece)]
             self._parts[index] = splits, list(reader.records)
             self._cut[index] = after
             self._down[index].extendleft(reversed(self._held[index]))
@@ -277,17 +279,17 @@ class SourceRun:
             reader.chain.handle_event(self.operator_id, payload)
 
     def _checkpoint(self) -> None:
-        """Begin one: the enumerator is cut first."""
+        """Start a checkpoint by snapshotting the enumerator."""
         assert self._coordinator is not None
         self._checkpoint_id += 1
         self._state, self._parts = self._coordinator.snapshot(self._checkpoint_id), {}
         self._untriggered = set(range(self.parallelism))
 
     def _complete(self) -> None:
-        """All have been cut: the job will not go back to an earlier checkpoint."""
+        """Complete the checkpoint after all readers have taken their snapshots."""
         parts = self._parts.values()
-        splits = [one for own, _ in parts for one in own]
-        records = self._before + [record for _, own in parts for record in own]
+        splits = [split for items, _ in parts for split in items]
+        records = self._before + [record for _, items in parts for record in items]
         self._last = _Checkpoint(self._state, splits, records)
         assert self._coordinator is not None
         self._coordinator.notify_checkpoint(self._checkpoint_id, True)

@@ -1,4 +1,4 @@
-"""`pyflink.testing.test_case_utils`: what test suites written for PyFlink derive from."""
+"""Base classes for PyFlink test suites, as in `pyflink.testing.test_case_utils`."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ from flowyarn.table import StreamTableEnvironment, Table
 
 
 def exec_insert_table(table: Table, table_path: str) -> JobExecutionResult:
-    """Write a table to another and wait for the end of the job."""
+    """Insert `table` into the table at `table_path` and wait for the job to finish."""
     client = table.execute_insert(table_path).get_job_client()
     assert client is not None
     result: JobExecutionResult = client.get_job_execution_result().result()
@@ -21,30 +21,30 @@ def exec_insert_table(table: Table, table_path: str) -> JobExecutionResult:
 
 
 class PyFlinkTestCase(unittest.TestCase):
-    """Has a directory of its own, `tempdir`."""
+    """A test case with a temporary directory, `tempdir`, for each test class."""
 
     tempdir: ClassVar[str]
 
     @classmethod
     def setUpClass(cls) -> None:
-        """Make the directory."""
+        """Create the temporary directory."""
         cls.tempdir = tempfile.mkdtemp()
 
     @classmethod
     def tearDownClass(cls) -> None:
-        """Remove the directory."""
+        """Remove the temporary directory."""
         shutil.rmtree(cls.tempdir, ignore_errors=True)
 
     @classmethod
     def assert_equals(cls, actual: list[Any], expected: list[Any]) -> None:
-        """Compare two lists whose order does not matter."""
+        """Sort two lists in place and assert that they are equal."""
         actual.sort()
         expected.sort()
         assert actual == expected, f"{actual} != {expected}"
 
 
 class PyFlinkITTestCase(PyFlinkTestCase):
-    """Has an environment that runs jobs embedded, with parallelism 2."""
+    """A test case whose `env` runs embedded jobs with parallelism 2."""
 
     env: ClassVar[StreamExecutionEnvironment]
     runtime_mode: ClassVar[RuntimeExecutionMode | None] = None
@@ -58,29 +58,29 @@ class PyFlinkITTestCase(PyFlinkTestCase):
 
 
 class PyFlinkUTTestCase(PyFlinkTestCase):
-    """Each test has environments of its own, `env` and `t_env`."""
+    """A test case that creates a new `env` and `t_env` for each test."""
 
     def setUp(self) -> None:
-        """Make the environments."""
+        """Create the stream and table environments."""
         self.env = StreamExecutionEnvironment.create_local_environment(2)
         self.env.set_runtime_mode(RuntimeExecutionMode.STREAMING)
         self.t_env = StreamTableEnvironment.create(self.env)
 
 
 class PyFlinkStreamingTestCase(PyFlinkITTestCase):
-    """Jobs run as streams."""
+    """A test case that runs jobs in streaming mode."""
 
     runtime_mode = RuntimeExecutionMode.STREAMING
 
 
 class PyFlinkBatchTestCase(PyFlinkITTestCase):
-    """Jobs run as batches."""
+    """A test case that runs jobs in batch mode."""
 
     runtime_mode = RuntimeExecutionMode.BATCH
 
 
 class PyFlinkStreamTableTestCase(PyFlinkITTestCase):
-    """Has `t_env`, whose queries run as streams."""
+    """A test case whose `t_env` runs queries in streaming mode."""
 
     runtime_mode = RuntimeExecutionMode.STREAMING
     t_env: ClassVar[StreamTableEnvironment]
@@ -92,6 +92,6 @@ class PyFlinkStreamTableTestCase(PyFlinkITTestCase):
 
 
 class PyFlinkBatchTableTestCase(PyFlinkStreamTableTestCase):
-    """Has `t_env`, whose queries run as batches."""
+    """A test case whose `t_env` runs queries in batch mode."""
 
     runtime_mode = RuntimeExecutionMode.BATCH

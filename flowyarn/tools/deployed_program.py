@@ -1,4 +1,4 @@
-"""A job's program as it was deployed, from what a JobManager has kept of it."""
+"""Access to a job's deployed program, from the files that a JobManager stored."""
 
 from __future__ import annotations
 
@@ -12,13 +12,10 @@ from flowyarn_engine.taskmanager.process import slot_environment
 
 
 class DeployedProgram:
-    """The JobGraph and the blobs of a job, in a directory: `job_graph` and `blobs/<sha256>`.
-
-    Args:
-        directory: where they are.
+    """A job's JobGraph and blobs, stored in a directory as `job_graph` and `blobs/<sha256>`.
 
     Raises:
-        InputError: it has no program.
+        InputError: If the directory contains no program.
     """
 
     def __init__(self, directory: Path) -> None:
@@ -29,10 +26,10 @@ class DeployedProgram:
             raise InputError(f"there is no program in {directory}") from error
 
     def blob(self, digest: str) -> bytes:
-        """What the JobGraph calls by a digest.
+        """Return the blob that the JobGraph references by `digest`.
 
         Raises:
-            InputError: it was not kept.
+            InputError: If the blob was not stored.
         """
         try:
             return (self._directory / "blobs" / digest).read_bytes()
@@ -43,21 +40,22 @@ class DeployedProgram:
             ) from error
 
     def enter(self, work_dir: Path) -> dict[str, str]:
-        """Let this process import what the job's tasks can; gives the paths of its cached files.
+        """Make the job's modules importable in this process and return its cached files' paths.
 
-        Debuggers see the source as it was deployed, whatever has become of the file.
+        Debuggers show the deployed source code, even if the file has changed since.
 
         Args:
-            work_dir: an empty directory of this process's own.
+            work_dir: An empty directory that only this process uses.
 
         Raises:
-            ProgramError: the program was submitted by another Python.
+            ProgramError: If the program was submitted with a different Python version.
         """
         environment = self.graph.environment
-        here = f"{sys.version_info.major}.{sys.version_info.minor}"
-        if environment.python_version not in ("", here):
+        local_version = f"{sys.version_info.major}.{sys.version_info.minor}"
+        if environment.python_version not in ("", local_version):
             raise ProgramError(
-                f"the job runs on Python {environment.python_version}, and this is Python {here}",
+                f"the job runs on Python {environment.python_version}, and this is Python "
+                f"{local_version}",
                 hint="run `flow debug` with that one, or name the program: flow debug JOB job.py",
             )
         slot_environment.prepare(environment, self.blob, work_dir)

@@ -1,7 +1,7 @@
-"""A job's profile, as REST tells it, for people: a picture, stacks as text, and the top of it.
+"""Rendering of a job profile from the REST API as a flame graph, folded stacks or a table.
 
-A profile is a tree of calls; each has a `name`, the `time` it took with all that it called (ms),
-how much of that it computed (`cpu`), and its `children`; a function has `owner` and `file`, too.
+A profile is a call tree. Each call has a `name`, a total `time` that includes its callees (ms), the
+CPU part of that time (`cpu`), and `children`. A function also has an `owner` and a `file`.
 """
 
 from __future__ import annotations
@@ -14,15 +14,15 @@ from flowyarn.system.text import printable
 
 Profile = Mapping[str, Any]
 
-#: The height of a row in the picture (pixels).
+#: The height of a flame graph row, in pixels.
 _ROW: Final = 18
-#: Calls with a smaller share of the whole time are not drawn.
+#: Calls with a smaller share of the total time are not drawn.
 _SHARE_MIN: Final = 0.0005
-#: The number of functions in the table at most.
+#: The maximum number of functions in the table.
 _FUNCTIONS_MAX: Final = 20
 
-#: Widths are percentages of the row above. So a click that makes one call as wide as the picture
-#: widens the calls below it, too: only the `svg` element around all calls is changed.
+#: Widths are percentages of the enclosing `svg` element. To zoom in on a call and its callees, a
+#: click only has to change that element.
 _PICTURE: Final = """\
 <svg xmlns="http://www.w3.org/2000/svg" width="100%" height="{height}">
 <style>
@@ -51,16 +51,16 @@ _TITLE: Final = (
 
 
 def label(call: Profile) -> str:
-    """What a call is called: "parse (job.py:41)"."""
+    """Return the label of a call, such as "parse (job.py:41)"."""
     name = printable(str(call["name"]))
     if "file" not in call:
         return name
-    where = f"{call['file']}:{call['line']}" if call.get("line") else call["file"]
-    return f"{name} ({printable(where)})"
+    location = f"{call['file']}:{call['line']}" if call.get("line") else call["file"]
+    return f"{name} ({printable(location)})"
 
 
 def svg(profile: Profile, duration_ms: int) -> str:
-    """A picture that stands alone: who calls stands above whom he calls, as wide as it took."""
+    """Return a standalone SVG flame graph with callers on top and widths proportional to time."""
     calls = list(_drawn(profile, 0.0, 1.0, 0))
     height = _ROW * (3 + max(depth for depth, _ in calls))
     title = _TITLE.format(name=label(profile), seconds=duration_ms / 1000)
@@ -73,14 +73,14 @@ def svg(profile: Profile, duration_ms: int) -> str:
 
 
 def _drawn(call: Profile, start: float, share: float, depth: int) -> Iterator[tuple[int, str]]:
-    """A call and all below it: how deep it is, and its element."""
+    """Yield the depth and the SVG element of a call and each of its descendants."""
     waits = 1 - call["cpu"] / call["time"] if call["time"] else 0.0
-    says = f"{label(call)}\n{share:.1%} of the time, {waits:.0%} of that waiting"
+    tooltip = f"{label(call)}\n{share:.1%} of the time, {waits:.0%} of that waiting"
     yield (
         depth,
         f'<svg x="{100 * start:.4f}%" y="{depth * _ROW}" width="{100 * share:.4f}%" '
         f'height="{_ROW}"><rect class="{call.get("owner", "")}" width="100%" height="100%">'
-        f"<title>{escape(says)}</title></rect>"
+        f"<title>{escape(tooltip)}</title></rect>"
         f'<text x="4" y="13">{escape(label(call))}</text></svg>',
     )
     for child in call["children"]:
@@ -91,7 +91,7 @@ def _drawn(call: Profile, start: float, share: float, depth: int) -> Iterator[tu
 
 
 def folded(profile: Profile) -> str:
-    """A line for each stack, `outermost;...;innermost milliseconds`, as tools for them read it."""
+    """Return the profile as folded stacks, one `outermost;...;innermost milliseconds` per line."""
     return "".join(
         f"{';'.join(label(call).replace(';', ',') for call in stack)} {round(spent_ms)}\n"
         for stack, spent_ms, _ in _stacks(profile, ())
@@ -100,7 +100,10 @@ def folded(profile: Profile) -> str:
 
 
 def table(profile: Profile) -> str:
-    """The user's functions that took most, with what they call of others, and the rest."""
+    """Return a table of the most expensive user functions, including the non-user code they call.
+
+    Time spent outside of user functions is attributed to flowyarn.
+    """
     spent: dict[str, list[float]] = {}
     lines: dict[str, dict[str, float]] = {}
     for stack, spent_ms, cpu_ms in _stacks(profile, ()):
@@ -109,24 +112,27 @@ def table(profile: Profile) -> str:
         total = spent.setdefault(name, [0.0, 0.0])
         total[0] += spent_ms
         total[1] += cpu_ms
-        shown = label(users[-1]) if users else "flowyarn itself"
+        line_label = label(users[-1]) if users else "flowyarn itself"
         by_line = lines.setdefault(name, {})
-        by_line[shown] = by_line.get(shown, 0.0) + spent_ms
+        by_line[line_label] = by_line.get(line_label, 0.0) + spent_ms
     rows = [" share  waits  function, at the line that took most"]
-    for name, (spent_ms, cpu_ms) in sorted(spent.items(), key=lambda one: -one[1][0]):
+    for name, (spent_ms, cpu_ms) in sorted(spent.items(), key=lambda item: -item[1][0]):
         if spent_ms:
-            most = max(lines[name], key=lines[name].__getitem__)
+            hottest_line = max(lines[name], key=lines[name].__getitem__)
             share, waits = spent_ms / profile["time"], max(0.0, 1 - cpu_ms / spent_ms)
-            rows.append(f"{share:6.1%} {waits:6.0%}  {most}")
+            rows.append(f"{share:6.1%} {waits:6.0%}  {hottest_line}")
     return "\n".join(rows[: _FUNCTIONS_MAX + 1])
 
 
 def _stacks(
     call: Profile, above: tuple[Profile, ...]
 ) -> Iterator[tuple[tuple[Profile, ...], float, float]]:
-    """Each call with those above it, and the time that it took itself: all, and computing."""
+    """Yield the stack of each call with its self time and self CPU time, in milliseconds."""
     stack = (*above, call)
-    own = [call[name] - sum(one[name] for one in call["children"]) for name in ("time", "cpu")]
-    yield stack, max(0.0, own[0]), max(0.0, own[1])
+    self_times = [
+        call[name] - sum(child_call[name] for child_call in call["children"])
+        for name in ("time", "cpu")
+    ]
+    yield stack, max(0.0, self_times[0]), max(0.0, self_times[1])
     for child in call["children"]:
         yield from _stacks(child, stack)

@@ -1,4 +1,4 @@
-"""What `flow run` and `flow info` share: from a command line to a program in a child process."""
+"""Launching of a program in a child process, shared by `flow run` and `flow info`."""
 
 from __future__ import annotations
 
@@ -27,7 +27,7 @@ from flowyarn.tools.targets import (
 if TYPE_CHECKING:
     from flowyarn_engine.graph.job_graph_pb2 import JobGraph
 
-#: The prefix of a program's path that exists where the cluster runs it, as in Flink.
+#: The prefix of a program path that already exists on the cluster, as in Flink.
 IN_IMAGE = "local://"
 
 
@@ -42,44 +42,45 @@ def launch(
     application: bool = False,
     allowed: Sequence[str] | None = None,
 ) -> int:
-    """Run the program that the options name; its exit code.
+    """Run the program that the options specify and return its exit code.
 
     Args:
-        program: what they say about it.
-        cluster: what they say about where it runs.
-        yarn: the options about YARN.
-        extra: configuration that the command's other options stand for.
-        plan_only: show what it would run, as "text" or "json", and run nothing.
-        job_file: write the job there, and run nothing.
-        application: main() runs on the cluster, too.
-        allowed: Run the program in read-only mode, with these exempt targets. `plan_only` implies
-            read-only mode.
+        program: The program options.
+        cluster: The options that select the cluster.
+        yarn: The YARN options.
+        extra: Configuration derived from the command's other options.
+        plan_only: If set, print the plan in this format ("text" or "json") instead of running the
+            job.
+        job_file: If set, write the job to this file instead of running it.
+        application: Whether to use application mode, in which main() runs on the cluster.
+        allowed: If set, run the program in read-only mode, with these exempt targets. `plan_only`
+            implies read-only mode.
 
     Raises:
-        FlowyarnError: the options or the program are wrong.
+        FlowyarnError: If the options or the program are invalid.
     """
     if yarn.query:
         return _show_resources(cluster, yarn)
     if application and not cluster.target:
         cluster = replace(cluster, target=YARN_APPLICATION)
-    where = find_target(cluster, yarn, extra)
-    configuration = where.configuration
+    target = find_target(cluster, yarn, extra)
+    configuration = target.configuration
     attached = configuration.setdefault("execution.attached", "true").lower() != "false"
-    _check(where, yarn, application)
-    application = where.name in APPLICATIONS and plan_only is None
-    found, arguments = _find_program(program, application)
-    if where.name == LOCAL and not attached:
+    _check(target, yarn, application)
+    application = target.name in APPLICATIONS and plan_only is None
+    resolved_program, arguments = _find_program(program, application)
+    if target.name == LOCAL and not attached:
         raise _embedded_and_detached()
     if program.python_path:
         configuration["python.pythonpath"] = program.python_path
-    # Configured requirements and files are handled as the command's options are, so that main()
-    # gets them, too.
-    named = program.requirements or configuration.pop("python.requirements", "")
-    file, _, packages = named.partition("#")
+    # Treat configured requirements and files like command-line options, so that main() can use them
+    # too.
+    requirements = program.requirements or configuration.pop("python.requirements", "")
+    file, _, packages = requirements.partition("#")
     files = _split([*program.python_files, configuration.pop("python.files", "")])
     _refuse_missing("-pyfs", files)
     unpacked = _split([*program.archives, configuration.pop("python.archives", "")])
-    archives = [_with_directory(one) for one in unpacked]
+    archives = [_with_directory(archive) for archive in unpacked]
     _refuse_missing("-pyarch", [path for path, _ in archives])
     client = program.client_executable or configuration.get("python.client.executable")
     if client:
@@ -89,21 +90,23 @@ def launch(
         installed = [str(install_requirements(file, packages or None, interpreter=client))]
     context_json = _context(
         configuration,
-        where.name,
+        target.name,
         parallelism=program.parallelism,
         attached=attached,
-        python_files=[*files, *found.ship],
+        python_files=[*files, *resolved_program.ship],
         archives=archives,
         # An embedded job uses the requirements that are installed for the program itself.
-        requirements=(file, packages or None) if file and where.name != LOCAL else None,
+        requirements=(file, packages or None) if file and target.name != LOCAL else None,
         executable=program.executable,
     )
     imports = [*files, *installed]
     if application:
-        return _run_application(where.name, found, arguments, context_json, imports, configuration)
+        return _run_application(
+            target.name, resolved_program, arguments, context_json, imports, configuration
+        )
     is_read_only = allowed is not None or plan_only is not None
     return run_program(
-        found,
+        resolved_program,
         arguments,
         context_json=context_json,
         interpreter=client,
@@ -125,18 +128,18 @@ def _show_resources(cluster: ClusterOptions, yarn: YarnOptions) -> int:
 
 
 def _find_program(said: ProgramOptions, application: bool) -> tuple[Program, Sequence[str]]:
-    """The program that options name, and its arguments."""
-    named, arguments = _program_and_arguments(said)
-    if application and named and named.startswith(IN_IMAGE) and not said.entry:
-        found = Program(kind="file", target=named)
+    """Return the program that the options specify, and its arguments."""
+    program_name, arguments = _program_and_arguments(said)
+    if application and program_name and program_name.startswith(IN_IMAGE) and not said.entry:
+        program = Program(kind="file", target=program_name)
     else:
-        found = find_program(named, entry=said.entry, module=said.module)
-    if application and str(Path(found.target).parent) in ("/dev", "/dev/fd"):
+        program = find_program(program_name, entry=said.entry, module=said.module)
+    if application and str(Path(program.target).parent) in ("/dev", "/dev/fd"):
         raise UsageError(
             "a program that runs on the cluster must be a file",
-            detail=f"it travels there with its neighbours, and {found.target} has none",
+            detail=f"it travels there with its neighbours, and {program.target} has none",
         )
-    return found, (*said.first_arguments, *arguments)
+    return program, (*said.first_arguments, *arguments)
 
 
 def _run_application(
@@ -147,7 +150,7 @@ def _run_application(
     imports: Sequence[str],
     configuration: Mapping[str, str],
 ) -> int:
-    """Have main() run on the cluster, and say where."""
+    """Run main() on the cluster and print the application ID and the web UI address."""
     import json
 
     if target == KUBERNETES_APPLICATION:
@@ -162,7 +165,7 @@ def _run_application(
 
 
 def _check(where: Target, yarn: YarnOptions, application: bool) -> None:
-    """Refuse what makes no sense at that target."""
+    """Reject options that do not apply to the target."""
     if application and where.name not in APPLICATIONS:
         raise UsageError(
             f"main() cannot run on the cluster at the target {where.name}",
@@ -184,7 +187,7 @@ def _embedded_and_detached() -> UsageError:
 
 
 def _program_and_arguments(said: ProgramOptions) -> tuple[str | None, Sequence[str]]:
-    """With -py or -pym the program is named already: what looks like one is its first argument."""
+    """Return the program and its arguments. With -py or -pym, PROGRAM is the first argument."""
     if said.python is not None and said.module is not None:
         raise UsageError("-py and -pym name two programs", hint="give one of them")
     if said.python is None and said.module is None:
@@ -206,7 +209,8 @@ def _context(
 ) -> str:
     import json
 
-    # The fields of flowyarn.datastream.context.ContextEnvironment, whose import would take long.
+    # These are the fields of flowyarn.datastream.context.ContextEnvironment, which is slow to
+    # import.
     return json.dumps(
         {
             "target": target,
@@ -223,7 +227,7 @@ def _context(
 
 
 def _refuse_missing(option: str, paths: Sequence[str]) -> None:
-    """Say that a file is missing before the program fails for want of it."""
+    """Report a missing local file early, before the program fails because of it."""
     for path in paths:
         local = path.removeprefix("file://")
         if "://" not in local and not Path(local).expanduser().exists():
@@ -255,14 +259,14 @@ def build_submission(
     path: Path,
     allowed: Sequence[str] | None = None,
 ) -> Submission:
-    """Run a program for its job alone.
+    """Run a program to build its job without submitting it.
 
     Args:
-        path: a file that is written on the way.
+        path: The intermediate file that the job is written to.
         allowed: The targets that are exempt from read-only mode. None turns the mode off.
 
     Raises:
-        ProgramError: the program has given none.
+        ProgramError: If the program fails or does not produce a job.
     """
     from flowyarn_engine.graph.job_file import read_job
 

@@ -10,21 +10,21 @@ if TYPE_CHECKING:
     pass
 
 
-#: The configuration that `-d` stands for.
+#: The configuration equivalent of `-d`.
 DETACHED: Final = {"execution.attached": "false"}
 
 
 @dataclass(frozen=True, kw_only=True)
 class ClusterOptions:
-    """What a command line says about the cluster, and sets for it.
+    """The command-line options that select and configure the cluster.
 
     Attributes:
-        jobmanager: of -m.
-        target: of -t.
-        executor: of -e, the old name of -t.
-        properties: of -D.
-        config_dir: of --configDir.
-        verbose: -v was given.
+        jobmanager: The value of -m.
+        target: The value of -t.
+        executor: The value of -e, the old name of -t.
+        properties: The values of -D.
+        config_dir: The value of --configDir.
+        verbose: Whether -v was passed.
     """
 
     jobmanager: str | None = None
@@ -37,21 +37,22 @@ class ClusterOptions:
 
 @dataclass(frozen=True, kw_only=True)
 class ProgramOptions:
-    """What a command line says about the program.
+    """The command-line options that describe the program.
 
     Attributes:
-        program: what PROGRAM names.
-        arguments: what follows it.
-        first_arguments: of -a.
-        entry: of -c.
-        python: of -py, a program.
-        module: of -pym, a program.
-        python_files, archives: of -pyfs and -pyarch, each with commas in it.
-        requirements: of -pyreq.
-        executable: of -pyexec.
-        client_executable: of -pyclientexec.
-        python_path: of -pypath.
-        parallelism: of -p.
+        program: The PROGRAM argument.
+        arguments: The arguments after PROGRAM.
+        first_arguments: The values of -a.
+        entry: The value of -c.
+        python: The program file from -py.
+        module: The program module from -pym.
+        python_files: The values of -pyfs, each a comma-separated list.
+        archives: The values of -pyarch, each a comma-separated list.
+        requirements: The value of -pyreq.
+        executable: The value of -pyexec.
+        client_executable: The value of -pyclientexec.
+        python_path: The value of -pypath.
+        parallelism: The value of -p.
     """
 
     program: str | None
@@ -71,14 +72,14 @@ class ProgramOptions:
 
 @dataclass(frozen=True, kw_only=True)
 class YarnOptions:
-    """What a command line says about YARN.
+    """The command-line options for YARN.
 
     Attributes:
-        properties: configuration keys that its options stand for.
-        containers: of -n.
-        application_id: of -id or -yid.
-        query: of -q or -yq.
-        given: the options about a new cluster that were given, for messages.
+        properties: The configuration derived from the options.
+        containers: The value of -n.
+        application_id: The value of -id or -yid.
+        query: Whether -q or -yq was passed.
+        given: The names of the passed options that describe a new cluster, for error messages.
     """
 
     properties: Mapping[str, str] = field(default_factory=dict)
@@ -88,7 +89,7 @@ class YarnOptions:
     given: tuple[str, ...] = ()
 
     def minimum_slots(self, configuration: Mapping[str, str]) -> dict[str, str]:
-        """What -n stands for, once it is known how many slots a TaskManager has."""
+        """Return the minimum-slots setting that -n implies for the configured TaskManager size."""
         if self.containers is None:
             return {}
         from flowyarn.common.configuration import Configuration

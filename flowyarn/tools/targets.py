@@ -1,9 +1,8 @@
-"""Which cluster a command line means.
+"""Resolution of the cluster that a command targets.
 
--m, -t and -yid first, then the configuration (`execution.target`, `rest.address`), then the session
-on YARN that this user started last, then the JobManager that ZooKeeper has chosen, where it does,
-then the standalone cluster of this user's on this machine; with none of them, `flow run` runs the
-job embedded.
+The order of precedence is: -m, -t and -yid; the configuration (`execution.target`, `rest.address`);
+the user's most recent YARN session; the leading JobManager in ZooKeeper, if configured; the user's
+standalone cluster on this machine. If none applies, `flow run` runs the job embedded.
 """
 
 from __future__ import annotations
@@ -29,24 +28,25 @@ if TYPE_CHECKING:
 LOCAL, REMOTE = "local", "remote"
 YARN_SESSION, YARN_PER_JOB, YARN_APPLICATION = "yarn-session", "yarn-per-job", "yarn-application"
 KUBERNETES_SESSION, KUBERNETES_APPLICATION = "kubernetes-session", "kubernetes-application"
-#: The targets whose clusters also run main().
+#: The application-mode targets, where main() runs on the cluster.
 APPLICATIONS = (YARN_APPLICATION, KUBERNETES_APPLICATION)
 _TARGETS = (
     *(LOCAL, REMOTE, YARN_SESSION, YARN_PER_JOB, YARN_APPLICATION),
     *(KUBERNETES_SESSION, KUBERNETES_APPLICATION),
 )
 
-#: The value of `-m` that means YARN.
+#: The value of `-m` that selects YARN.
 YARN_CLUSTER = "yarn-cluster"
 
 
 @dataclass(frozen=True)
 class Target:
-    """Where a command goes.
+    """The resolved target of a command.
 
     Attributes:
-        name: the `execution.target`.
-        configuration: file and command line, with the cluster's address in it.
+        name: The value of `execution.target`.
+        configuration: The merged file and command-line configuration, including the cluster's
+            address.
     """
 
     name: str
@@ -58,40 +58,41 @@ def find_target(
     yarn: YarnOptions | None = None,
     extra: Mapping[str, str] | None = None,
 ) -> Target:
-    """The target of a command line.
+    """Resolve the target from the command-line options and the configuration.
 
     Args:
-        cluster: what it says about the cluster.
-        yarn: the options about YARN.
-        extra: what other options of the command stand for; above -D.
+        cluster: The cluster options.
+        yarn: The YARN options.
+        extra: Configuration derived from the command's other options. It overrides -D.
 
     Raises:
-        UsageError, ConfigurationError: it cannot be understood, or comes later.
+        UsageError, ConfigurationError: If the options or the configuration are invalid or
+            unsupported.
     """
     from flowyarn.config.file import load_configuration
 
     yarn = yarn or YarnOptions()
-    jobmanager, named = cluster.jobmanager, cluster.target or cluster.executor
-    if named not in (None, YARN_CLUSTER, *_TARGETS):
+    jobmanager, target_name = cluster.jobmanager, cluster.target or cluster.executor
+    if target_name not in (None, YARN_CLUSTER, *_TARGETS):
         raise UsageError(
-            f"there is no target {named!r}",
+            f"there is no target {target_name!r}",
             hint=f"targets are {', '.join(_TARGETS)}; -m host:port names a cluster",
         )
-    if jobmanager and named == LOCAL:
+    if jobmanager and target_name == LOCAL:
         raise UsageError("-m names a cluster and -t local says that there is none")
-    said = {**cluster.properties, **yarn.properties, **(extra or {})}
+    overrides = {**cluster.properties, **yarn.properties, **(extra or {})}
     if yarn.application_id:
-        said[_APPLICATION_ID] = yarn.application_id
-    values = load_configuration(cluster.config_dir, said).to_dict()
+        overrides[_APPLICATION_ID] = yarn.application_id
+    values = load_configuration(cluster.config_dir, overrides).to_dict()
     values |= yarn.minimum_slots(values)
-    if YARN_CLUSTER in (jobmanager, named):
-        jobmanager, named = None, YARN_SESSION if yarn.application_id else YARN_PER_JOB
+    if YARN_CLUSTER in (jobmanager, target_name):
+        jobmanager, target_name = None, YARN_SESSION if yarn.application_id else YARN_PER_JOB
     if jobmanager:
         return _remote(values, jobmanager)
-    chosen = named or values.get("execution.target")
+    chosen = target_name or values.get("execution.target")
     if yarn.application_id:
         chosen = YARN_SESSION
-    return _of_configuration(values, chosen, said)
+    return _of_configuration(values, chosen, overrides)
 
 
 _APPLICATION_ID = "yarn.application.id"
@@ -100,12 +101,12 @@ _APPLICATION_ID = "yarn.application.id"
 def _of_configuration(
     values: dict[str, str], chosen: str | None, said: Mapping[str, str]
 ) -> Target:
-    """The target where no address was given on the command line.
+    """Resolve the target when the command line specifies no address.
 
     Args:
-        values: the whole configuration.
-        chosen: its `execution.target`.
-        said: what the command line has added to it.
+        values: The complete configuration.
+        chosen: The requested `execution.target`, if any.
+        said: The part of the configuration that was set on the command line.
     """
     if chosen in (LOCAL, YARN_PER_JOB, YARN_APPLICATION):
         return Target(chosen, values)
@@ -117,7 +118,7 @@ def _of_configuration(
         return Target(REMOTE, values)
     if chosen is None and (target := _last_session(values, said)):
         return target
-    # ZooKeeper always knows where the leading JobManager is.
+    # The address of the leading JobManager is looked up in ZooKeeper.
     if values.get("high-availability.type") == "zookeeper":
         return Target(REMOTE, values)
     from flowyarn.client.discovery import Stale, find_standalone
@@ -131,7 +132,7 @@ def _of_configuration(
 
 
 def _session(values: dict[str, str], said: Mapping[str, str]) -> Target:
-    """A running application on YARN: the one that is named, else the one started last."""
+    """Return the specified YARN application, or else the most recently started session."""
     if values.get(_APPLICATION_ID):
         return Target(YARN_SESSION, values)
     if target := _last_session(values, said):
@@ -143,12 +144,12 @@ def _session(values: dict[str, str], said: Mapping[str, str]) -> Target:
 
 
 def _last_session(values: dict[str, str], said: Mapping[str, str]) -> Target | None:
-    """The session that was started last; None where there is none.
+    """Return the most recently started YARN session, or None.
 
-    What it was started with goes before the configuration file, and behind the command line.
+    The session's properties override the configuration file, and the command line overrides both.
 
     Raises:
-        ClusterError: it has ended, or the file is not to be believed.
+        ClusterError: If the session has ended or its properties file cannot be trusted.
     """
     from flowyarn.config.check import check
     from flowyarn.deployment.yarn.properties_file import properties_file, read_properties
@@ -172,7 +173,7 @@ def _last_session(values: dict[str, str], said: Mapping[str, str]) -> Target | N
             "go with -m or -t",
         ) from error
     except FlowyarnError as error:
-        # The session may still exist, so the error says how to go elsewhere.
+        # The session may still exist, so only suggest how to select another cluster.
         error.detail = "\n".join(filter(None, [error.detail, f"{path} leads to that cluster"]))
         error.hint = f"{error.hint or 'try again'}; or say where else to go with -m or -t"
         raise
@@ -180,7 +181,7 @@ def _last_session(values: dict[str, str], said: Mapping[str, str]) -> Target | N
 
 
 def _remote(values: dict[str, str], address: str) -> Target:
-    """A cluster by its address; the configuration carries it to where it is needed."""
+    """Return a remote target, storing its address in `values`."""
     from urllib.parse import urlsplit
 
     from flowyarn.client.rest_client import parse_address
@@ -193,15 +194,15 @@ def _remote(values: dict[str, str], address: str) -> Target:
 
 
 def whole_id(client: RestClient, job_id: str) -> str:
-    """The id of a job of which only the beginning is given, as logs and pages show it.
+    """Expand a job ID prefix, as shown in logs and the web UI, to the full ID.
 
     Raises:
-        UsageError: the cluster has no such job, or several.
+        UsageError: If no job or more than one job matches.
     """
     if is_id(job_id):
         return job_id
     ids = [str(job["jid"]) for job in client.get("/jobs/overview")["jobs"]]
-    matching = [one for one in ids if one.startswith(job_id)]
+    matching = [candidate for candidate in ids if candidate.startswith(job_id)]
     if len(matching) == 1:
         return matching[0]
     raise UsageError(
@@ -212,10 +213,10 @@ def whole_id(client: RestClient, job_id: str) -> str:
 
 
 def cluster_client(cluster: ClusterOptions, yarn: YarnOptions | None = None) -> RestClient:
-    """The cluster that `flow list` or `flow cancel` is about.
+    """Return a REST client for the cluster of a command such as `flow list` or `flow cancel`.
 
     Raises:
-        ClusterError: none is named, and none runs on this machine.
+        ClusterError: If no cluster is specified and none is running on this machine.
     """
     target = find_target(cluster, yarn)
     if target.name in (YARN_SESSION, YARN_PER_JOB, YARN_APPLICATION):

@@ -1,13 +1,13 @@
-"""Java's names for what flowyarn has, for programs that reach behind PyFlink's API.
+"""Java-style method names for programs that use PyFlink's internal JVM objects.
 
-PyFlink lacks some things that Flink has, and programs fetch them from the JVM:
+PyFlink lacks some Flink features, so programs access them through the JVM:
 
     DataStream(env._j_stream_execution_environment.socketTextStream("localhost", 9999))
     config = Configuration(j_configuration=get_j_env_configuration(
         env._j_stream_execution_environment))
 
-Such lines run here too, on the object that has the method under its Python name. What has none is
-refused by name: there is no JVM.
+Such calls also work in flowyarn, which forwards them to the equivalent Python method. There is no
+JVM, so a method without an equivalent raises an error that names the method.
 """
 
 from __future__ import annotations
@@ -17,16 +17,16 @@ from typing import Any
 
 from flowyarn.errors import ProgramError
 
-#: Java's names of methods whose Python name is not the same in snake case.
+#: Java methods whose Python name is not simply the snake case form.
 _OTHER_NAMES = {"toMap": "to_dict"}
 
 
 class NoJvmError(ProgramError, AttributeError):
-    """A program asks for something of Java's."""
+    """Raised when a program uses a feature that requires a JVM."""
 
 
 class JavaNames:
-    """An object whose methods are called as in Java: `setString` is its `set_string`."""
+    """A proxy that maps Java method names to Python names, such as `setString` to `set_string`."""
 
     def __init__(self, target: Any) -> None:
         self._target = target
@@ -44,7 +44,7 @@ class JavaNames:
 
 
 def no_jvm(what: str) -> NoJvmError:
-    """The error for something that only a JVM has."""
+    """Return the error for a feature that requires a JVM."""
     return NoJvmError(
         f"{what} is not possible: there is no JVM",
         hint="docs/concepts/differences.md says what there is in place of Java's",

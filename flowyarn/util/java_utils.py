@@ -1,4 +1,4 @@
-"""`pyflink.util.java_utils`, as far as it has a meaning without a JVM."""
+"""The subset of `pyflink.util.java_utils` that works without a JVM."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ from flowyarn.util.java_names import JavaNames, no_jvm
 
 
 def get_j_env_configuration(j_env: JavaNames) -> Any:
-    """The configuration of an `env._j_stream_execution_environment`, by Java's names."""
+    """Return the configuration of `env._j_stream_execution_environment`, with Java method names."""
     return j_env.getConfiguration()
 
 

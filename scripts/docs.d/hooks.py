@@ -1,7 +1,7 @@
-"""What the site has beside docs/: README as its first page, the API, and all that pages link to.
+"""MkDocs hooks that add the README as home page, the API reference and linked files.
 
-Pages are written for people who read the repository. A link that leaves docs/ leads to a page here,
-too: of a text, of a program with its code, or of a directory with what it holds.
+The pages are written to be read in the repository. For each link that points outside docs/, the
+site gets a generated page with the Markdown file, the source file or the directory's source files.
 """
 
 from __future__ import annotations
@@ -19,7 +19,7 @@ DOCS: Final = HOME / "docs"
 _LINK: Final = re.compile(r"\]\((?!\w+:|#)([^)#\s]+)")
 _API: Final = "reference/api/"
 
-#: Page -> the file or directory that it shows.
+#: Page URI -> the file or directory that the page displays.
 _shown: dict[str, Path] = {}
 
 
@@ -28,13 +28,13 @@ def on_files(files: Files, config: Any) -> Files:
     _shown.clear()
     _shown.update({file.src_uri: DOCS / file.src_uri for file in files.documentation_pages()})
     _shown["index.md"] = HOME / "README.md"
-    left = list(_shown.values())
-    while left:
-        for target in _targets(left.pop()):
+    pending = list(_shown.values())
+    while pending:
+        for target in _targets(pending.pop()):
             page = _page_of(target)
             if page not in _shown:
                 _shown[page] = target
-                left.append(target)
+                pending.append(target)
     for page, path in _shown.items():
         if not path.is_relative_to(DOCS):
             files.append(File.generated(config, page, content=_text(path)))
@@ -47,7 +47,7 @@ def on_files(files: Files, config: Any) -> Files:
 
 
 def on_page_markdown(markdown: str, page: Any, config: Any, files: Files) -> str:
-    """Have links lead to the pages of the site."""
+    """Rewrite repository links to point to the pages of the site."""
     path = _shown.get(page.file.src_uri)
     if path is None:
         return markdown
@@ -68,7 +68,7 @@ def _pages_of_nav(nav: Any) -> list[str]:
 
 
 def _resolved(path: Path, link: str) -> Path | None:
-    """What a link of a file leads to, if that is in the repository."""
+    """Resolve a link relative to `path`; return None if it is not in the repository."""
     directory = path if path.is_dir() else path.parent
     target = (directory / link).resolve()
     return target if target.is_relative_to(HOME) and target.exists() else None
@@ -77,8 +77,8 @@ def _resolved(path: Path, link: str) -> Path | None:
 def _targets(path: Path) -> list[Path]:
     if path.is_dir() or path.suffix != ".md":
         return []
-    found = [_resolved(path, link) for link in _LINK.findall(path.read_text())]
-    return [one for one in found if one is not None]
+    targets = [_resolved(path, link) for link in _LINK.findall(path.read_text())]
+    return [target for target in targets if target is not None]
 
 
 def _page_of(path: Path) -> str:
@@ -95,11 +95,13 @@ def _page_of(path: Path) -> str:
 def _text(path: Path) -> str:
     name = path.relative_to(HOME)
     if path.is_dir():
-        kept = sorted(
-            one for one in path.rglob("*") if one.is_file() and "__pycache__" not in str(one)
+        files = sorted(
+            file for file in path.rglob("*") if file.is_file() and "__pycache__" not in str(file)
         )
-        programs = [_code(one, one.relative_to(path)) for one in kept if one.suffix in _LANGUAGES]
-        return "\n".join([f"# {name}", *programs])
+        code_blocks = [
+            _code(file, file.relative_to(path)) for file in files if file.suffix in _LANGUAGES
+        ]
+        return "\n".join([f"# {name}", *code_blocks])
     return path.read_text() if path.suffix == ".md" else f"# {name}\n{_code(path, name)}"
 
 
@@ -112,14 +114,18 @@ def _code(path: Path, name: Path) -> str:
 
 
 def _api(module: str, documented: set[str]) -> str:
-    """What a program may import from a module; what has its place already is linked."""
+    """Return a module's API page, with links for the names that are already documented."""
     loaded = importlib.import_module(module)
     parts = [f"# {module}", (loaded.__doc__ or "").partition("\n\n")[0]]
     for name in loaded.__all__:
-        found = getattr(loaded, name)
-        if isinstance(getattr(found, "__module__", None), str) and hasattr(found, "__qualname__"):
-            place = f"{found.__module__}.{found.__qualname__}"
-            is_new = place not in documented
-            parts.append(f"::: {place}" if is_new else f"## {name}\n\nSee [{name}][{place}].")
-            documented.add(place)
+        member = getattr(loaded, name)
+        if isinstance(getattr(member, "__module__", None), str) and hasattr(member, "__qualname__"):
+            qualified_name = f"{member.__module__}.{member.__qualname__}"
+            is_new = qualified_name not in documented
+            parts.append(
+                f"::: {qualified_name}"
+                if is_new
+                else f"## {name}\n\nSee [{name}][{qualified_name}]."
+            )
+            documented.add(qualified_name)
     return "\n\n".join(parts)

@@ -1,7 +1,9 @@
-"""A real Hadoop on loopback addresses: NameNode, DataNode, ResourceManager, NodeManagers.
+"""A Hadoop cluster on loopback addresses: NameNode, DataNode, ResourceManager, NodeManagers.
 
-`__main__` parses, `cluster` starts and stops, `configuration` writes what Hadoop reads,
-`distribution` finds Java and the jars and writes the commands, `daemon` owns the processes,
-`isolation` gives a NodeManager a machine of its own. Standard library only: it runs before flowyarn
-is installed.
+`__main__` parses the command line, `cluster` starts and stops the cluster, and `configuration`
+writes Hadoop's configuration files. `distribution` locates Java and the jars and writes the command
+scripts. `daemon` manages the processes, and `isolation` makes each NodeManager look like a separate
+machine.
+
+The package uses only the standard library because it runs before flowyarn is installed.
 """

@@ -1,4 +1,4 @@
-"""scripts/hadoop: parse, call one method of the cluster, print."""
+"""The command-line interface of scripts/hadoop."""
 
 from __future__ import annotations
 
@@ -15,12 +15,12 @@ from hadoop_cluster.errors import HadoopError
 from hadoop_cluster.home import USUAL_PORTS, Home
 from hadoop_cluster.secured import RPC, WEB
 
-# As an init script says that its service does not run.
+# The exit code that init scripts use for a service that is not running.
 _NOT_RUNNING = 3
 
 
 def main(arguments: list[str]) -> int:
-    """Run the command. Returns: the exit code."""
+    """Run the command and return the exit code."""
     options = _parser().parse_args(arguments)
     try:
         return _run(options)
@@ -72,8 +72,8 @@ def _status(cluster: Cluster, as_json: bool) -> int:
     else:
         print(f"{status['home']}: {'running' if status['running'] else 'not running'}")
         for name, daemon in status["daemons"].items():
-            what = f"pid {daemon['pid']}, {daemon['resident-mib']} MiB" if daemon["pid"] else "-"
-            print(f"  {name:<16} {what}")
+            details = f"pid {daemon['pid']}, {daemon['resident-mib']} MiB" if daemon["pid"] else "-"
+            print(f"  {name:<16} {details}")
     return 0 if status["running"] else _NOT_RUNNING
 
 

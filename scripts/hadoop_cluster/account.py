@@ -1,8 +1,9 @@
-"""Who runs the daemons of a cluster that root starts.
+"""The unprivileged account that runs the daemons when root starts the cluster.
 
-Containers run as their NodeManager does, and without Kerberos every user of this machine may have
-one. So root's daemons are an ordinary user, to whom nothing belongs but their own data. In
-directories where root reads or writes by name they have no part: they could put links there.
+Containers run as the same user as their NodeManager, and without Kerberos any local user can launch
+a container. The daemons therefore run as an ordinary user that owns only their data. That user must
+not have write access to directories where root reads or writes by path, because it could plant
+symlinks there.
 """
 
 from __future__ import annotations
@@ -11,18 +12,18 @@ import ctypes
 import os
 from pathlib import Path
 
-#: The last of the ids that Linux gives to people's accounts: none comes so far.
+#: The highest ID in Linux's range for regular accounts, so it is unlikely to be in use.
 ID = 59_999
 _PR_SET_NO_NEW_PRIVS = 38
 
 
 def is_needed() -> bool:
-    """Whether the daemons are somebody else than who starts them."""
+    """Return whether the daemons need a separate account, which is the case for root."""
     return os.getuid() == 0
 
 
 def become() -> None:
-    """Be that user, in this process and its children, for good."""
+    """Switch this process and its children permanently to the daemon account."""
     os.setgroups([])
     os.setresgid(ID, ID, ID)
     os.setresuid(ID, ID, ID)
@@ -30,7 +31,7 @@ def become() -> None:
 
 
 def give(directory: Path) -> None:
-    """Make a directory of the daemons', if it is not there; an older one becomes theirs."""
+    """Create a directory if it is missing, and make the daemon account own its contents."""
     directory.mkdir(parents=True, exist_ok=True)
     if is_needed() and directory.lstat().st_uid != ID:
         for path, _, files in os.walk(directory):
@@ -39,7 +40,7 @@ def give(directory: Path) -> None:
 
 
 def show(secret: Path) -> None:
-    """Let the daemons read a file, and nobody else, in a directory that is closed to others."""
+    """Make a file readable only by the daemons, in a directory that others cannot list."""
     secret.chmod(0o600)
     if is_needed():
         secret.parent.chmod(0o711)
@@ -47,7 +48,7 @@ def show(secret: Path) -> None:
 
 
 def named(name: str) -> dict[Path, str]:
-    """Files of the system as daemons see them, where their user and group have this name, too."""
+    """Return passwd and group file contents that add `name` for the daemons' user and group."""
     user, group = (ID, ID) if is_needed() else (os.getuid(), os.getgid())
     lines = {
         Path("/etc/passwd"): f"{name}:x:{user}:{group}::/nonexistent:/bin/sh",

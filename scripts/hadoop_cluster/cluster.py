@@ -1,4 +1,4 @@
-"""Starts, stops and describes the cluster of a home."""
+"""Starting, stopping and inspecting the cluster in a home directory."""
 
 from __future__ import annotations
 
@@ -21,40 +21,45 @@ from hadoop_cluster.launcher import Launcher, wanted
 from hadoop_cluster.probe import Probe
 from hadoop_cluster.web import TRUSTED_VARIABLE, Authority
 
-# Seconds; five Java processes on two busy cores need one minute.
+# In seconds. Five Java processes need about a minute to start on two busy cores.
 START_TIMEOUT = 300.0
-# The NameNode refuses to write below 100 MiB, a NodeManager above 99 % (see configuration).
+# The NameNode rejects writes with less than 100 MiB free, and a NodeManager rejects them above 99%
+# disk usage (see `configuration`).
 _DISK_FREE_MIN, _DISK_FREE_SHARE_MIN = 300 * 1024**2, 0.011
 
 
 class Cluster:
-    """The cluster of one home."""
+    """The Hadoop cluster in one home directory."""
 
     def __init__(self, home: Home) -> None:
         self._home = home
         self._daemons = Daemons(home.path)
 
     def start(self, **desired_state: Any) -> str:
-        """Start what does not run yet, and wait until all of it serves.
+        """Start the daemons that are not running, and wait until the cluster is ready.
 
         Args:
-            desired_state: fields of Settings, and `first_port`; those that are None are as at the
+            desired_state: Fields of `Settings`, and `first_port`. `None` keeps the value from the
                 last start.
 
         Returns:
-            What runs, in one line.
+            A one-line summary of the running cluster.
 
         Raises:
-            HadoopError: it does not come up.
+            HadoopError: If the cluster fails to start.
         """
-        began = time.monotonic()
+        start_time = time.monotonic()
         distribution.java_home()
         self._home.make()
         with self._locked():
             running = self._daemons.running()
-            before = self._home.settings()
-            settings = settled(before, **desired_state)
-            if running and before is not None and settings != replace(before, nodes=settings.nodes):
+            previous = self._home.settings()
+            settings = settled(previous, **desired_state)
+            if (
+                running
+                and previous is not None
+                and settings != replace(previous, nodes=settings.nodes)
+            ):
                 raise HadoopError(
                     "the cluster runs with other ports, memory, hidden directories, or of another "
                     "kind",
@@ -80,15 +85,15 @@ class Cluster:
                     self._stop_processes(missing)
                     raise
                 probe.make_directories()
-            what = "running" if missing else "already running"
-            took = f" ({time.monotonic() - began:.0f} s)" if missing else ""
+            state = "running" if missing else "already running"
+            elapsed = f" ({time.monotonic() - start_time:.0f} s)" if missing else ""
             return (
-                f"{what}: {settings.nodes} NodeManagers, HDFS {settings.default_fs}, "
-                f"ResourceManager {settings.web('resourcemanager-web')}{took}"
+                f"{state}: {settings.nodes} NodeManagers, HDFS {settings.default_fs}, "
+                f"ResourceManager {settings.web('resourcemanager-web')}{elapsed}"
             )
 
     def stop(self) -> bool:
-        """Stop what runs of it, containers too. Returns: whether anything ran."""
+        """Stop all daemons and containers, and return whether any daemon was running."""
         if self._home.settings() is None:
             return False
         with self._locked():
@@ -97,7 +102,7 @@ class Cluster:
             return bool(running)
 
     def status(self) -> dict[str, Any]:
-        """What `status --json` prints."""
+        """Return the status that `status --json` prints."""
         settings = self._home.settings()
         running = {} if settings is None else self._daemons.running()
         status: dict[str, Any] = {"home": str(self._home.path), "running": False, "daemons": {}}
@@ -121,10 +126,10 @@ class Cluster:
         return status
 
     def environment(self) -> dict[str, str]:
-        """Variables of those who use it; PATH is what goes before theirs.
+        """Return the environment variables for clients; `PATH` is a prefix for their own.
 
         Raises:
-            HadoopError: it was never started.
+            HadoopError: If the cluster has never been started.
         """
         settings = self._home.settings()
         if settings is None:
@@ -132,17 +137,17 @@ class Cluster:
                 f"there is no cluster in {self._home.path}", "start it: scripts/hadoop start"
             )
         directory = str(self._home.configuration)
-        kinds = {}
+        security_variables = {}
         if settings.https:
-            kinds[TRUSTED_VARIABLE] = str(Authority(self._home).trusted)
+            security_variables[TRUSTED_VARIABLE] = str(Authority(self._home).trusted)
         if settings.kerberos:
             realm = Realm(self._home)
-            kinds |= {
+            security_variables |= {
                 "KRB5_CONFIG": str(realm.configuration),
                 "KRB5CCNAME": f"FILE:{self._home.path}/run/ticket-{USER}",
             }
         return {
-            **kinds,
+            **security_variables,
             "HADOOP_HOME": str(self._home.path),
             "HADOOP_CONF_DIR": directory,
             "YARN_CONF_DIR": directory,
@@ -180,8 +185,10 @@ class Cluster:
                 return ""
 
         nodes = [process for name, process in running.items() if name.startswith("nodemanager")]
-        own = namespace("self")
-        return bool(nodes) and all(namespace(str(node.pid)) not in ("", own) for node in nodes)
+        current_namespace = namespace("self")
+        return bool(nodes) and all(
+            namespace(str(node.pid)) not in ("", current_namespace) for node in nodes
+        )
 
     def _wait(self, settings: Settings, probe: Probe) -> None:
         deadline = time.monotonic() + START_TIMEOUT
@@ -203,7 +210,7 @@ class Cluster:
         self._daemons.stop([name for name in names if name not in nodes])
 
     def _end_leftovers(self) -> None:
-        """End containers whose NodeManager died without ending them."""
+        """Terminate the containers that a dead NodeManager left behind."""
         running = self._daemons.running()
         for directory in self._home.data.glob("node[0-9]*"):
             if f"nodemanager{directory.name.removeprefix('node')}" not in running:

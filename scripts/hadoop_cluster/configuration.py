@@ -1,7 +1,8 @@
-"""What Hadoop reads: one directory of XML for clients and masters, one for each NodeManager.
+"""Hadoop's XML configuration: one directory for clients and masters, and one per NodeManager.
 
-Tuned for tests: heartbeats are quick, logs are aggregated as soon as an application ends, and a
-container that takes more memory than it asked for is killed within two seconds.
+The settings are tuned for tests. Heartbeats are frequent, logs are aggregated as soon as an
+application finishes, and a container that exceeds its requested memory is killed within two
+seconds.
 """
 
 from __future__ import annotations
@@ -16,7 +17,7 @@ from hadoop_cluster.home import Home, Settings, node_host
 from hadoop_cluster.kerberos import Realm
 from hadoop_cluster.web import Authority
 
-# MiB and vcores that a node offers beyond what this machine has: containers of tests are idle.
+# Nodes offer more memory and vcores than this machine has, because test containers are idle.
 NODE_VCORES = 32
 _SMALL_QUEUE_PERCENT = 10
 _LOG4J = """log4j.rootLogger=${hadoop.root.logger}
@@ -33,7 +34,7 @@ def write(home: Home, settings: Settings, jars: Sequence[Path]) -> None:
     """Write all configuration directories.
 
     Args:
-        jars: the directories of Hadoop's.
+        jars: The directories that contain Hadoop's jars.
     """
     core, hdfs, queues = _core(home, settings), _hdfs(home, settings), _queues()
     yarn = _yarn(home, settings, jars)
@@ -62,12 +63,12 @@ def write(home: Home, settings: Settings, jars: Sequence[Path]) -> None:
 
 
 def node_configuration(home: Home, node: int) -> Path:
-    """The directory that a NodeManager reads."""
+    """Return the configuration directory of a NodeManager."""
     return home.path / f"conf-node{node}"
 
 
 def node_data(home: Home, node: int) -> Path:
-    """What a NodeManager has on its disk: local, logs, tmp."""
+    """Return the data directory of a NodeManager, which contains local, logs and tmp."""
     return home.data / f"node{node}"
 
 
@@ -75,7 +76,7 @@ def _core(home: Home, settings: Settings) -> dict[str, object]:
     return {
         "fs.defaultFS": settings.default_fs,
         "hadoop.tmp.dir": home.path / "tmp",
-        # Who looks at a web page without saying who he is.
+        # The user assumed for unauthenticated web requests.
         "hadoop.http.staticuser.user": getpass.getuser(),
     }
 
@@ -91,13 +92,13 @@ def _hdfs(home: Home, settings: Settings) -> dict[str, object]:
         "dfs.datanode.ipc.address": settings.address("datanode-ipc"),
         "dfs.datanode.hostname": node_host(0),
         "dfs.namenode.datanode.registration.ip-hostname-check": "false",
-        # There is one DataNode: nobody to replace it in a pipeline.
+        # There is only one DataNode, so none can replace it in a write pipeline.
         "dfs.client.block.write.replace-datanode-on-failure.policy": "NEVER",
         "dfs.namenode.safemode.extension": 0,
         "dfs.heartbeat.interval": 1,
         "dfs.namenode.handler.count": 8,
         "dfs.datanode.handler.count": 4,
-        # Written to the system, not to the disk: survives a process, not a power cut.
+        # Skip fsync of the edit log. Edits survive a process crash but not a power failure.
         "dfs.namenode.edits.noeditlogchannelflush": "true",
     }
 
@@ -110,7 +111,7 @@ def _queues() -> dict[str, object]:
         f"{prefix}root.default.maximum-capacity": 100 - _SMALL_QUEUE_PERCENT,
         f"{prefix}root.small.capacity": _SMALL_QUEUE_PERCENT,
         f"{prefix}root.small.maximum-capacity": _SMALL_QUEUE_PERCENT,
-        # Applications of tests are often nothing but their master.
+        # Test applications often consist of only an ApplicationMaster.
         f"{prefix}maximum-am-resource-percent": "0.8",
         f"{prefix}node-locality-delay": -1,
     }
@@ -152,9 +153,10 @@ def _node(home: Home, settings: Settings, node: int) -> dict[str, object]:
         f"{manager}.log-dirs": data / "logs",
         f"{manager}.resource.memory-mb": settings.node_memory_mib,
         f"{manager}.resource.cpu-vcores": NODE_VCORES,
-        # No HADOOP_CONF_DIR: some nodes have none to tell of.
+        # Omit HADOOP_CONF_DIR, because some real nodes do not provide it.
         f"{manager}.env-whitelist": "JAVA_HOME,PATH,LANG,TZ",
-        # Enforced means by cgroups, which are not used here: only then does it look by itself.
+        # Enforcement relies on cgroups, which are not used here. The NodeManager polls memory usage
+        # itself only if enforcement is off.
         f"{manager}.resource.memory.enforced": "false",
         f"{manager}.pmem-check-enabled": "true",
         f"{manager}.vmem-check-enabled": "false",
@@ -162,7 +164,7 @@ def _node(home: Home, settings: Settings, node: int) -> dict[str, object]:
         f"{manager}.delete.debug-delay-sec": 0,
         f"{manager}.disk-health-checker.interval-ms": 5000,
         f"{manager}.disk-health-checker.max-disk-utilization-per-disk-percentage": 99,
-        # A NodeManager that is stopped waits so long for its containers.
+        # The time that a stopping NodeManager waits for its containers.
         f"{manager}.process-kill-wait.ms": 2000,
     }
 

@@ -1,7 +1,8 @@
-"""Processes of a home: started detached, remembered, and stopped only if they are still ours.
+"""Starting, tracking and stopping the detached daemon processes of a cluster.
 
-A record (`run/<name>.json`) holds pid and start time of a process. A pid whose process started at
-another time, or whose command line is not of this home, belongs to somebody else.
+A record (`run/<name>.json`) stores each process's PID and start time. If the start time differs, or
+the command line does not contain the home directory, the PID belongs to an unrelated process, which
+is never stopped.
 """
 
 from __future__ import annotations
@@ -16,34 +17,34 @@ from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass
 from pathlib import Path
 
-# Seconds that processes get after SIGTERM. A NodeManager ends its containers meanwhile.
+# Grace period after SIGTERM, in seconds. A NodeManager uses it to stop its containers.
 STOP_TIMEOUT = 15.0
 _POLL = 0.05
 
 
 @dataclass(frozen=True)
 class Process:
-    """A running process, told from a later one of the same pid by its start time (in ticks)."""
+    """A process, identified by PID and start time (in clock ticks) to detect PID reuse."""
 
     pid: int
     started: int
 
     @property
     def resident_mib(self) -> int:
-        """Its memory, as the kernel counts it."""
+        """The resident set size in MiB, or 0 if it is unavailable."""
         try:
             status = Path(f"/proc/{self.pid}/status").read_text()
         except OSError:
             return 0
-        found = re.search(r"^VmRSS:\s+(\d+) kB", status, re.MULTILINE)
-        return int(found[1]) // 1024 if found else 0
+        match = re.search(r"^VmRSS:\s+(\d+) kB", status, re.MULTILINE)
+        return int(match[1]) // 1024 if match else 0
 
     def alive(self) -> bool:
-        """Whether it still runs."""
+        """Return whether the process is still running."""
         return _started(self.pid) == self.started
 
     def send(self, number: int) -> None:
-        """Signal it, if it is still there."""
+        """Send a signal to the process if it is still running."""
         if self.alive():
             try:
                 os.kill(self.pid, number)
@@ -52,10 +53,10 @@ class Process:
 
 
 class Daemons:
-    """The processes of one home.
+    """The daemon processes of one cluster.
 
     Args:
-        home: stands in the command line of each of them.
+        home: The cluster directory, which appears in the command line of every daemon.
     """
 
     def __init__(self, home: Path) -> None:
@@ -64,8 +65,8 @@ class Daemons:
         self._logs = home / "logs"
 
     def running(self) -> dict[str, Process]:
-        """Our processes that run, by name; records of dead ones are dropped."""
-        found = {}
+        """Return the running daemons by name, and delete stale records."""
+        processes = {}
         for record in sorted(self._run.glob("*.json")):
             try:
                 values = json.loads(record.read_text())
@@ -74,15 +75,15 @@ class Daemons:
                 record.unlink(missing_ok=True)
                 continue
             command = _command_line(process.pid)
-            # A process that is just being made has none yet.
+            # A process that is still starting has no command line yet.
             if process.alive() and (not command or os.fsencode(self._home) in command):
-                found[record.stem] = process
+                processes[record.stem] = process
             else:
                 record.unlink(missing_ok=True)
-        return found
+        return processes
 
     def log(self, name: str) -> Path:
-        """Where the process of that name writes."""
+        """Return the path of a daemon's log file."""
         return self._logs / f"{name}.log"
 
     def start(
@@ -92,7 +93,7 @@ class Daemons:
         environ: Mapping[str, str],
         before: Callable[[], None] | None = None,
     ) -> Process:
-        """Start one; `before` runs in its process, before the command."""
+        """Start a daemon; `before` runs in the child process before the command."""
         log = self.log(name)
         if log.exists():
             log.replace(log.with_suffix(".log.1"))
@@ -115,7 +116,7 @@ class Daemons:
         return process
 
     def stop(self, names: Iterable[str]) -> None:
-        """End these, if they run, and wait until they are gone."""
+        """Terminate the named daemons if they are running, and wait until they exit."""
         running = self.running()
         stopping = {name: running[name] for name in names if name in running}
         end(stopping.values())
@@ -123,45 +124,48 @@ class Daemons:
             (self._run / f"{name}.json").unlink(missing_ok=True)
 
     def complaint(self, name: str) -> str:
-        """The line of its log that most likely says why it failed; empty if none does."""
+        """Return the log line that most likely explains a failure, or "" if there is no log."""
         try:
             lines = self.log(name).read_text(errors="replace").splitlines()
         except OSError:
             return ""
         for pattern in (r"Caused by: .*Bind", r"^Caused by: ", r" (ERROR|FATAL) ", r"Exception"):
-            found = [line.strip() for line in lines if re.search(pattern, line)]
-            if found:
-                return found[-1][:300]
+            matches = [line.strip() for line in lines if re.search(pattern, line)]
+            if matches:
+                return matches[-1][:300]
         return lines[-1][:300] if lines else ""
 
     def leftover_containers(self, directory: Path) -> list[Process]:
-        """Processes of containers whose local directory is below that one: a dead NodeManager's."""
+        """Return the container processes whose local directories are under `directory`.
+
+        This finds the containers that a dead NodeManager left behind.
+        """
         marker = b"LOCAL_DIRS=" + os.fsencode(directory) + b"/"
-        found = []
+        processes = []
         for entry in Path("/proc").iterdir():
             if entry.name.isdigit() and marker in _read(entry / "environ"):
                 started = _started(int(entry.name))
                 if started is not None:
-                    found.append(Process(int(entry.name), started))
-        return found
+                    processes.append(Process(int(entry.name), started))
+        return processes
 
 
 def end(processes: Iterable[Process], timeout: float = STOP_TIMEOUT) -> None:
-    """SIGTERM, and SIGKILL for those still there after `timeout` seconds; waits until all ended."""
-    left = list(processes)
-    for process in left:
+    """Send SIGTERM, then SIGKILL after `timeout` seconds, and wait for all processes to exit."""
+    remaining = list(processes)
+    for process in remaining:
         process.send(signal.SIGTERM)
     deadline = time.monotonic() + timeout
-    while left := [process for process in left if process.alive()]:
+    while remaining := [process for process in remaining if process.alive()]:
         if time.monotonic() > deadline:
-            for process in left:
+            for process in remaining:
                 process.send(signal.SIGKILL)
             deadline = float("inf")
         time.sleep(_POLL)
 
 
 def _started(pid: int) -> int | None:
-    """When the process started, in ticks since boot; None if there is none, or a zombie only."""
+    """Return the start time in ticks since boot, or None for a missing or zombie process."""
     stat = _read(Path(f"/proc/{pid}/stat")).rpartition(b")")[2].split()
     return int(stat[19]) if len(stat) > 19 and stat[0] not in (b"Z", b"X") else None
 

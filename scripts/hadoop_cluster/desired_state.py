@@ -1,4 +1,4 @@
-"""What a cluster shall be, of what it was at its last start and what is asked for now."""
+"""Merging of the settings from the last start with the requested options."""
 
 from __future__ import annotations
 
@@ -32,10 +32,10 @@ def settled(
     https: bool | None = None,
     release: str | None = None,
 ) -> Settings:
-    """The settings; what is None is as before.
+    """Return the merged settings; an option that is None keeps its previous value.
 
     Raises:
-        HadoopError: that makes no cluster.
+        HadoopError: If an option is out of range, or no free ports are found.
     """
     settings = before or Settings(nodes=2, ports={}, node_memory_mib=6144)
     if nodes is not None:

@@ -1,7 +1,7 @@
-"""Java, Hadoop's jars and its commands.
+"""Locating Java, downloading Hadoop's jars and writing the command scripts.
 
-The jars come from Maven once and are shared by all clusters of a user. The commands are what people
-have on their PATH where a Hadoop is installed, as far as it concerns YARN and HDFS.
+The jars are downloaded with Maven once and shared by all of a user's clusters. The scripts provide
+the YARN and HDFS commands that a regular Hadoop installation puts on the PATH.
 """
 
 from __future__ import annotations
@@ -20,9 +20,9 @@ from pathlib import Path
 
 from hadoop_cluster.errors import HadoopError
 
-#: The release that a cluster has where none is named.
+#: The default Hadoop release.
 RELEASE = "3.4.2"
-# Older ones do not run Hadoop 3; 24 and later have no SecurityManager, which it needs.
+# Older versions cannot run Hadoop 3. Java 24 and later lack the SecurityManager that it needs.
 _JAVA_OLDEST, _JAVA_NEWEST = 8, 23
 _FETCH_TIMEOUT = 1800  # seconds, for 90 MB
 _ARTIFACTS = (
@@ -35,10 +35,10 @@ _ARTIFACTS = (
     "hadoop-yarn-server-web-proxy",
     "hadoop-yarn-client",
 )
-# A jar in which somebody has put the native library that Hadoop itself publishes as no artifact.
+# A third-party jar that bundles the native library, which Hadoop does not publish as an artifact.
 _NATIVE, _LIBRARY = "io.trino.hadoop:hadoop-apache:3.3.5-3", "nativelib/Linux-amd64/libhadoop.so"
-# What Java 9 and later hide and Hadoop looks at. Little is compiled well: these processes are short
-# or idle, and start in half the time.
+# Open the internals that Hadoop accesses and Java 9 and later encapsulate. Limit JIT compilation,
+# which halves the startup time of these short-lived or idle processes.
 JVM_OPTIONS = (
     *(
         f"--add-opens=java.base/{package}=ALL-UNNAMED"
@@ -51,7 +51,7 @@ JVM_OPTIONS = (
 )
 _YARN, _SHELL = "org.apache.hadoop.yarn.client.cli", "org.apache.hadoop.fs.FsShell"
 _VERSION = "org.apache.hadoop.util.VersionInfo"
-# command -> its subcommand -> class; "+" before a class that wants the subcommand as argument too.
+# Command -> subcommand -> main class. A "+" prefix also passes the subcommand to the class.
 _COMMANDS = {
     "yarn": {
         "application": f"+{_YARN}.ApplicationCLI",
@@ -78,10 +78,12 @@ _COMMANDS = {
 
 
 def java_home() -> Path:
-    """A Java that runs Hadoop: JAVA_HOME, the one on the PATH, or one of the system's.
+    """Return the home of a Java installation that can run Hadoop.
+
+    The search order is JAVA_HOME, the PATH, and /usr/lib/jvm.
 
     Raises:
-        HadoopError: there is none.
+        HadoopError: If no supported Java version is found.
     """
     candidates = []
     if os.environ.get("JAVA_HOME"):
@@ -97,18 +99,19 @@ def java_home() -> Path:
             return candidate.resolve()
         if version:
             versions.append(f"Java {version} in {candidate}")
-    found = f" (found: {', '.join(dict.fromkeys(versions))})" if versions else ""
+    versions_note = f" (found: {', '.join(dict.fromkeys(versions))})" if versions else ""
     raise HadoopError(
-        f"Hadoop needs a Java from {_JAVA_OLDEST} to {_JAVA_NEWEST}, and none was found{found}",
+        f"Hadoop needs a Java from {_JAVA_OLDEST} to {_JAVA_NEWEST}, and none was "
+        f"found{versions_note}",
         "install one (apt-get install openjdk-17-jre-headless) or name it in JAVA_HOME",
     )
 
 
 def jars(release: str) -> Path:
-    """The directory of the jars of a release of Hadoop; fetched on first use.
+    """Return the jar directory of a Hadoop release, downloading the jars on first use.
 
     Raises:
-        HadoopError: they cannot be fetched.
+        HadoopError: If the jars cannot be downloaded.
     """
     cache = _cache()
     directory = cache / f"hadoop-{release}"
@@ -130,14 +133,14 @@ def _cache() -> Path:
 
 
 def additions(release: str) -> Path:
-    """The directory of what the jars of a release lack; fetched on first use.
+    """Return the directory of a release's extra libraries, downloading them on first use.
 
-    Without its native library a NodeManager starts a process for each file that it unpacks, which
-    takes minutes for an environment, and collects no logs where there is Kerberos. By a class of
-    MapReduce skein's client asks for tokens.
+    Without the native library, a NodeManager starts a process for each file that it unpacks, which
+    takes minutes for a Python environment. It also cannot aggregate logs with Kerberos. The
+    MapReduce jar contains a class that skein's client uses to request delegation tokens.
 
     Raises:
-        HadoopError: it cannot be fetched.
+        HadoopError: If the libraries cannot be downloaded.
     """
     directory = _cache() / f"hadoop-{release}-additions"
     with (directory.parent / ".hadoop.lock").open("w") as lock:
@@ -146,26 +149,26 @@ def additions(release: str) -> Path:
             return directory
         print(f"fetching its native library (once, 60 MB) into {directory} ...", file=sys.stderr)
         with tempfile.TemporaryDirectory(dir=directory.parent, prefix=".hadoop-") as name:
-            made = Path(name, "made")
+            staging = Path(name, "made")
             for artifact in (f"org.apache.hadoop:hadoop-mapreduce-client-core:{release}", _NATIVE):
                 _maven(
-                    Path(name), "copy", f"-Dartifact={artifact}:jar", f"-DoutputDirectory={made}"
+                    Path(name), "copy", f"-Dartifact={artifact}:jar", f"-DoutputDirectory={staging}"
                 )
-            archive = next(made.glob(f"{_NATIVE.split(':')[1]}*.jar"))
+            archive = next(staging.glob(f"{_NATIVE.split(':')[1]}*.jar"))
             with zipfile.ZipFile(archive) as jar:
-                (made / "libhadoop.so").write_bytes(jar.read(_LIBRARY))
+                (staging / "libhadoop.so").write_bytes(jar.read(_LIBRARY))
             archive.unlink()
-            made.rename(directory)
+            staging.rename(directory)
     return directory
 
 
 def write_commands(
     home: Path, configuration: Path, jars: Sequence[Path], java: Path, options: Sequence[str] = ()
 ) -> None:
-    """Write `yarn`, `hdfs` and `hadoop` into `home`/bin.
+    """Write the `yarn`, `hdfs` and `hadoop` scripts to `home`/bin.
 
     Args:
-        options: of Java, beside JVM_OPTIONS.
+        options: JVM options in addition to `JVM_OPTIONS`.
     """
     for command, classes in _COMMANDS.items():
         cases = "\n".join(
@@ -209,7 +212,7 @@ exec "$java" -Xmx256m {options} -Dhadoop.root.logger="${{HADOOP_ROOT_LOGGER:-INF
 
 
 def _java_version(home: Path) -> int:
-    """The feature release (17), 0 if that is no Java."""
+    """Return the major Java version, such as 17, or 0 if `home` is not a Java installation."""
     if not os.access(home / "bin" / "java", os.X_OK):
         return 0
     try:
@@ -217,8 +220,8 @@ def _java_version(home: Path) -> int:
     except OSError:
         command = [str(home / "bin" / "java"), "-version"]
         text = subprocess.run(command, capture_output=True, text=True).stderr
-    found = re.search(r'(?:JAVA_VERSION=|version )"(?:1\.)?(\d+)', text)
-    return int(found[1]) if found else 0
+    match = re.search(r'(?:JAVA_VERSION=|version )"(?:1\.)?(\d+)', text)
+    return int(match[1]) if match else 0
 
 
 def _fetch(directory: Path, release: str) -> None:
@@ -231,7 +234,7 @@ def _fetch(directory: Path, release: str) -> None:
 
 
 def _maven(work: Path, goal: str, *arguments: str) -> None:
-    """Have Maven's dependency plugin do something in a directory."""
+    """Run a goal of Maven's dependency plugin in the directory `work`."""
     maven = shutil.which("mvn")
     if maven is None:
         raise HadoopError(

@@ -1,14 +1,14 @@
-"""What the tool refuses."""
+"""The exception type of scripts/hadoop."""
 
 from __future__ import annotations
 
 
 class HadoopError(Exception):
-    """Something that whoever runs the tool can mend.
+    """An error that the user of the tool can fix.
 
     Args:
-        message: one line: what failed.
-        hint: what to do about it.
+        message: A one-line description of the failure.
+        hint: The suggested remedy.
     """
 
     def __init__(self, message: str, hint: str = "") -> None:

@@ -1,4 +1,4 @@
-"""A cluster's directory, and what was settled when it was made: nodes, ports, memory."""
+"""A cluster's home directory and its saved settings, such as nodes, ports and memory."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ from pathlib import Path
 from hadoop_cluster.distribution import RELEASE
 from hadoop_cluster.errors import HadoopError
 
-# Hadoop's own defaults (9000 is what its manual gives a NameNode of one machine).
+# Hadoop's default ports. 9000 is the NameNode port in Hadoop's single-node setup guide.
 USUAL_PORTS = {
     "namenode": 9000,
     "namenode-web": 9870,
@@ -31,29 +31,30 @@ USUAL_PORTS = {
     "zookeeper": 2181,
     "kdc": 10088,
 }
-# Every node has these of its own, on its own address.
+# Every node binds these ports on its own address.
 NODE_PORTS = ("nodemanager", "localizer", "nodemanager-web")
-# Where ports are looked for when a usual one is taken: below those of outgoing connections.
+# Candidate base ports if a default port is in use. They are below the ephemeral port range.
 _PORT_BASES = range(12_000, 32_000, 20)
-# 127.0.0.1 to 127.0.0.64: more NodeManagers than one machine carries.
+# 127.0.0.1 to 127.0.0.64, which is more NodeManagers than one machine can run.
 NODES_MAX = 64
 _MARKER = "cluster.json"
 
 
 @dataclass(frozen=True)
 class Settings:
-    """What a cluster is.
+    """The settings of a cluster.
 
     Attributes:
-        nodes: how many NodeManagers.
-        ports: by name, as in USUAL_PORTS.
-        node_memory_mib: what a NodeManager has for containers.
-        hidden: directories that containers do not see, beyond the usual ones.
-        ha: whether there are two NameNodes and two ResourceManagers.
-        kerberos: "" without; else who asks for it (see `secured`).
-        token_life_s: how long HDFS's delegation tokens live; 0: a week.
-        https: whether web pages are there by HTTPS only.
-        release: of Hadoop.
+        nodes: The number of NodeManagers.
+        ports: The ports by name, as in `USUAL_PORTS`.
+        node_memory_mib: The container memory per NodeManager, in MiB.
+        hidden: Additional directories to hide from containers.
+        ha: Whether there are two NameNodes and two ResourceManagers.
+        kerberos: "" to disable Kerberos, "rpc" to require it only for RPC, or "web" to also require
+            it for web endpoints (see `secured`).
+        token_life_s: The lifetime of HDFS delegation tokens in seconds; 0 means one week.
+        https: Whether web endpoints are served over HTTPS only.
+        release: The Hadoop version.
     """
 
     nodes: int
@@ -68,22 +69,23 @@ class Settings:
 
     @property
     def masters(self) -> int:
-        """How many there are of each."""
+        """The number of NameNodes, which is also the number of ResourceManagers."""
         return 2 if self.ha else 1
 
     @property
     def default_fs(self) -> str:
-        """fs.defaultFS."""
-        # By name, where there is Kerberos, as companies do: tokens go by the address.
+        """The value of `fs.defaultFS`."""
+        # With Kerberos, use a host name as production clusters do, although tokens are keyed by
+        # address.
         host = "localhost" if self.kerberos else node_host(0)
         return "hdfs://flow" if self.ha else f"hdfs://{host}:{self.ports['namenode']}"
 
     def address(self, name: str, node: int = 0) -> str:
-        """`host:port` of a service."""
+        """Return the `host:port` of a service."""
         return f"{node_host(node)}:{self.ports[name]}"
 
     def web(self, name: str, node: int = 0) -> str:
-        """The URL of a service's pages."""
+        """Return the web URL of a service."""
         return f"{'https' if self.https else 'http'}://{self.address(name, node)}"
 
 
@@ -91,7 +93,8 @@ class Home:
     """The directory of one cluster.
 
     Raises:
-        HadoopError: it is somebody else's, or something else.
+        HadoopError: If the path is not a directory, belongs to another user, or contains something
+            other than a cluster.
     """
 
     def __init__(self, path: Path) -> None:
@@ -112,12 +115,12 @@ class Home:
 
     @property
     def configuration(self) -> Path:
-        """HADOOP_CONF_DIR."""
+        """The directory to use as `HADOOP_CONF_DIR`."""
         return self.path / "conf"
 
     @property
     def data(self) -> Path:
-        """What HDFS stores, and the NodeManagers' local directories."""
+        """The directory for HDFS data and the NodeManagers' local directories."""
         return self.path / "data"
 
     @property
@@ -125,10 +128,10 @@ class Home:
         return self.path / _MARKER
 
     def make(self) -> None:
-        """Make what is not there yet.
+        """Create the subdirectories and the marker file if they are missing.
 
         Raises:
-            HadoopError: it cannot be written.
+            HadoopError: If the directory is not writable.
         """
         try:
             for directory in ("conf", "data", "logs", "run", "tmp", "bin"):
@@ -139,7 +142,7 @@ class Home:
             raise HadoopError(f"{self.path} cannot be written: {error.strerror}") from error
 
     def settings(self) -> Settings | None:
-        """What was saved; None if the cluster was never started."""
+        """Return the saved settings, or None if the cluster has never been started."""
         try:
             values = json.loads(self._marker.read_text())
         except (OSError, ValueError):
@@ -147,29 +150,31 @@ class Home:
         if not values:
             return None
         values["hidden"] = tuple(values["hidden"])
-        values["ports"] = {**USUAL_PORTS, **values["ports"]}  # older ones know fewer
+        values["ports"] = {**USUAL_PORTS, **values["ports"]}  # older files lack some ports
         return Settings(**values)
 
     def save(self, settings: Settings) -> None:
-        """Remember for the next start."""
+        """Save the settings for the next start."""
         temporary = self._marker.with_suffix(".tmp")
         temporary.write_text(json.dumps(asdict(settings), indent=2) + "\n")
         temporary.replace(self._marker)
 
 
 def node_host(node: int) -> str:
-    """The address that a NodeManager has to itself."""
+    """Return the dedicated loopback address of a node."""
     return f"127.0.0.{1 + node}"
 
 
 def ports_from(base: int) -> dict[str, int]:
-    """Consecutive ports from `base` on."""
+    """Return consecutive ports starting at `base`, by service name."""
     return {name: base + index for index, name in enumerate(USUAL_PORTS)}
 
 
 def taken(ports: Mapping[str, int], nodes: int, masters: int = 1) -> tuple[str, int] | None:
-    """The first (host, port) that something listens on; the second master of a pair is on the
-    second host."""
+    """Return the first (host, port) that is in use, or None if all are free.
+
+    The second master of a high-availability pair runs on the second host.
+    """
     for name, port in ports.items():
         for node in range(nodes if name in NODE_PORTS else masters):
             with socket.socket() as probe:
@@ -182,10 +187,10 @@ def taken(ports: Mapping[str, int], nodes: int, masters: int = 1) -> tuple[str, 
 
 
 def free_ports(nodes: int, masters: int = 1) -> dict[str, int]:
-    """Ports that nothing listens on.
+    """Return a set of unused ports, by service name.
 
     Raises:
-        HadoopError: none were found.
+        HadoopError: If no free port range is found.
     """
     bases = list(_PORT_BASES)
     random.shuffle(bases)

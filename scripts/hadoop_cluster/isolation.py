@@ -1,8 +1,8 @@
-"""A mount namespace in which a NodeManager, and every container of it, sees a machine of its own.
+"""Mount namespaces that make a NodeManager and its containers run as if on a separate machine.
 
-The checkout, virtual environments and the home directory are empty there, and /tmp is the node's
-own, so that nothing reaches a container but what was shipped to it. Needs root, or a kernel that
-lets ordinary users make namespaces.
+Inside the namespace, the checkout, virtual environments and the home directory are empty, and /tmp
+is private to the node. A container therefore sees only the project files that were shipped to it.
+Requires root, or a kernel that allows unprivileged user namespaces.
 """
 
 from __future__ import annotations
@@ -21,19 +21,19 @@ _CLONE_NEWNS, _CLONE_NEWUSER = 0x00020000, 0x10000000
 _MS_NOSUID, _MS_NODEV, _MS_BIND, _MS_REC, _MS_PRIVATE = 2, 4, 4096, 16384, 1 << 18
 _MS_MOVE = 8192
 _TEMPORARY, _ETC = Path("/tmp"), Path("/etc")
-# An ordinary user's namespace lets none but its maker in; root needs none.
+# An unprivileged user namespace can map only its creator's IDs. Root needs no user namespace.
 _USER_MAPS = {"setgroups": "deny", "uid_map": "{uid} {uid} 1", "gid_map": "{gid} {gid} 1"}
 
 
 @dataclass(frozen=True)
 class View:
-    """What a daemon sees differently, as an ordinary user.
+    """The file system as seen by a daemon, which runs as an unprivileged user.
 
     Attributes:
-        hidden: directories that are empty there.
-        kept: directories that are there all the same, also below hidden ones.
-        temporary: the directory that is its /tmp.
-        files: other content for files of /etc: file -> where it is.
+        hidden: Directories that appear empty.
+        kept: Directories that remain visible, even below hidden directories.
+        temporary: The directory that is mounted at /tmp.
+        files: Maps files in /etc to the files that replace them.
     """
 
     hidden: tuple[Path, ...]
@@ -42,17 +42,18 @@ class View:
     files: Mapping[Path, Path] = field(default_factory=dict)
 
     def enter(self) -> None:
-        """Move this process (single-threaded, for good) into a namespace with this view.
+        """Permanently move this process, which must be single-threaded, into a namespace with this
+        view.
 
         Raises:
-            OSError: the kernel does not permit it.
+            OSError: If the kernel does not permit the namespace or a mount.
         """
         libc = ctypes.CDLL(None, use_errno=True)
         _unshare(libc)
         mount = _mounter(libc)
         mount("none", Path("/"), "", _MS_REC | _MS_PRIVATE)
-        # Opened before anything hides them; /proc/self/fd reaches them afterwards.
-        kept = [
+        # Open the paths before mounts hide them. They remain reachable through /proc/self/fd.
+        visible = [
             (os.open(directory, os.O_PATH | os.O_DIRECTORY), directory) for directory in self.kept
         ]
         temporary = os.open(self.temporary, os.O_PATH | os.O_DIRECTORY)
@@ -64,10 +65,10 @@ class View:
         for file, source in files:
             mount(f"/proc/self/fd/{source}", file, "", _MS_BIND)
         mount(f"/proc/self/fd/{temporary}", _TEMPORARY, "", _MS_BIND | _MS_REC)
-        for descriptor, directory in kept:
+        for descriptor, directory in visible:
             directory.mkdir(parents=True, exist_ok=True)
             mount(f"/proc/self/fd/{descriptor}", directory, "", _MS_BIND | _MS_REC)
-        opened = (temporary, *(one for one, _ in kept), *(one for _, one in files))
+        opened = (temporary, *(fd for fd, _ in visible), *(fd for _, fd in files))
         for descriptor in opened:
             os.close(descriptor)
         if account.is_needed():
@@ -75,7 +76,7 @@ class View:
 
 
 def why_not(view: View) -> str:
-    """Why no process can have this view; empty if one can. Tries it in a child."""
+    """Try to enter the view in a child process, and return the error message, or "" on success."""
     reader, writer = os.pipe()
     child = os.fork()
     if child == 0:
@@ -94,30 +95,30 @@ def why_not(view: View) -> str:
 
 
 def _own_etc(mount: Callable[[str, Path, str, int], None], replaced: Collection[Path]) -> None:
-    """Put a directory of this namespace's own in the place of /etc, with the same entries.
+    """Replace /etc with a directory that has the same entries but is private to this namespace.
 
-    A mount on one of the machine's files is lost when that file is replaced, as /etc/passwd is by
-    each package that adds a user. Containers would then run as a user without a name, and fail.
+    A mount over a host file is lost when that file is replaced. This happens to /etc/passwd
+    whenever a package adds a user. Containers would then run as a user without a name, and fail.
 
     Args:
-        replaced: files that are left empty, as places for mounts that last.
+        replaced: Files that are created empty, to serve as stable mount points.
     """
-    # The new /etc is assembled on /tmp, where the old one is still visible, and then moved.
+    # Assemble the new /etc at /tmp while the old /etc is still visible, then move the mount.
     mount("none", _TEMPORARY, "tmpfs", _MS_NOSUID | _MS_NODEV)
     for file in replaced:
         (_TEMPORARY / file.name).touch()
     for entry in set(_ETC.iterdir()).difference(replaced):
-        own = _TEMPORARY / entry.name
-        # An installation that runs meanwhile may remove its temporary files from /etc.
+        target = _TEMPORARY / entry.name
+        # A concurrent package installation may remove its temporary files from /etc.
         with suppress(FileNotFoundError):
             if entry.is_symlink():
-                own.symlink_to(entry.readlink())
+                target.symlink_to(entry.readlink())
                 continue
             if entry.is_dir():
-                own.mkdir()
+                target.mkdir()
             else:
-                own.touch()
-            mount(str(entry), own, "", _MS_BIND | _MS_REC)
+                target.touch()
+            mount(str(entry), target, "", _MS_BIND | _MS_REC)
     mount(str(_TEMPORARY), _ETC, "", _MS_MOVE)
 
 

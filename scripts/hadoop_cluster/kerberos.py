@@ -1,6 +1,6 @@
-"""Kerberos for a cluster: a KDC of its own, and the keys of services and users.
+"""Kerberos setup for a cluster: a dedicated KDC, and keytabs for services and users.
 
-Users have their name as their password: `echo alice | kinit alice`. The KDC listens on loopback.
+Each user's password is the user name: `echo alice | kinit alice`. The KDC listens on loopback.
 """
 
 from __future__ import annotations
@@ -17,16 +17,16 @@ from hadoop_cluster.errors import HadoopError
 from hadoop_cluster.home import Home, Settings, node_host
 
 REALM = "FLOW.TEST"
-# Who runs containers; and somebody else.
+# The user who runs containers, and a second, unrelated user.
 USER, STRANGER = "alice", "bob"
 SUPERUSER = "hdfs"
-# Whom the cluster's rules call USER.
+# A principal that the cluster's auth_to_local rules map to USER.
 RENAMED = "a.smith"
-# A Hive Metastore beside the cluster: see scripts/services.d/hive-metastore.sh.
+# The service name of an external Hive Metastore. See scripts/services.d/hive-metastore.sh.
 METASTORE = "hive"
 _USERS = (USER, STRANGER, SUPERUSER, RENAMED)
 _PACKAGES = ("krb5-kdc", "krb5-admin-server", "krb5-user")
-# Where Debian has what only administrators run.
+# The directories in which Debian installs administration commands.
 _SYSTEM = "/usr/sbin:/sbin"
 
 _CLIENTS = """[libdefaults]
@@ -60,35 +60,35 @@ _SERVER = """[kdcdefaults]
 
 
 class Realm:
-    """The Kerberos of one cluster."""
+    """The Kerberos realm of a cluster."""
 
     def __init__(self, home: Home) -> None:
         self._directory = home.path / "kerberos"
 
     @property
     def configuration(self) -> Path:
-        """krb5.conf."""
+        """The path of krb5.conf."""
         return self._directory / "krb5.conf"
 
     @property
     def services(self) -> Path:
-        """The keytab of all of Hadoop's processes."""
+        """The keytab shared by all Hadoop daemons."""
         return self.keytab("services")
 
     @property
     def cookie_secret(self) -> Path:
-        """By what web servers sign cookies."""
+        """The file with the secret that web servers use to sign cookies."""
         return self._directory / "cookie-secret"
 
     def keytab(self, name: str) -> Path:
-        """The keytab of a user."""
+        """Return the path of a user's keytab."""
         return self._directory / f"{name}.keytab"
 
     def make(self, settings: Settings) -> None:
-        """Write the files, and make the database of keys on first use.
+        """Write the configuration and keytabs, and create the KDC database on first use.
 
         Raises:
-            HadoopError: Kerberos' programs are missing, or fail.
+            HadoopError: If the Kerberos tools are missing or fail.
         """
         _install()
         self._directory.mkdir(mode=0o700, exist_ok=True)
@@ -101,7 +101,7 @@ class Realm:
         hosts = ["localhost", *map(node_host, range(max(settings.masters, settings.nodes)))]
         services = [f"{name}/localhost" for name in (SUPERUSER, "yarn")]
         services += [f"HTTP/{host}" for host in hosts]
-        # Who is there already stays as he is.
+        # Existing principals are left unchanged.
         metastore = f"{METASTORE}/127.0.0.1"
         commands = [f"add_principal -randkey {name}" for name in (*services, metastore)]
         commands += [f"add_principal -pw {user} {user}" for user in _USERS]
@@ -116,7 +116,7 @@ class Realm:
 
     @property
     def environ(self) -> dict[str, str]:
-        """What Kerberos' programs find it by."""
+        """The environment variables for running the Kerberos tools against this realm."""
         return {
             "KRB5_CONFIG": str(self.configuration),
             "KRB5_KDC_PROFILE": str(self._directory / "kdc.conf"),
@@ -124,13 +124,13 @@ class Realm:
         }
 
     def server(self, run: Path) -> list[str]:
-        """The command of the KDC."""
+        """Return the command that starts the KDC."""
         program = shutil.which("krb5kdc", path=self.environ["PATH"])
         assert program is not None, "made first"
         return [program, "-n", "-r", REALM, "-P", str(run / "krb5kdc.pid")]
 
     def log_in(self) -> None:
-        """Be HDFS's superuser, in this process and its children."""
+        """Authenticate this process and its children as the HDFS superuser."""
         os.environ["KRB5_CONFIG"] = str(self.configuration)
         os.environ["KRB5CCNAME"] = f"FILE:{self._directory}/ticket-{SUPERUSER}"
         os.environ["KRB5_CLIENT_KTNAME"] = f"FILE:{self.keytab(SUPERUSER)}"
@@ -150,7 +150,7 @@ def _install() -> None:
 
 
 def _run(command: list[str], environ: dict[str, str], commands: str = "") -> None:
-    done = subprocess.run(
+    result = subprocess.run(
         command,
         env={**os.environ, **environ},
         input=commands,
@@ -158,6 +158,6 @@ def _run(command: list[str], environ: dict[str, str], commands: str = "") -> Non
         stderr=subprocess.STDOUT,
         text=True,
     )
-    if done.returncode != 0:
-        last = (done.stdout.strip().splitlines() or ["it said nothing"])[-1]
+    if result.returncode != 0:
+        last = (result.stdout.strip().splitlines() or ["it said nothing"])[-1]
         raise HadoopError(f"{command[0]} failed: {last}")

@@ -1,4 +1,4 @@
-"""Starts the processes of a cluster, each as on a machine of its own."""
+"""Launching of a cluster's daemons, each as if on a separate machine."""
 
 from __future__ import annotations
 
@@ -25,16 +25,16 @@ _CHECKOUT = Path(__file__).resolve().parents[2]
 
 
 def wanted(settings: Settings) -> list[str]:
-    """The names of all processes that a cluster has."""
+    """Return the names of all daemons in a cluster with these settings."""
     nodes = [f"nodemanager{node}" for node in range(settings.nodes)]
     return [*([KDC] if settings.kerberos else []), *masters(settings, Path()), *nodes]
 
 
 class Launcher:
-    """Starts processes of one home.
+    """A launcher for the daemons of one cluster home directory.
 
     Raises:
-        HadoopError: Java, or something to be fetched, is missing.
+        HadoopError: If Java is missing or a required download is unavailable.
     """
 
     def __init__(self, home: Home, settings: Settings, daemons: Daemons) -> None:
@@ -51,18 +51,19 @@ class Launcher:
             self._java_options += self._authority.java_options
 
     def prepare(self) -> None:
-        """Write what the processes read, and the commands of users.
+        """Write the daemons' configuration and the command scripts for users.
 
         Raises:
-            HadoopError: Kerberos cannot be set up here.
+            HadoopError: If Kerberos cannot be set up on this machine.
         """
         home, settings = self._home, self._settings
         if settings.kerberos:
             self._realm.make(settings)
         if settings.https:
             self._authority.make(self._java, settings)
-        # Containers run as whoever runs the node; if the system calls that one by another name than
-        # the user's, their logs are not collected. HDFS's superuser is who starts it, by name.
+        # Containers run under the NodeManager's account. Their logs are collected only if the
+        # account's name matches the submitting user's. The HDFS superuser is also determined by the
+        # name of the account that starts HDFS.
         name = USER if settings.kerberos else getpass.getuser()
         for file, text in account.named(name).items():
             (home.path / "run" / file.name).write_text(text)
@@ -75,10 +76,10 @@ class Launcher:
         )
 
     def start(self, names: list[str]) -> None:
-        """Start these.
+        """Start the named daemons.
 
         Raises:
-            HadoopError: nodes may not be isolated, and have to be.
+            HadoopError: If node isolation is required but unavailable.
         """
         isolated = self._may_isolate()
         if KDC in names:
@@ -87,7 +88,8 @@ class Launcher:
         first, second = self._name_directories
         if "namenode" in names and not first.exists():
             formatting = self._launch("format", self._masters["namenode"], view=self._master_view)
-        # All at once: each waits for those that it needs. NameNodes wait for their format.
+        # Start all daemons at once, since each waits for its dependencies. NameNodes start only
+        # after formatting has finished.
         for name in sorted(names, key=lambda name: name.startswith("namenode")):
             if name.startswith("namenode") and formatting is not None:
                 while formatting.alive():
@@ -105,7 +107,7 @@ class Launcher:
 
     @property
     def _master_view(self) -> View | None:
-        """That of processes other than nodes: what they read may lie in root's home."""
+        """The view for daemons other than NodeManagers, whose files may be in root's home."""
         return self._view(self._home.path / "tmp") if account.is_needed() else None
 
     def _copy(self, directory: Path, to: Path) -> None:
@@ -118,7 +120,7 @@ class Launcher:
 
     @property
     def _name_directories(self) -> tuple[Path, Path]:
-        """What NameNodes have once they are formatted."""
+        """The directories that exist once the NameNodes are formatted."""
         data = self._home.data / "ha" if self._settings.ha else self._home.data
         return data / "namenode" / "current", data / "namenode2" / "current"
 
@@ -130,7 +132,7 @@ class Launcher:
         self, name: str, main: Master, node: int | None = None, view: View | None = None
     ) -> Process:
         home, directory = self._home, self._home.configuration
-        # As on a machine of its own: nothing of whoever starts it.
+        # Simulate a separate machine by not inheriting the caller's environment.
         environ = {"PATH": "/usr/bin:/bin", "LANG": "C.UTF-8", "JAVA_HOME": str(self._java)}
         if node is not None:
             directory = configuration.node_configuration(home, node)
@@ -154,15 +156,18 @@ class Launcher:
 
     def _view(self, temporary: Path) -> View:
         java = () if self._java.is_relative_to("/usr") else (self._java,)
-        kept = (self._home.path, *self._jars, *java)
+        visible = (self._home.path, *self._jars, *java)
         hidden = [_CHECKOUT, Path.home(), *map(Path, self._settings.hidden)]
         if os.environ.get("VIRTUAL_ENV"):
             hidden.append(Path(os.environ["VIRTUAL_ENV"]))
         if not sys.base_prefix.startswith("/usr"):
             hidden.append(Path(sys.base_prefix))
-        # What is kept can be reached.
-        above = {parent for directory in kept for parent in directory.parents}
-        hidden += [directory for directory in above if not directory.stat().st_mode & stat.S_IXOTH]
+        # Hide ancestors that other users cannot traverse, so that visible directories are
+        # reachable.
+        ancestors = {parent for directory in visible for parent in directory.parents}
+        hidden += [
+            directory for directory in ancestors if not directory.stat().st_mode & stat.S_IXOTH
+        ]
         directories = sorted(
             {directory.resolve() for directory in hidden if directory.resolve() != Path("/")}
         )
@@ -171,7 +176,7 @@ class Launcher:
             files[Path("/etc/krb5.conf")] = self._realm.configuration
         return View(
             hidden=tuple(directories),
-            kept=kept,
+            kept=visible,
             temporary=temporary,
             files=files,
         )

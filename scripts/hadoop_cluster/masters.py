@@ -1,4 +1,4 @@
-"""Which Java processes a cluster has beside its NodeManagers, and what each is started with."""
+"""The Java daemons of a cluster other than NodeManagers, and their launch settings."""
 
 from __future__ import annotations
 
@@ -7,7 +7,7 @@ from pathlib import Path
 
 from hadoop_cluster.home import Settings
 
-# Of a pair: what Hadoop's configuration calls its two members.
+# Map the daemon names of each high-availability pair to their IDs in the Hadoop configuration.
 NAME_NODES = {"namenode": "nn1", "namenode2": "nn2"}
 RESOURCE_MANAGERS = {"resourcemanager": "rm1", "resourcemanager2": "rm2"}
 _HADOOP = "org.apache.hadoop"
@@ -15,10 +15,10 @@ _HADOOP = "org.apache.hadoop"
 
 @dataclass(frozen=True)
 class Master:
-    """A process.
+    """The launch settings of a Java daemon.
 
     Attributes:
-        arguments: behind the class.
+        arguments: The command-line arguments that follow the main class.
     """
 
     class_name: str
@@ -27,7 +27,7 @@ class Master:
 
 
 def masters(settings: Settings, directory: Path) -> dict[str, Master]:
-    """All of them by name; `directory` is that of their configuration."""
+    """Return the daemons by name. `directory` is their configuration directory."""
     name_node = f"{_HADOOP}.hdfs.server.namenode.NameNode"
     data_node = Master(f"{_HADOOP}.hdfs.server.datanode.DataNode", 256)
     resource_manager = f"{_HADOOP}.yarn.server.resourcemanager.ResourceManager"

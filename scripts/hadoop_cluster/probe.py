@@ -1,6 +1,4 @@
-"""Asks a cluster how far it has come, and gives HDFS the directories that every installation
-has.
-"""
+"""Readiness checks for a cluster, and creation of the standard HDFS directories."""
 
 from __future__ import annotations
 
@@ -27,7 +25,7 @@ _COMMAND_TIMEOUT = 60.0
 
 
 class Probe:
-    """Looks at one cluster; as HDFS's superuser, where there is Kerberos."""
+    """A readiness probe for a cluster. With Kerberos, it authenticates as the HDFS superuser."""
 
     def __init__(self, home: Home, settings: Settings) -> None:
         self._home, self._settings = home, settings
@@ -38,10 +36,10 @@ class Probe:
             Realm(home).log_in()
 
     def missing(self) -> str:
-        """What does not serve yet; empty if all does.
+        """Return the reason why the cluster is not ready yet, or "" if it is ready.
 
         Raises:
-            HadoopError: it never will.
+            HadoopError: If a NodeManager is unhealthy, so the cluster will never become ready.
         """
         active = self._active_name_node()
         if not active:
@@ -64,10 +62,10 @@ class Probe:
         return ""
 
     def make_directories(self) -> None:
-        """What an installation of HDFS has: /tmp for all, and home directories.
+        """Create the standard HDFS directories: a world-writable /tmp and home directories.
 
         Raises:
-            HadoopError: HDFS cannot be written to.
+            HadoopError: If HDFS is not writable.
         """
         users = [USER, STRANGER] if self._settings.kerberos else [getpass.getuser()]
         homes = {f"/user/{user}": user for user in users}
@@ -80,20 +78,20 @@ class Probe:
                 self._put(directory, f"op=SETOWNER&owner={homes[directory]}")
 
     def _make_directories_by_rpc(self, homes: Mapping[str, str]) -> None:
-        """The same, where the NameNode's web server believes nobody: by Hadoop's own command."""
-        ticket()  # left in a file, where Java finds it
+        """Create the directories with `hdfs dfs`, for when WebHDFS cannot authenticate users."""
+        ticket()  # writes the ticket to a cache file for Java
         for command in (
             ["-mkdir", "-p", "/tmp", *homes],
             ["-chmod", "1777", "/tmp"],
             *(["-chown", user, directory] for directory, user in homes.items()),
         ):
-            done = self._run("hdfs", "dfs", *command)
-            if done is None or done.returncode != 0:
-                said = done.stderr.strip().splitlines()[-1:] if done is not None else []
-                raise HadoopError(f"HDFS cannot be written to: {''.join(said) or 'no answer'}")
+            result = self._run("hdfs", "dfs", *command)
+            if result is None or result.returncode != 0:
+                last_line = result.stderr.strip().splitlines()[-1:] if result is not None else []
+                raise HadoopError(f"HDFS cannot be written to: {''.join(last_line) or 'no answer'}")
 
     def _run(self, *command: str) -> subprocess.CompletedProcess[str] | None:
-        """Call one of Hadoop's commands; None: it takes too long."""
+        """Run a Hadoop command and return its result, or None if it times out."""
         program, *arguments = command
         environ = {**os.environ, "HADOOP_CONF_DIR": str(self._home.configuration)}
         try:
@@ -109,19 +107,22 @@ class Probe:
             return None
 
     def _active_name_node(self) -> str:
-        """The web address of the NameNode that serves; of a pair that is new one is told to."""
-        states = {one: self._bean(one, "NameNodeStatus").get("State") for one in self._name_nodes()}
+        """Return the active NameNode's web address, or "". Activate one if both are on standby."""
+        states = {
+            address: self._bean(address, "NameNodeStatus").get("State")
+            for address in self._name_nodes()
+        }
         if set(states.values()) == {"standby"}:
             self._activate()
-        return next((one for one, state in states.items() if state == "active"), "")
+        return next((address for address, state in states.items() if state == "active"), "")
 
     def _activate(self) -> None:
         if self._settings.kerberos:
             try:
-                ticket()  # left in a file, where Java finds it
+                ticket()  # writes the ticket to a cache file for Java
             except GssError:
                 return
-        # If it takes too long on a busy machine, it is tried again.
+        # If this times out on a busy machine, the next probe retries it.
         self._run("hdfs", "haadmin", "-transitionToActive", next(iter(NAME_NODES.values())))
 
     def _name_nodes(self) -> Iterator[str]:
@@ -129,15 +130,15 @@ class Probe:
             yield self._settings.web("namenode-web", index)
 
     def _bean(self, address: str, name: str) -> dict[str, Any]:
-        found = self._get(f"{address}/jmx?qry=Hadoop:service=NameNode,name={name}").get("beans")
-        return found[0] if found else {}
+        beans = self._get(f"{address}/jmx?qry=Hadoop:service=NameNode,name={name}").get("beans")
+        return beans[0] if beans else {}
 
     def _nodes(self) -> list[dict[str, Any]]:
         for index in range(2 if self._settings.ha else 1):
             address = self._settings.web("resourcemanager-web", index)
-            found = self._get(f"{address}/ws/v1/cluster/nodes").get("nodes")
-            if found:
-                return list(found.get("node", []))
+            nodes = self._get(f"{address}/ws/v1/cluster/nodes").get("nodes")
+            if nodes:
+                return list(nodes.get("node", []))
         return []
 
     def _get(self, url: str) -> dict[str, Any]:

@@ -1,7 +1,7 @@
-"""Web pages by HTTPS only, as many companies have them: an authority of the cluster's own signs.
+"""HTTPS-only web servers, with certificates signed by the cluster's own certificate authority (CA).
 
-Whoever uses such pages has to trust it, as the machines of a company trust the company's: Python by
-the file that SSL_CERT_FILE names, Java by a key store.
+This mirrors a common corporate setup. Clients must trust the CA: Python through the file named by
+SSL_CERT_FILE, and Java through a trust store.
 """
 
 from __future__ import annotations
@@ -16,21 +16,23 @@ from hadoop_cluster import account
 from hadoop_cluster.errors import HadoopError
 from hadoop_cluster.home import Home, Settings, node_host
 
-#: Names the authorities that Python, and most that uses OpenSSL, trusts.
+#: The environment variable that names the CA bundle for Python and most other OpenSSL clients.
 TRUSTED_VARIABLE = "SSL_CERT_FILE"
-_PASSWORD = "changeit"  # Java wants one; the files are the user's own
+_PASSWORD = "changeit"  # required by Java; the files belong to the user
 _YEARS = "3650"
 
 
 class Authority:
-    """The authority of one cluster, and the certificate that all its servers have."""
+    """A cluster's certificate authority (CA), and the certificate shared by all its servers."""
 
     def __init__(self, home: Home) -> None:
         self._directory = home.path / "web"
 
     @property
     def trusted(self) -> Path:
-        """Its certificate, with those that this machine trusts anyway."""
+        """The PEM bundle of the CA certificate and the certificates that this machine already
+        trusts.
+        """
         return self._directory / "trusted.pem"
 
     @property
@@ -40,24 +42,24 @@ class Authority:
 
     @property
     def store(self) -> Path:
-        """The key store by which Java trusts it."""
+        """The Java trust store that contains the CA certificate."""
         return self._directory / "trusted.p12"
 
     @property
     def java_options(self) -> tuple[str, ...]:
-        """Of whoever asks the servers."""
+        """The JVM options that make a client trust the CA."""
         prefix = "-Djavax.net.ssl.trustStore"
         return f"{prefix}={self.store}", f"{prefix}Password={_PASSWORD}"
 
     def trust(self) -> None:
-        """Have this process trust it, and its children."""
+        """Make this process and its children trust the CA."""
         os.environ[TRUSTED_VARIABLE] = str(self.trusted)
 
     def make(self, java: Path, settings: Settings) -> None:
-        """Make it on first use, and certificates for all addresses.
+        """Create the CA on first use, and issue a server certificate for all addresses.
 
         Raises:
-            HadoopError: Java's keytool is missing, or fails.
+            HadoopError: If Java's keytool is missing or fails.
         """
         self._directory.mkdir(mode=0o700, exist_ok=True)
         authority = self._directory / "authority.p12"
@@ -88,47 +90,53 @@ class Authority:
         run(self.keys, "-genkeypair", *server, "-keyalg", "RSA", "-dname", "CN=localhost")
         run(self.keys, "-certreq", *server, "-file", request)
         signed = self._directory / "server.pem"
-        by = ("-alias", "ca", "-validity", _YEARS, "-ext", f"san={names}", "-rfc")
-        run(authority, "-gencert", *by, "-infile", request, "-outfile", signed)
+        signing_options = ("-alias", "ca", "-validity", _YEARS, "-ext", f"san={names}", "-rfc")
+        run(authority, "-gencert", *signing_options, "-infile", request, "-outfile", signed)
         run(self.keys, "-importcert", "-alias", "ca", "-noprompt", "-file", certificate)
         run(self.keys, "-importcert", *server, "-file", signed)
-        usual = Path(ssl.get_default_verify_paths().cafile or "/etc/ssl/certs/ca-certificates.crt")
-        others = usual.read_text() if usual.is_file() and usual != self.trusted else ""
-        self.trusted.write_text(certificate.read_text() + others)
+        system_bundle = Path(
+            ssl.get_default_verify_paths().cafile or "/etc/ssl/certs/ca-certificates.crt"
+        )
+        system_certificates = (
+            system_bundle.read_text()
+            if system_bundle.is_file() and system_bundle != self.trusted
+            else ""
+        )
+        self.trusted.write_text(certificate.read_text() + system_certificates)
         authority.chmod(0o600)
         account.show(self.keys)
 
 
 def server(authority: Authority) -> dict[str, object]:
-    """ssl-server.xml."""
-    found: dict[str, object] = {"ssl.server.keystore.keypassword": _PASSWORD}
+    """Return the properties for ssl-server.xml."""
+    properties: dict[str, object] = {"ssl.server.keystore.keypassword": _PASSWORD}
     for kind, store in (("keystore", authority.keys), ("truststore", authority.store)):
-        found |= {
+        properties |= {
             f"ssl.server.{kind}.location": store,
             f"ssl.server.{kind}.password": _PASSWORD,
             f"ssl.server.{kind}.type": "pkcs12",
         }
-    return found
+    return properties
 
 
 def hdfs(values: Mapping[str, object]) -> dict[str, object]:
-    """Over hdfs-site.xml."""
+    """Return the hdfs-site.xml properties in `values`, extended for HTTPS-only access."""
     return {**by_https(values), "dfs.http.policy": "HTTPS_ONLY"}
 
 
 def yarn(values: Mapping[str, object], authority: Authority) -> dict[str, object]:
-    """Over yarn-site.xml."""
+    """Return the yarn-site.xml properties in `values`, extended for HTTPS-only access."""
     return {
         **by_https(values),
         "yarn.http.policy": "HTTPS_ONLY",
-        # A company's nodes trust its authority.
+        # Make containers trust the CA, as the nodes of a corporate cluster would.
         "yarn.nodemanager.admin-env": f"{TRUSTED_VARIABLE}={authority.trusted}",
     }
 
 
 def by_https(values: Mapping[str, object]) -> dict[str, object]:
-    """The same, with the addresses of web servers under their other names, too."""
-    found = dict(values)
+    """Return a copy of `values` with each web server address also under its HTTPS key."""
+    properties = dict(values)
     for key, value in values.items():
         for http, https in (
             ("webapp.address", "webapp.https.address"),
@@ -136,14 +144,14 @@ def by_https(values: Mapping[str, object]) -> dict[str, object]:
             ("datanode.http.address", "datanode.https.address"),
         ):
             if http in key:
-                found[key.replace(http, https)] = value
-    return found
+                properties[key.replace(http, https)] = value
+    return properties
 
 
 def _keytool(java: Path, *arguments: object) -> None:
     command = [str(java / "bin" / "keytool"), *map(str, arguments)]
     try:
-        done = subprocess.run(
+        result = subprocess.run(
             command,
             stdin=subprocess.DEVNULL,
             stdout=subprocess.PIPE,
@@ -152,6 +160,6 @@ def _keytool(java: Path, *arguments: object) -> None:
         )
     except OSError as error:
         raise HadoopError(f"{command[0]} cannot be run: {error.strerror}") from error
-    if done.returncode != 0:
-        last = (done.stdout.strip().splitlines() or ["it said nothing"])[-1]
+    if result.returncode != 0:
+        last = (result.stdout.strip().splitlines() or ["it said nothing"])[-1]
         raise HadoopError(f"keytool failed: {last}")

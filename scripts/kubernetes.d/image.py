@@ -1,6 +1,6 @@
-"""Writes an image without Docker: image.py NAME OUT.
+"""Build a container image without Docker. Usage: image.py NAME OUT.
 
-It holds a shell, and places to mount the host's files at; see scripts/kubernetes.
+The image contains a shell and mount points for the host's files. See scripts/kubernetes.
 """
 
 import hashlib
@@ -9,13 +9,13 @@ import json
 import sys
 import tarfile
 
-#: Debian has these as links into /usr, which is mounted.
+#: On Debian, these are symlinks into /usr, which is mounted from the host.
 LINKS = {"bin": "usr/bin", "sbin": "usr/sbin", "lib": "usr/lib", "lib64": "usr/lib64"}
 DIRECTORIES = ("usr", "etc", "tmp", "root", "proc", "sys", "dev", "opt", "var")
 
 
 def add(archive: tarfile.TarFile, name: str, data: bytes = b"", **attributes: object) -> None:
-    """Add a member."""
+    """Add a member with the specified content and `TarInfo` attributes to a tar archive."""
     member = tarfile.TarInfo(name)
     member.size = len(data)
     for key, value in attributes.items():

@@ -1,4 +1,4 @@
-"""Breaks clusters while they work, and sees whether their results are right: see scripts/chaos."""
+"""Inject faults into running clusters and verify the job output (see scripts/chaos)."""
 
 from __future__ import annotations
 

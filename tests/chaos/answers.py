@@ -1,4 +1,4 @@
-"""What is common to the answers of all jobs: reading what they wrote, and comparing."""
+"""Helpers to read the output of chaos jobs and compare it with the expected results."""
 
 from __future__ import annotations
 
@@ -9,12 +9,12 @@ from typing import Final
 
 import pyarrow.parquet as pq
 
-#: How many examples of one mistake are shown.
+#: Maximum number of examples shown per problem.
 EXAMPLES: Final = 5
 
 
 class Outputs:
-    """The rows that a job wrote, by the name of the file or directory."""
+    """The rows that a job wrote, indexed by file or directory name."""
 
     def __init__(self, directory: Path) -> None:
         self._directory = directory
@@ -33,7 +33,7 @@ def _rows(file: Path) -> Iterator[tuple[int, ...]]:
 
 
 def difference(expected: Iterable[Hashable], actual: Iterable[Hashable]) -> Iterator[str]:
-    """What is missing and what is too much, with examples."""
+    """Yield descriptions of missing and unexpected rows, with examples."""
     wanted, got = Counter(expected), Counter(actual)
     for what, rows in (("missing", wanted - got), ("too many", got - wanted)):
         if rows:

@@ -1,4 +1,4 @@
-"""A table that is copied and followed while it changes, from a real database."""
+"""Chaos run that snapshots a changing table in a real database and captures its changes."""
 
 from __future__ import annotations
 
@@ -15,19 +15,19 @@ from database_server import DatabaseServer
 from services import service_directory
 from standalone import StandaloneCluster
 
-#: Each seed has the next one.
+#: Consecutive seeds cycle through these servers.
 _SERVERS: Final = ("postgresql", "mariadb", "mysql")
 _ROWS: Final = 5_000
 _KILLS_MAX: Final = 10
 
 
 class DatabaseTrial:
-    """Three clients change a table; slots of the job that copies it are killed.
+    """A run that kills slots of a job while it copies a table that three clients modify.
 
     Args:
-        seed: decides about the server, the keys, the changes and the kills.
-        calm: nothing is broken.
-        keep: the job's files stay, whatever comes of it.
+        seed: Determines the server, the key type, the changes and the kills.
+        calm: Whether to inject no faults.
+        keep: Whether to keep the job's files even if the run passes.
     """
 
     def __init__(self, seed: int, calm: bool = False, keep: bool = False) -> None:
@@ -37,7 +37,7 @@ class DatabaseTrial:
         self.faults = 0 if calm else self._chance.randint(1, _KILLS_MAX)
 
     def run(self) -> list[str]:
-        """What was wrong; nothing if all was right."""
+        """Run the job and return the problems found, or an empty list on success."""
         kind = _SERVERS[self.seed % len(_SERVERS)]
         texts = self._chance.random() < 0.5
         parallelism = self._chance.randint(1, 3)

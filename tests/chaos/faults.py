@@ -1,7 +1,6 @@
-"""What goes wrong in a cluster: processes die, or sleep a while; disks are full; directories
-refuse.
+"""Fault injection: killed and suspended processes, full disks and permission errors.
 
-Meanwhile the job gets another parallelism now and then.
+The job is also rescaled from time to time.
 """
 
 from __future__ import annotations
@@ -23,13 +22,15 @@ from standalone import StandaloneCluster
 from flowyarn.client.connect import connect
 from flowyarn.errors import FlowyarnError
 
-#: At times a fault waits until a new checkpoint has such a file, but not longer than this (s).
+#: Some faults wait until a new checkpoint matches one of these patterns, for at most `_MOMENT_S`
+#: seconds.
 _MOMENTS: Final = {
     "chk-*": ", as a checkpoint begins",
     "chk-*/_metadata": ", as a checkpoint is complete",
 }
 _MOMENT_S: Final = 4.0
-#: How long a process sleeps, and a disk is full (s). Heartbeats time out after 4 s.
+#: Duration ranges in seconds for a suspended process and a full disk. Heartbeats time out after 4
+#: s.
 _SLEEP_S: Final = (0.3, 7.0)
 _FULL_S: Final = (0.5, 3.0)
 
@@ -38,24 +39,26 @@ _CAP_DAC_OVERRIDE, _CAP_DAC_READ_SEARCH = 1, 2
 
 
 def obey_permissions() -> None:
-    """Let the program that this process becomes be refused by `chmod`, even if it is root's."""
+    """Drop capabilities so that file permissions apply after `exec`, even for root."""
     libc = ctypes.CDLL(None)
     for capability in (_CAP_DAC_OVERRIDE, _CAP_DAC_READ_SEARCH):
-        libc.prctl(_PR_CAPBSET_DROP, capability, 0, 0, 0)  # fails for others, who need none of it
+        # fails for non-root users, who do not need it
+        libc.prctl(_PR_CAPBSET_DROP, capability, 0, 0, 0)
 
 
 class Faults:
-    """Breaks a cluster, one thing after the other, and mends what does not mend itself.
+    """Injects faults into a cluster one by one and repairs any that do not heal automatically.
 
     Args:
-        cluster: its processes obey permissions.
-        checkpoints: where jobs have their directories of checkpoints.
-        chance: decides what happens when.
-        say: is told each fault.
-        spare: what is not killed.
+        cluster: The cluster. Its processes must be subject to file permissions.
+        checkpoints: The parent of the jobs' checkpoint directories.
+        chance: The random generator that chooses the faults and their timing.
+        say: Called with a description of each fault.
+        spare: The kind of process that is never killed.
     """
 
-    #: Between two faults (s): at times a restart is disturbed, at times a job gets on.
+    #: Range of the pause between faults, in seconds. Short pauses disrupt restarts, and long ones
+    #: let the job make progress.
     pause_s = (0.5, 7.0)
 
     def __init__(
@@ -76,7 +79,7 @@ class Faults:
         self.count = 0
 
     def run(self, seconds: float, over: Callable[[], bool]) -> None:
-        """Do harm for some time, or until it is over; then all is mended."""
+        """Inject faults for `seconds` or until `over` returns true, then repair them all."""
         end = time.monotonic() + seconds
         while time.monotonic() < end and not over():
             self._wait(self._chance.uniform(*self.pause_s), over)
@@ -86,7 +89,7 @@ class Faults:
         self._mend_what_is_due(float("inf"))
 
     def _await_moment(self, pattern: str, over: Callable[[], bool]) -> str:
-        """Wait until a new checkpoint has such a file. Returns: in words, whether it has."""
+        """Wait for a new checkpoint to match `pattern`. Return a log suffix, or "" if none does."""
         if not pattern:
             return ""
         before = self._newest(pattern)
@@ -94,14 +97,14 @@ class Faults:
         return _MOMENTS[pattern] if self._newest(pattern) > before else ""
 
     def _wait(self, seconds: float, over: Callable[[], bool]) -> None:
-        """Wait so long, or until it is over, and mend what is due."""
+        """Wait for `seconds` or until `over` returns true, running repairs as they become due."""
         end = time.monotonic() + seconds
         while time.monotonic() < end and not over():
             self._mend_what_is_due(time.monotonic())
             time.sleep(0.002)
 
     def _newest(self, pattern: str) -> int:
-        """The highest checkpoint that has such a file."""
+        """Return the highest checkpoint ID that matches `pattern`, or 0."""
         found = [path.parts for path in self._checkpoints.glob(f"*/{pattern}")]
         depth = len(self._checkpoints.parts) + 1
         return max((int(parts[depth].removeprefix("chk-")) for parts in found), default=0)
@@ -118,7 +121,7 @@ class Faults:
         return seconds
 
     def _break_something(self) -> None:
-        # Each is drawn from the seed before one looks who is there.
+        # Draw all random values first, so that they do not depend on which processes are running.
         faults = [self._kill, self._kill, self._kill, self._send_to_sleep, self._fill_disk]
         fault = self._chance.choice([*faults, self._refuse, self._rescale, self._rescale])
         victims = ["slot", "slot", "TaskManager", "zygote", "coordinators", "JobManager"]
@@ -173,9 +176,9 @@ class Faults:
     # ---------------------------------------------------------------------------- parallelism
 
     def _rescale(self, what: str, which: float) -> None:
-        """Give the job another parallelism: that is no fault, but a good moment for one."""
+        """Rescale the job. This is not a fault, but a good moment to inject one."""
         parallelism = self._next_parallelism(which)
-        with suppress(FlowyarnError):  # the JobManager sleeps, or the job is over
+        with suppress(FlowyarnError):  # the JobManager is suspended, or the job has ended
             rest = connect({**self._cluster.client_options, "client.timeout": "2 s"})
             for job in rest.get("/jobs")["jobs"]:
                 rest.patch(f"/jobs/{job['id']}/rescaling?parallelism={parallelism}")
@@ -187,7 +190,9 @@ class Faults:
     # ---------------------------------------------------------------------------- disks
 
     def _fill_disk(self, what: str, which: float) -> None:
-        """No file can grow: so a full disk looks to a process, and nobody else suffers."""
+        """Simulate a full disk with a file size limit, which affects only the cluster's
+        processes.
+        """
         self._limit_files(0)
         self._tell(f"disk full for {self._later(_FULL_S, self._free_disk):.1f} s")
 
@@ -201,7 +206,7 @@ class Faults:
                     process.rlimit(psutil.RLIMIT_FSIZE, (size, resource.RLIM_INFINITY))
 
     def _refuse(self, what: str, which: float) -> None:
-        """The directory of the job's checkpoints lets nobody write, or not even read."""
+        """Temporarily make the job's checkpoint directory read-only or inaccessible."""
         jobs = list(self._checkpoints.iterdir())
         if not jobs:
             return
@@ -220,7 +225,7 @@ class Faults:
 
 
 def below(process: subprocess.Popen[bytes], level: int) -> list[psutil.Process]:
-    """A manager itself (0), its zygotes (1), or what they forked (2)."""
+    """Return a manager process (level 0), its zygotes (1) or their children (2)."""
     with suppress(psutil.NoSuchProcess):
         found = [psutil.Process(process.pid)]
         for _ in range(level):

@@ -1,4 +1,4 @@
-"""What functions_job.py must have written: told from its records by plain loops."""
+"""Expected output of functions_job.py, computed from its input with plain loops."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ def delayed(all_records: list[Record], outputs: Outputs) -> Iterator[str]:
 
 
 def together(all_records: list[Record], outputs: Outputs) -> Iterator[str]:
-    """Which records are in a window depends on their order, but none is in two."""
+    """Check the count windows. Their contents depend on arrival order, but must not overlap."""
     rows = outputs["together"]
     windows = Counter(one.key for one in all_records)
     yield from difference(
@@ -45,7 +45,7 @@ def lines(all_records: list[Record], outputs: Outputs) -> Iterator[str]:
 
 
 def counted(all_records: list[Record], outputs: Outputs) -> Iterator[str]:
-    """What the client fetched, in its order."""
+    """Check the records that the client collected, including their order."""
     expected = [(number,) for number in range(len(all_records) // 10)]
     yield from difference(expected, outputs["counted"])
     if outputs["counted"] != expected:

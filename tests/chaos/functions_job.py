@@ -1,6 +1,6 @@
-"""Functions with state and timers, sources of each kind, and records that the client fetches.
+"""Chaos job with stateful functions, timers, each kind of source and collected results.
 
-See functions_answers.py for what comes out.
+See functions_answers.py for the expected output.
 """
 
 from __future__ import annotations
@@ -37,12 +37,12 @@ from flowyarn.datastream.state import (
 )
 
 FACTORS = MapStateDescriptor("factors", Types.LONG(), Types.LONG())
-#: Later than all records: a timer that fires when the input ends.
+#: A timestamp later than all records. A timer set for it fires at the end of input.
 THE_END = 1 << 50
 
 
 class Delayed(KeyedProcessFunction):
-    """Gives records some time later, by the clock; what is left, at the end."""
+    """Emits records after a processing-time delay, and flushes the rest at the end of input."""
 
     def open(self, runtime_context: Any) -> None:
         self.waiting = runtime_context.get_list_state(ListStateDescriptor("waiting", Types.LONG()))
@@ -63,7 +63,7 @@ class Delayed(KeyedProcessFunction):
 
 
 class Multiplied(KeyedBroadcastProcessFunction):
-    """Multiplies values with their key's factor, when time has passed them."""
+    """Multiplies each value by its key's factor once the watermark reaches the record."""
 
     def open(self, runtime_context: Any) -> None:
         self.waiting = runtime_context.get_map_state(
@@ -84,14 +84,14 @@ class Multiplied(KeyedBroadcastProcessFunction):
 
 
 class Together(ProcessWindowFunction):
-    """The numbers of a window."""
+    """Emits the key and the record numbers of a window."""
 
     def process(self, key: int, context: Any, elements: Any) -> Iterator[tuple[int, ...]]:
         yield key, *(one.number for one in elements)
 
 
 class Asked(AsyncFunction):
-    """Waits for somebody else; some answers take longer."""
+    """Simulates requests to an external service, some of which are slow."""
 
     async def async_invoke(self, value: Record) -> list[tuple[int, int]]:
         await asyncio.sleep(0.1 if value.number % 50 == 0 else 0.001)
@@ -99,7 +99,7 @@ class Asked(AsyncFunction):
 
 
 class Counter(SourceFunction, CheckpointedFunction):
-    """The numbers below `end`, one after the other."""
+    """Emits the numbers below `end` in ascending order."""
 
     def __init__(self, end: int) -> None:
         self.end = end
@@ -133,7 +133,7 @@ def slowly(line: str) -> tuple[int]:
 
 
 def lines(env: StreamExecutionEnvironment, out: str) -> DataStream:
-    """Numbers from files, which end before other sources do."""
+    """Return a stream of numbers from a file source that finishes before the other sources."""
     directory = Path(out).parent / "lines"
     directory.mkdir()
     for file in range(10):

@@ -1,4 +1,4 @@
-"""Whether a job wrote each record once, and left nothing else."""
+"""Verification that a job wrote each record exactly once and left no other files."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ from tests.chaos import functions_answers, times_answers
 from tests.chaos.answers import Outputs
 from tests.chaos.records import records
 
-#: The jobs, as files beside this one, and what tells whether an output of theirs is right.
+#: The output checks for each job file in this directory.
 JOBS: Final = {
     "times_job.py": times_answers.CHECKS,
     "functions_job.py": functions_answers.CHECKS,
@@ -17,7 +17,7 @@ JOBS: Final = {
 
 
 def problems(job: str, out: Path, count: int) -> list[str]:
-    """What is wrong with what a job made of so many records; nothing if it is right."""
+    """Return the problems in a job's output for `count` input records, or an empty list."""
     hidden = [str(path) for path in out.rglob("*") if path.name.startswith((".", "_"))]
     found = [f"left behind: {path}" for path in hidden]
     all_records = list(records(count))

@@ -1,4 +1,4 @@
-"""What kafka_job.py must have written: each record once, in order within its key."""
+"""Expected output of kafka_job.py: each record exactly once, in order per key."""
 
 from __future__ import annotations
 
@@ -8,16 +8,16 @@ from collections.abc import Iterable, Iterator
 from tests.chaos.answers import difference
 from tests.chaos.records import Record
 
-#: Key, number, and which one of its key it is.
+#: The key, the record number and the record's 1-based position within its key.
 Copied = tuple[int, int, int]
 
 
 def copied(all_records: Iterable[Record], rows: Iterable[Copied]) -> Iterator[str]:
-    """What is wrong with the copies.
+    """Yield the problems in the copied records.
 
     Args:
-        all_records: what was in the input.
-        rows: the output; each partition's in its order.
+        all_records: The input records.
+        rows: The output rows, in order within each partition.
     """
     expected: dict[int, list[Copied]] = defaultdict(list)
     for one in all_records:

@@ -1,6 +1,6 @@
-"""Copies records from Kafka to Kafka, and counts those of each key.
+"""Chaos job that copies records from Kafka to Kafka and counts them per key.
 
-See kafka_answers.py for what comes out.
+See kafka_answers.py for the expected output.
 """
 
 from __future__ import annotations
@@ -31,7 +31,7 @@ from flowyarn.io.discard import DiscardingSink
 
 
 class Counted(KeyedProcessFunction):
-    """Appends to a record which one of its key it is."""
+    """Appends the running count of its key to each record."""
 
     def open(self, runtime_context: Any) -> None:
         self.count = runtime_context.get_state(ValueStateDescriptor("count", Types.LONG()))
@@ -43,7 +43,7 @@ class Counted(KeyedProcessFunction):
 
 
 class Slow:
-    """A value that takes its time to be pickled."""
+    """A value that is slow to pickle."""
 
     def __reduce__(self) -> tuple[Any, ...]:
         time.sleep(random.uniform(0, 0.01))
@@ -51,8 +51,9 @@ class Slow:
 
 
 class Delays(KeyedProcessFunction):
-    """Delays checkpoints: meanwhile sinks, which have flushed their transactions, write on in the
-    next ones."""
+    """Delays checkpoints, so that sinks that have already flushed write to their next
+    transaction.
+    """
 
     def open(self, runtime_context: Any) -> None:
         described = ValueStateDescriptor("slow", Types.PICKLED_BYTE_ARRAY())
@@ -65,7 +66,7 @@ class Delays(KeyedProcessFunction):
 
 
 class KeyOf(SimpleStringSchema):
-    """A record's key, its first word."""
+    """Serializes a record's key, which is its first word."""
 
     def serialize(self, element: str) -> bytes:
         return element.partition(" ")[0].encode()
@@ -78,7 +79,7 @@ def main() -> None:
         parser.add_argument(f"--{name}", required=True)
     options = parser.parse_args()
 
-    # The input still grows.
+    # The input topic is still growing, so compute its final offsets in advance.
     counts = Counter(partition_of(one) for one in all_records(options.records))
     ends = {KafkaTopicPartition(options.input, n): counts[n] for n in range(PARTITIONS)}
     source = KafkaSource.builder().set_bootstrap_servers(options.servers)

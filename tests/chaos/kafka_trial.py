@@ -1,4 +1,4 @@
-"""A job from Kafka to Kafka, whose brokers are broken, too."""
+"""Chaos run of a Kafka-to-Kafka job, with faults in the brokers too."""
 
 from __future__ import annotations
 
@@ -20,19 +20,19 @@ from tests.chaos.kafka_answers import copied
 from tests.chaos.records import PARTITIONS, partition_of, records
 from tests.chaos.trial import Trial
 
-#: How fast the input grows, and how many records one writes at a time.
+#: The input rate in records per second, and the number of records written at a time.
 _PER_SECOND: Final = 1_000
 _CHUNK: Final = 20
-#: How long a broker is away (s): others take over after 2 s.
+#: Range of a broker's downtime in seconds. Other brokers take over after 2 s.
 _AWAY_S: Final = (0.0, 5.0)
 
 
 class KafkaFaults(Faults):
-    """Breaks brokers, too.
+    """A fault injector that also kills and suspends Kafka brokers.
 
     Args:
-        brokers: those of a cluster.
-        arguments: those of `Faults`.
+        brokers: The brokers of the Kafka cluster.
+        arguments: Passed to `Faults`.
     """
 
     def __init__(self, brokers: list[KafkaServer], *arguments: Any) -> None:
@@ -44,7 +44,7 @@ class KafkaFaults(Faults):
             super()._break_something()
             return
         broker, killed = self._chance.choice(self._brokers), self._chance.random() < 0.7
-        with suppress(ProcessLookupError):  # it is away already
+        with suppress(ProcessLookupError):  # the broker is already down
             broker.signal(signal.SIGKILL if killed else signal.SIGSTOP)
             mend = Thread(target=_start, args=[broker]).start if killed else partial(_wake, broker)
             away_s = self._later(_AWAY_S, mend)
@@ -53,8 +53,8 @@ class KafkaFaults(Faults):
 
 
 def _start(broker: KafkaServer) -> None:
-    """(It takes its time; meanwhile others may die.)"""
-    with suppress(AssertionError):  # it is killed again before it is ready
+    """Start a broker. This is slow, so other faults may occur in the meantime."""
+    with suppress(AssertionError):  # the broker was killed again before it became ready
         broker.start()
 
 
@@ -64,7 +64,7 @@ def _wake(broker: KafkaServer) -> None:
 
 
 class KafkaTrial(Trial):
-    """Copies a topic that grows meanwhile."""
+    """A run that copies a topic while the topic is being written."""
 
     intervals = ("300 ms",)
 
@@ -97,13 +97,13 @@ class KafkaTrial(Trial):
             return super()._disturb(cluster)
 
     def _problems(self, out: Path) -> list[str]:
-        self._cluster.start()  # the last that was killed may not be back
+        self._cluster.start()  # the last broker that was killed may still be down
         rows = (map(int, one.value().split()) for one in self._kafka.read(self._output))
         return list(copied(records(self.count), [(key, *others) for key, *others in rows]))
 
     @contextmanager
     def _growing_input(self) -> Iterator[None]:
-        """Write the input meanwhile, each record once and in order."""
+        """Write the input in a background thread, each record exactly once and in order."""
         ended, fatal = Event(), []
 
         def on_error(error: KafkaError) -> None:
@@ -122,7 +122,7 @@ class KafkaTrial(Trial):
                 value = f"{one.key} {one.number}"
                 producer.produce(self._input, value, partition=partition_of(one))
             while producer.flush(0.1) and not ended.is_set():
-                pass  # brokers are away
+                pass  # brokers are unavailable
 
         writer = Thread(target=write)
         writer.start()

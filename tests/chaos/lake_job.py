@@ -1,4 +1,4 @@
-"""Copies records to an Iceberg table and to a Delta table, and merges some into another."""
+"""Chaos job that appends to Iceberg and Delta tables and merges a sample into a third table."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ def main() -> None:
     rows = env.from_source(source, IN_TIME, "records").map(row, output_type=FIELDS.to_type_info())
     IcebergSink.for_row_data(rows).table_loader(iceberg(directory)).append()
     rows.sink_to(DeltaSink.for_row_data(delta(directory), None, FIELDS).build())
-    # No key comes twice, so the stream need not be keyed.
+    # Keys are unique, so the stream does not need to be keyed.
     some = rows.filter(lambda one: one["number"] % MERGED_EVERY == 0)
     some.sink_to(DeltaSink(merged(directory), FIELDS, keys=["number"]))
     env.execute("lake")

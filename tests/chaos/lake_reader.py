@@ -1,10 +1,10 @@
-"""Reads lake tables by DuckDB, whose extensions for them share no code with flowyarn's.
+"""Read lake tables with DuckDB, whose extensions share no code with flowyarn's connectors.
 
     python lake_reader.py DIRECTORY iceberg_scan|delta_scan PATH
 
-DIRECTORY is that of the extensions; the keys and numbers of all rows are printed as CSV. This runs
-in a process of its own: the extensions are for one version of DuckDB, which is not that of the
-tests.
+DIRECTORY contains the extensions. The key and number of each row are printed as CSV. This script
+runs in a separate process because the extensions need a different DuckDB version than the tests
+use.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""The tables of a trial: an Iceberg table, whose catalog is an SQLite file, and Delta tables."""
+"""Tables of a lake chaos run: an Iceberg table with an SQLite catalog, and two Delta tables."""
 
 from __future__ import annotations
 
@@ -12,14 +12,14 @@ from flowyarn.table import DataTypes
 
 SCHEMA: Final = pa.schema([("key", pa.int64()), ("number", pa.int64()), ("part", pa.int64())])
 FIELDS: Final = DataTypes.ROW([DataTypes.FIELD(name, DataTypes.BIGINT()) for name in SCHEMA.names])
-#: The key of rows that do not come from the job.
+#: The key of rows written by the concurrent writer instead of the job.
 OTHERS: Final = -1
-#: Of so many records one goes to the table that is written by MERGE, which is for small changes.
+#: Only every nth record is written with MERGE, which is intended for small changes.
 MERGED_EVERY: Final = 10
 
 
 def iceberg(directory: Path) -> TableLoader:
-    """The Iceberg table of a trial."""
+    """Return the loader for the run's Iceberg table."""
     options = {
         "catalog-type": "jdbc",
         "uri": f"jdbc:sqlite:{directory}/catalog.db",
@@ -29,10 +29,10 @@ def iceberg(directory: Path) -> TableLoader:
 
 
 def delta(directory: Path) -> str:
-    """The path of the Delta table of a trial."""
+    """Return the path of the run's append-only Delta table."""
     return str(directory / "delta")
 
 
 def merged(directory: Path) -> str:
-    """The path of the Delta table whose key is `number`."""
+    """Return the path of the Delta table whose key is `number`."""
     return str(directory / "merged")

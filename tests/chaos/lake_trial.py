@@ -1,4 +1,4 @@
-"""A job that writes to lake tables, to which another program writes, too."""
+"""Chaos run of a job that writes to lake tables alongside a concurrent writer."""
 
 from __future__ import annotations
 
@@ -36,27 +36,27 @@ _CACHE: Final = Path(os.environ.get("XDG_CACHE_HOME") or Path.home() / ".cache")
 #: The version of DuckDB for which PyPI has extensions.
 _DUCKDB: Final = "1.4.4"
 _EXTENSIONS: Final = ("avro", "delta", "iceberg", "json", "parquet")
-#: Between two things that the other writer does (s).
+#: Range of the pause between the concurrent writer's operations, in seconds.
 _PAUSE_S: Final = (0.1, 2.0)
-#: How long the other writer may take for its last change, and DuckDB to be installed or read (s).
+#: Timeout in seconds for the concurrent writer's last change, and for installing or running DuckDB.
 _RETRY_TIMEOUT_S: Final = 180
-#: The sink expires snapshots, and removes their files, all the time.
+#: Table properties that make the sink constantly expire snapshots and delete their files.
 _SHORT_HISTORY: Final = {
     "history.expire.max-snapshot-age-ms": "3000",
     "commit.manifest.min-count-to-merge": "5",
     "write.metadata.delete-after-commit.enabled": "true",
     "write.metadata.previous-versions-max": "20",
 }
-#: How flowyarn's sinks call their files.
+#: Matches the names of files written by flowyarn's sinks.
 _OURS: Final = re.compile(r"\d+-\d+\.parquet")
 
 
 class OtherWriter:
-    """Adds rows by other libraries than the job's; compacts, expires and deletes, too.
+    """A concurrent writer that appends, compacts, expires and deletes using other libraries.
 
     Args:
-        directory: of the trial.
-        chance: decides what it does when.
+        directory: The run's directory.
+        chance: The random generator that chooses the operations and their timing.
     """
 
     def __init__(self, directory: Path, chance: Random) -> None:
@@ -64,12 +64,12 @@ class OtherWriter:
         self._delta = delta(directory)
         self._chance = chance
         self._ended = Event()
-        #: The numbers of the rows that each table has from here.
+        #: The numbers of this writer's rows in each table.
         self.numbers: dict[str, set[int]] = {"iceberg": set(), "delta": set()}
 
     @contextmanager
     def writing(self) -> Iterator[None]:
-        """Write meanwhile."""
+        """Write in a background thread while the context is active."""
         errors: list[BaseException] = []
 
         def write() -> None:
@@ -108,7 +108,11 @@ class OtherWriter:
                 self.numbers["iceberg"].remove(number)
 
     def _done(self, change: Callable[[Table], object]) -> bool:
-        """Change the Iceberg table, unless others are faster, lock it, or expire what it reads."""
+        """Apply a change to the Iceberg table and return whether it succeeded.
+
+        The change fails if another writer commits first, locks the table or expires files that it
+        reads.
+        """
         try:
             change(self._iceberg.refresh())
         except (CommitFailedException, OperationalError, ValidationException, FileNotFoundError):
@@ -117,13 +121,13 @@ class OtherWriter:
 
 
 def _expire(table: Table) -> None:
-    """Forget all snapshots that may go."""
-    with suppress(ValueError):  # the sink has expired one of them meanwhile
+    """Expire all eligible snapshots."""
+    with suppress(ValueError):  # the sink expired one of the snapshots concurrently
         table.maintenance.expire_snapshots().older_than(datetime.now()).commit()
 
 
 class LakeFaults(Faults):
-    """Faults that leave a job the time to commit: each new slot imports pyiceberg for a second."""
+    """A fault injector that leaves time for commits: a new slot needs 1 s to import pyiceberg."""
 
     pause_s = (0.5, 5.0)
 
@@ -132,7 +136,9 @@ class LakeFaults(Faults):
 
 
 class LakeTrial(Trial):
-    """Copies records to an Iceberg table and two Delta tables, to one of these by MERGE."""
+    """A run that copies records to an Iceberg table and two Delta tables, one of them with
+    MERGE.
+    """
 
     parallelism = 2
     count = 24_000
@@ -148,7 +154,7 @@ class LakeTrial(Trial):
 
     def _disturb(self, cluster: StandaloneCluster) -> list[str]:
         warnings.simplefilter("ignore", DeprecationWarning)
-        logging.getLogger("pyiceberg").setLevel(logging.ERROR)  # conflicts are what is wanted here
+        logging.getLogger("pyiceberg").setLevel(logging.ERROR)  # commit conflicts are expected
         is_parted = self._chance.random() < 0.5
         loader = iceberg(self.directory)
         catalog = loader.catalog.load()
@@ -168,7 +174,7 @@ class LakeTrial(Trial):
         return wrong or self._wrong_tables()
 
     def _problems(self, out: Path) -> list[str]:
-        return []  # the other one still writes
+        return []  # the concurrent writer is still running
 
     def _wrong_tables(self) -> list[str]:
         table = iceberg(self.directory).load()
@@ -196,7 +202,7 @@ class LakeTrial(Trial):
 
 
 def read_by_duckdb(kind: str, path: str) -> list[tuple[int, int]]:
-    """The keys and numbers of a table's rows."""
+    """Read a table with DuckDB and return the key and number of each row."""
     home = _CACHE / f"duckdb-{_DUCKDB}"
     if not (ready := home / "ready").exists():
         packages = [

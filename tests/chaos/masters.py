@@ -1,8 +1,8 @@
-"""JobManagers that stand by for each other: what is broken beside the rest of a cluster.
+"""High availability chaos run, with JobManager failover in addition to the usual faults.
 
-They are killed, or sleep while another one takes over. So are the servers that they need:
-ZooKeeper, which chooses between them, and the NameNode, if jobs and checkpoints are on HDFS. The
-job has parallelism 4, then 3, then 8, and so on.
+JobManagers are killed, or suspended while the standby takes over. The same faults affect the
+servers they depend on: ZooKeeper, which elects the leader, and the NameNode if jobs and checkpoints
+are stored on HDFS. The job's parallelism cycles through 4, 3 and 8.
 """
 
 from __future__ import annotations
@@ -29,22 +29,22 @@ from tests.chaos.trial import REMOVED_S, Trial
 
 TASK_MANAGERS, SLOTS = 4, 2
 PARALLELISM: Final = (4, 3, 8)
-#: How long a server is away (s): JobManagers lose their sessions after 2 s.
+#: Range of a server's downtime in seconds. ZooKeeper sessions of JobManagers expire after 2 s.
 _AWAY_S: Final = (0.0, 5.0)
 
 
 class Server(Protocol):
-    """What a cluster needs beside its own processes."""
+    """An external server that the cluster depends on."""
 
     def start(self) -> None:
-        """Start it again; it has its data still."""
+        """Restart the server with its existing data."""
 
     def signal(self, number: signal.Signals) -> None:
-        """Send it a signal."""
+        """Send a signal to the server process."""
 
 
 class NameNode:
-    """That of a cluster which `scripts/hadoop start --home` has started."""
+    """The NameNode of a cluster started with `scripts/hadoop start --home`."""
 
     def __init__(self, home: str) -> None:
         self._home = home
@@ -62,7 +62,7 @@ class NameNode:
 
 
 class ElectedCluster(StandaloneCluster):
-    """A cluster with two JobManagers, of which ZooKeeper chooses one."""
+    """A cluster with two JobManagers and ZooKeeper leader election."""
 
     def __init__(self, zookeeper: Service, options: str) -> None:
         self.job_managers: list[Any] = []
@@ -85,11 +85,11 @@ class ElectedCluster(StandaloneCluster):
 
 
 class MasterFaults(Faults):
-    """See the module's text.
+    """A fault injector that also targets JobManagers, ZooKeeper and the NameNode.
 
     Args:
-        servers: by what they are called.
-        arguments: those of `Faults`.
+        servers: The external servers by name.
+        arguments: Passed to `Faults`.
     """
 
     _cluster: ElectedCluster
@@ -102,7 +102,7 @@ class MasterFaults(Faults):
         self._parallelism = cycle((*PARALLELISM[1:], PARALLELISM[0]))
 
     def _await_moment(self, pattern: str, over: Callable[[], bool]) -> str:
-        """Only for checkpoints on this machine's disk."""
+        """Wait for a checkpoint only if checkpoints are stored on the local disk."""
         return "" if "NameNode" in self._servers else super()._await_moment(pattern, over)
 
     def _break_something(self) -> None:
@@ -130,7 +130,7 @@ class MasterFaults(Faults):
         self._away.remove(what)
 
     def _start_job_manager(self) -> None:
-        if self._away:  # it would end at once
+        if self._away:  # the JobManager would exit immediately
             self._later((0.5, 1.0), self._start_job_manager)
         else:
             self._cluster.start_job_manager()
@@ -143,12 +143,12 @@ class MasterFaults(Faults):
 
 
 class MasterTrial(Trial):
-    """A job whose JobManagers follow each other.
+    """A run with repeated JobManager failovers.
 
     Args:
-        hadoop: the home of a cluster of `scripts/hadoop`, for jobs and checkpoints; "": they are on
-            this machine's disk.
-        others: those of `Trial`.
+        hadoop: The home directory of a `scripts/hadoop` cluster that stores jobs and checkpoints,
+            or "" to use the local disk.
+        others: Passed to `Trial`.
     """
 
     parallelism = PARALLELISM[0]
@@ -157,7 +157,7 @@ class MasterTrial(Trial):
 
     def __init__(self, seed: int, *, hadoop: str = "", **others: bool) -> None:
         super().__init__(seed, **others)
-        self._job = "times_job.py"  # the other one collects, which ends with its JobManager
+        self._job = "times_job.py"  # the other job collects, which cannot survive a failover
         self._servers: dict[str, Server] = {}
         self._remote = ""
         if hadoop:

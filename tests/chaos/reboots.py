@@ -1,8 +1,8 @@
-"""A machine that reboots, all at once, while others sleep and wake up again.
+"""Chaos run with full reboots and suspended machines.
 
-All processes are told to end, as at a reboot, and are started again. Or one TaskManager's machine
-sleeps for so long that its tasks run elsewhere by then; what they wrote meanwhile must stay when it
-wakes up, also where newer rows replace older ones.
+A reboot sends SIGTERM to all processes and restarts them. Alternatively, one TaskManager's machine
+is suspended until its tasks have been redeployed elsewhere. The output of the new tasks must
+survive when the machine resumes, even in an upsert sink.
 """
 
 from __future__ import annotations
@@ -23,14 +23,14 @@ from tests.chaos.faults import Faults, below
 from tests.chaos.records import TOTALS, records
 from tests.chaos.trial import Trial
 
-#: How long a machine sleeps (s): heartbeats time out after 4 s.
+#: Range of a machine's suspension in seconds. Heartbeats time out after 4 s.
 _NIGHT_S: Final = (4.5, 8.0)
-#: How long processes may take to end (s).
+#: Timeout in seconds for a process to exit.
 _END_S: Final = 20.0
 
 
 class Reboots(Faults):
-    """See the module's text."""
+    """A fault injector that reboots the cluster or suspends a TaskManager's machine."""
 
     pause_s = (0.0, 3.0)
 
@@ -40,7 +40,7 @@ class Reboots(Faults):
             self._reboot() if reboots else self._sleep_all(which)
 
     def _reboot(self) -> None:
-        self._mend_what_is_due(float("inf"))  # who sleeps does not hear that it is to end
+        self._mend_what_is_due(float("inf"))  # a suspended process cannot handle SIGTERM
         managers = [*self._cluster.task_managers(), self._cluster.job_manager]
         family = [one for manager in managers for one in _family(manager)]
         self._chance.shuffle(family)
@@ -55,7 +55,7 @@ class Reboots(Faults):
             self._cluster.start_task_manager()
 
     def _sleep_all(self, which: float) -> None:
-        """A TaskManager's machine sleeps, with all that runs there."""
+        """Suspend a TaskManager and all its descendants, as if its machine were suspended."""
         managers = self._cluster.task_managers()
         manager = managers[int(which * len(managers))]
         family = _family(manager)
@@ -72,15 +72,15 @@ class Reboots(Faults):
 
 
 def _family(manager: subprocess.Popen[bytes]) -> list[psutil.Process]:
-    """A manager, and all that it has started."""
+    """Return a manager process and its descendants."""
     return [one for level in range(3) for one in below(manager, level)]
 
 
 class RebootTrial(Trial):
-    """A job that is there again after each reboot."""
+    """A run whose job must recover after each reboot."""
 
     per_second = 100
-    faults_s = (300.0, 300.0)  # to the end of the job
+    faults_s = (300.0, 300.0)  # until the job ends
 
     def __init__(self, seed: int, **others: bool) -> None:
         super().__init__(seed, **others)

@@ -1,44 +1,45 @@
-"""The records of chaos: number n is the same wherever it is made. Times are in ms."""
+"""Deterministic input records for the chaos jobs. Times are in milliseconds."""
 
 from __future__ import annotations
 
 from collections.abc import Iterator
 from typing import Final, NamedTuple
 
-#: Event time from one record to the next, and how much later one may be than it should.
+#: The event-time step between records, and the maximum out-of-orderness.
 STEP_MS: Final = 10
 DISORDER_MS: Final = 100
 KEYS: Final = 40
-#: A visitor makes so many records in a row, then it is the next one's turn.
+#: The number of consecutive records that belong to the same visitor.
 BURST: Final = 100
 VISITORS: Final = 10
 ROUND_MS: Final = BURST * VISITORS * STEP_MS
-#: Between the end of a visitor's records and the end of the session; far less than a round.
+#: The session gap, which is much shorter than a round.
 GAP_MS: Final = 2_000
 WINDOW_MS: Final = 5_000
-#: How far apart two records may be that are joined.
+#: The maximum time difference between two joined records.
 NEAR_MS: Final = 300
-#: Records that come together where they are counted.
+#: The size of a count window.
 COUNT_WINDOW: Final = 10
-#: Numbers that come from files.
+#: The number of lines that the file source reads.
 LINES: Final = 3_000
-#: The database of totals, beside the output.
+#: The file name of the totals database, which is next to the output directory.
 TOTALS: Final = "totals.db"
-#: Of the topic that records come from.
+#: The number of partitions in the input topic.
 PARTITIONS: Final = 6
 
 
 def factor(key: int) -> int:
-    """What a key's values are multiplied with."""
+    """Return the multiplier for a key's values."""
     return key % 7 + 1
 
 
 class Record(NamedTuple):
-    """A record.
+    """An input record.
 
     Attributes:
-        time: unique among those that are not tardy.
-        tardy: its time is that of a former visit: when it comes, its windows may have fired.
+        time: The event time, which is unique among records that are not `tardy`.
+        tardy: Whether the event time falls in an earlier visit, so that the record's windows may
+            have fired before it arrives.
     """
 
     number: int
@@ -50,11 +51,11 @@ class Record(NamedTuple):
 
 
 def record(number: int) -> Record:
-    """The record of a number."""
+    """Generate the record with this number."""
     chance = (number * 2_654_435_761 & 0xFFFFFFFF) >> 8
     time = number * STEP_MS + chance % 10 * (DISORDER_MS // 10) + number % 10
     rounds = 1 + chance // 10 % 6
-    # In the midst of the visit, so that it makes no session longer.
+    # Late records fall in the middle of a visit, so that they never extend a session.
     tardy = number % 23 == 7 and 20 <= number % BURST < 80 and time > rounds * ROUND_MS
     return Record(
         number=number,
@@ -67,10 +68,10 @@ def record(number: int) -> Record:
 
 
 def records(count: int) -> Iterator[Record]:
-    """The first ones, by number."""
+    """Generate the first `count` records in order."""
     return map(record, range(count))
 
 
 def partition_of(one: Record) -> int:
-    """Where a record is in its topic: each key is in one partition."""
+    """Return the record's topic partition, which depends only on its key."""
     return one.key % PARTITIONS

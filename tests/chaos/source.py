@@ -1,4 +1,4 @@
-"""A source that looks endless: its splits appear one after the other, and are read slowly."""
+"""A source that mimics an unbounded one: splits are discovered gradually and read slowly."""
 
 from __future__ import annotations
 
@@ -28,24 +28,24 @@ from flowyarn.records.batch import RecordBatch
 
 SPLIT_RECORDS: Final = 400
 _BLOCK_RECORDS: Final = 20
-#: How often one looks for new splits. All readers together cannot read them faster.
+#: The split discovery interval. Splits appear at least as fast as all readers can consume them.
 _DISCOVERY_MS: Final = 100
 
 
 @dataclass(frozen=True)
 class Numbers(PositionedSplit):
-    """The records `first` to `end`, which is not one of them; `position` is the next."""
+    """A split of the records from `first` to `end` (exclusive). `position` is the next to read."""
 
     first: int = 0
     end: int = 0
 
 
 class PacedSource(Source):
-    """Records by number, in splits.
+    """A rate-limited source of numbered records.
 
     Args:
-        count: how many.
-        per_second: how many a reader reads in a second.
+        count: The total number of records.
+        per_second: The number of records per second for each reader.
     """
 
     def __init__(self, count: int, per_second: int) -> None:
@@ -62,7 +62,7 @@ class PacedSource(Source):
 
 
 class _Discovery(SplitEnumerator[Numbers]):
-    """State: where the next split that is discovered begins, and those not assigned."""
+    """A split enumerator whose state is the start of the next split and the unassigned splits."""
 
     def __init__(self, context: SplitEnumeratorContext, count: int, restored: Any) -> None:
         self._context = context
@@ -126,14 +126,14 @@ class _RecordTime(TimestampAssigner):
         return value.time
 
 
-#: With it no record is late that is not tardy.
+#: With this strategy, only `tardy` records can be late.
 IN_TIME: Final = WatermarkStrategy.for_bounded_out_of_orderness(
     Duration.of_millis(DISORDER_MS)
 ).with_timestamp_assigner(_RecordTime())
 
 
 def arguments() -> tuple[str, PacedSource]:
-    """What each job is called with: where to write, and what to read."""
+    """Parse a job's command line and return the output directory and the source."""
     parser = argparse.ArgumentParser()
     parser.add_argument("--out", required=True)
     parser.add_argument("--records", type=int, required=True)

@@ -1,4 +1,4 @@
-"""What times_job.py must have written: told from its records by plain loops."""
+"""Expected output of times_job.py, computed from its input with plain loops."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ from tests.chaos.records import GAP_MS, NEAR_MS, WINDOW_MS, Record
 
 
 def sums(all_records: list[Record], outputs: Outputs) -> Iterator[str]:
-    """Records of a key may come in any order, but each changes the sum of those before it."""
+    """Check that each record extends its key's running sum, in any arrival order."""
     rows = sorted(outputs["sums"])
     yield from difference((one.number for one in all_records), (row[3] for row in rows))
     before: dict[int, tuple[int, int]] = defaultdict(lambda: (0, 0))
@@ -62,7 +62,7 @@ def _visits(ones: list[Record]) -> Iterator[list[Record]]:
 
 
 def _only_tardy(all_records: list[Record], late: Iterable[int]) -> Iterator[str]:
-    """The others are never behind the watermark, whatever happens."""
+    """Check that only `tardy` records are late. Faults must not make any others late."""
     wrong = Counter(late) - Counter(one.number for one in all_records if one.tardy)
     if wrong:
         yield f"{wrong.total()} that were not late, or twice, as {sorted(wrong)[:EXAMPLES]}"
@@ -94,7 +94,7 @@ def matches(all_records: list[Record], outputs: Outputs) -> Iterator[str]:
 
 
 def _by_key(all_records: list[Record]) -> Iterable[list[Record]]:
-    """Those that are not tardy, of each key, by time."""
+    """Group the records that are not `tardy` by key, sorted by event time."""
     keys: dict[int, list[Record]] = defaultdict(list)
     for one in sorted((one for one in all_records if not one.tardy), key=lambda one: one.time):
         keys[one.key].append(one)

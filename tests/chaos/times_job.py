@@ -1,6 +1,6 @@
-"""Windows, joins and patterns; what comes too late for a window is written down, too.
+"""Chaos job with windows, an interval join and a CEP pattern. Late data is written too.
 
-See times_answers.py for what comes out.
+See times_answers.py for the expected output.
 """
 
 from __future__ import annotations
@@ -43,7 +43,7 @@ class Session(ProcessWindowFunction):
 
 
 def running_sums(records: DataStream, out: str) -> None:
-    """After each record of a key: how many there were, their sum, and which one it was."""
+    """For each record, write its key, the key's running count and sum, and its number."""
     sums = (
         records.map(lambda one: (one.key, 1, one.value, one.number))
         .key_by(lambda one: one[0])
@@ -53,7 +53,7 @@ def running_sums(records: DataStream, out: str) -> None:
 
 
 def windows(records: DataStream, out: str) -> None:
-    """The sum of each key in each window."""
+    """Write the sum per key and tumbling window."""
     sums = (
         records.map(lambda r: (r.key, r.time // WINDOW_MS, r.value, r.number), output_type=SLOT)
         .key_by(lambda one: one[0])
@@ -66,7 +66,7 @@ def windows(records: DataStream, out: str) -> None:
 
 
 def sessions(records: DataStream, out: str) -> None:
-    """Each visitor's visits."""
+    """Write the session windows of each visitor."""
     found = (
         records.key_by(lambda one: one.visitor)
         .window(EventTimeSessionWindows.with_gap(Time.milliseconds(GAP_MS)))
@@ -81,7 +81,7 @@ def sessions(records: DataStream, out: str) -> None:
 
 
 def pairs(records: DataStream, others: DataStream, out: str) -> None:
-    """Records with an even number, and those of the other source with an odd one near them."""
+    """Interval-join even-numbered `records` with odd-numbered `others`."""
     even = records.filter(lambda one: not one.tardy and one.number % 2 == 0)
     odd = others.filter(lambda one: not one.tardy and one.number % 2 == 1)
     joined = (
@@ -94,7 +94,7 @@ def pairs(records: DataStream, others: DataStream, out: str) -> None:
 
 
 def matches(records: DataStream, out: str) -> None:
-    """Records of a key that follow each other, the first divisible by 3 and the next not."""
+    """Match consecutive records of a key where only the first value is divisible by 3."""
     pattern = (
         Pattern.begin("first")
         .where(lambda one: one.value % 3 == 0)

@@ -1,4 +1,4 @@
-"""Counts records by their key: each step to a file, each key's total to a database."""
+"""Chaos job that writes running counts per key to files and upserts totals into a database."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ _UPSERT = "INSERT INTO totals VALUES (?, ?) ON CONFLICT (k) DO UPDATE SET n = ex
 
 
 class Counted(KeyedProcessFunction):
-    """Key, number, and the how many-th of its key a record is."""
+    """Emits the key, the record number and the running count of the key."""
 
     def open(self, runtime_context: Any) -> None:
         self.count = runtime_context.get_state(ValueStateDescriptor("count", Types.LONG()))

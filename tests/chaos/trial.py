@@ -1,4 +1,4 @@
-"""One job on one cluster, with faults by a seed, and the judgement."""
+"""A chaos run: one job on one cluster, with seeded faults and output verification."""
 
 from __future__ import annotations
 
@@ -24,9 +24,9 @@ from flowyarn.errors import FlowyarnError
 from tests.chaos.faults import Faults, obey_permissions
 from tests.chaos.judge import JOBS, problems
 
-#: How long a job may take once all is mended (s).
+#: Timeout in seconds for the job to finish after all faults are repaired.
 _END_S: Final = 240.0
-#: How long the directory of checkpoints may outlive the job (s).
+#: Timeout in seconds for the checkpoint directory to be removed after the job ends.
 REMOVED_S: Final = 20.0
 
 _CLUSTER: Final = """
@@ -42,22 +42,22 @@ restart-strategy.fixed-delay.delay: 100 ms
 
 
 class Trial:
-    """A job that is disturbed, and judged by what it wrote.
+    """A run that injects faults into a job and verifies its output.
 
     Args:
-        seed: decides about the faults, and what kind of job it is.
-        calm: nothing is broken.
-        keep: logs and output stay, whatever comes of it.
+        seed: Determines the faults and the kind of job.
+        calm: Whether to inject no faults.
+        keep: Whether to keep the logs and output even if the run passes.
     """
 
-    #: What the job begins with, and how many records each of its readers reads in a second.
+    #: The initial parallelism, and the number of records per second for each reader.
     parallelism = 3
     per_second = 350
-    #: How many it has: half a minute of them, if nothing disturbs it.
+    #: The number of input records, which take about 30 s to process without faults.
     count = 30_000
-    #: How long faults go on, at times to the end of the job (s).
+    #: Range of the fault injection period in seconds. It may last until the job ends.
     faults_s = (15.0, 75.0)
-    #: Of checkpoints.
+    #: The checkpoint intervals to choose from.
     intervals: tuple[str, ...] = ("200 ms", "1 s")
 
     def __init__(self, seed: int, calm: bool = False, keep: bool = False) -> None:
@@ -68,13 +68,13 @@ class Trial:
         self._began = time.monotonic()
         self._job = list(JOBS)[seed // 2 % 2]
         self.faults = 0
-        #: What the job writes, its checkpoints, and all logs.
+        #: Contains the job's output, its checkpoints and all logs.
         self.directory = Path(tempfile.mkdtemp(prefix=f"fy-chaos-{seed}-"))
         self._checkpoints = self.directory / "checkpoints"
         self._checkpoints.mkdir()
 
     def run(self) -> list[str]:
-        """What was wrong; nothing if all was right. The directory stays if something was."""
+        """Run the job and return the problems found. The directory is kept if there are any."""
         backend = ("hashmap", "rocksdb")[self.seed % 2]
         inline = self._chance.choice(("0", "20 kb"))
         interval = self._chance.choice(self.intervals)
@@ -125,7 +125,7 @@ class Trial:
             client = subprocess.Popen(
                 list(map(str, [*command, *arguments])), env=environ, stdout=file, stderr=file
             )
-        # Results on their way to the client would be lost with the JobManager.
+        # Killing the JobManager would lose results that are in flight to the client.
         spare = "JobManager" if "execute_and_collect" in job.read_text() else ""
         faults = self._faults(cluster, spare)
         try:
@@ -149,15 +149,15 @@ class Trial:
         return self._problems(out) + self._left()
 
     def _arguments(self, out: Path) -> list[Any]:
-        """What the job is called with."""
+        """Return the job's command-line arguments."""
         return ["--out", out, "--records", self.count, "--per-second", self.per_second]
 
     def _problems(self, out: Path) -> list[str]:
-        """What is wrong with what the job wrote."""
+        """Return the problems in the job's output."""
         return problems(self._job, out, self.count)
 
     def _keep_checkpoints(self, cluster: StandaloneCluster) -> None:
-        """Write down what the JobManager remembers of the job's checkpoints."""
+        """Save the JobManager's checkpoint history to checkpoints.json."""
         with suppress(FlowyarnError):
             rest = connect(cluster.client_options)
             for job in rest.get("/jobs")["jobs"]:
@@ -165,7 +165,7 @@ class Trial:
                 (self.directory / "checkpoints.json").write_text(json.dumps(found, indent=1))
 
     def _left(self) -> list[str]:
-        """Checkpoints that nobody removed."""
+        """Wait for checkpoint cleanup and report any leftovers."""
         deadline = time.monotonic() + REMOVED_S
         while left := list(self._checkpoints.iterdir()):
             if time.monotonic() > deadline:
@@ -178,7 +178,7 @@ class Trial:
 
 
 def _processes_left(directory: str) -> list[str]:
-    """Processes of a cluster that has ended; it was their directory of temporary files."""
+    """Report leftover processes of a stopped cluster, whose TMPDIR is `directory`."""
     left = []
     for process in psutil.process_iter():
         with suppress(psutil.Error, OSError):

@@ -1,8 +1,9 @@
-"""A real Hadoop for the tests of this directory, which leave nothing on it.
+"""Fixtures that provide a real Hadoop cluster and check that tests leave nothing on it.
 
-One cluster is started for all of them (scripts/hadoop, in a directory of its own) and stopped at
-the end. FLOWYARN_E2E_HADOOP=1 takes the one of HADOOP_CONF_DIR and the PATH instead, lets it run,
-and takes environments that were packed before from ~/.cache: for who writes a test.
+All tests share one cluster, which scripts/hadoop starts in a separate directory and stops at the
+end. When developing a test, set FLOWYARN_E2E_HADOOP=1 to use the cluster from HADOOP_CONF_DIR and
+PATH instead. That cluster is left running, and previously packed environments in ~/.cache are
+reused.
 """
 
 from __future__ import annotations
@@ -64,7 +65,7 @@ def _running_hadoop() -> Iterator[Hadoop]:
 
 @pytest.fixture
 def user(hadoop: Hadoop) -> User:
-    """Somebody who uses the cluster."""
+    """Return a user of the cluster."""
     return hadoop.user()
 
 
@@ -79,9 +80,9 @@ def _test_leaves_nothing(request: pytest.FixtureRequest) -> Iterator[None]:
 
 
 def _leaving_nothing(request: pytest.FixtureRequest) -> Iterator[None]:
-    """Applications that were started meanwhile have ended, and nothing of them is left.
+    """Check that applications started in this scope have ended and left nothing behind.
 
-    What a module's fixtures start may run until the module's end.
+    Applications started by module fixtures may run until the end of the module.
     """
     items = [request.node] if isinstance(request.node, pytest.Item) else []
     used = items or request.session.items
@@ -93,7 +94,7 @@ def _leaving_nothing(request: pytest.FixtureRequest) -> Iterator[None]:
     before = {app["id"] for app in hadoop.applications()}
     yield
     left = hadoop.clean(app["id"] for app in hadoop.ours() if app["id"] not in before)
-    # Who failed has not come as far as to clean up.
+    # A failed test may not have reached its cleanup code.
     if not any(item.stash.get(_failed, False) for item in mine):
         assert not left, left
 

@@ -1,6 +1,4 @@
-"""A directory of jobs on a session: from nothing to three jobs, a change, a bad change, and
-back.
-"""
+"""Tests for `flow apply` on a YARN session: deploy, upgrade, failed upgrade, revert and prune."""
 
 from __future__ import annotations
 
@@ -22,14 +20,14 @@ def test_a_directory_of_jobs_is_what_runs(user: User) -> None:
     url = user.new_url()
     manifest.write_text(manifest.read_text().replace("file:///tmp/shop", url))
     good = pages.read_text()
-    # It is the first test of its directory: the environment is packed here.
+    # This is the first test in the directory, so it has to pack the environment.
     started = user.yarn_session("-d", "-jm", 768, "-tm", 1024, "-s", 4, timeout=500)
     assert started.returncode == 0, started.stderr
     found = re.search(r"application_\d+_\d+", started.stdout)
     assert found, started.stdout
 
     def apply(*options: str, code: int = 0) -> tuple[dict[str, str], str]:
-        """What is planned for each job, and what is said of it."""
+        """Run `flow apply` and return the planned action per job and the full output."""
         ran = user.flow("apply", *options, "shop", timeout=400)
         assert ran.returncode == code, ran.stdout + ran.stderr
         _, _, table = ran.stdout.partition("WHY\n")

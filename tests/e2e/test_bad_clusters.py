@@ -1,6 +1,6 @@
-"""A cluster that is not there, is not ready or has no room: one clear line, and nothing left.
+"""Tests that missing, unready or full clusters cause one clear error and leave nothing behind.
 
-And several clusters beside each other: of two users, and of one.
+Also covers concurrent sessions of the same user and of different users.
 """
 
 from __future__ import annotations
@@ -18,7 +18,7 @@ from ports import free_port
 
 from flowyarn.hadoop.hdfs import HdfsQuotaError
 
-# A session of these fits the small queue: 768 MiB of 1228.
+# A session with these sizes fits in the small queue (768 of 1228 MiB).
 SMALL = ("-jm", 768, "-tm", 512, "-s", 1)
 COMMANDS = {
     "yarn-session": ("yarn-session", "-d", *SMALL),
@@ -36,7 +36,7 @@ PROGRAM = """
 
 @pytest.fixture
 def user(user: User) -> User:
-    """With a program in the directory that they are in."""
+    """Return a user whose working directory contains count.py."""
     write_program(user)
     return user
 
@@ -53,9 +53,9 @@ def command(request: pytest.FixtureRequest) -> tuple[object, ...]:
 def refused(
     user: User, command: tuple[object, ...], timeout: float = DEADLINE_S, **environ: str | None
 ) -> str:
-    """Run what must fail. Returns: its complaint, of one line, perhaps with a detail and a hint.
+    """Run a command that must fail and return its error line with any detail and hint.
 
-    Nothing is left behind: no file of the client's here, none on HDFS, no application that runs.
+    Also check that no local files, HDFS files or running applications are left behind.
     """
     before = files_of(user)
     name, *arguments = map(str, command)
@@ -64,7 +64,7 @@ def refused(
     assert "Traceback" not in ran.stderr
     errors = [line for line in ran.stderr.splitlines() if line.startswith("error: ")]
     assert len(errors) == 1, ran.stderr
-    # A client of one job has its result a moment before the job's cluster has ended.
+    # A per-job client receives its result shortly before the cluster shuts down.
     wait_until(
         lambda: not [one for one in user.applications() if one["state"] == "RUNNING"],
         "the application ends",
@@ -74,8 +74,10 @@ def refused(
 
 
 def files_of(user: User) -> set[str]:
-    """Files of theirs, here and on HDFS, but for those that are kept on purpose: environments,
-    and how jobs ended."""
+    """Return the user's local and HDFS files, except those retained on purpose.
+
+    Retained files include environments and job results.
+    """
     on_hdfs = user.hadoop.filesystem.find(f"/user/{user.name}")
     local = (str(file) for file in user.directory.rglob("*") if file.is_file())
     kept = ("/.flowyarn/envs/", "/.flowyarn/results/", "/.skein/skein.", "/work/")
@@ -106,7 +108,7 @@ def test_an_unknown_queue(user: User) -> None:
 
 @pytest.fixture
 def elsewhere(user: User, tmp_path: Path) -> Path:
-    """A configuration of one's own to spoil."""
+    """Return a copy of the Hadoop configuration that the test can modify."""
     return Path(shutil.copytree(user.hadoop.conf_dir, tmp_path / "conf"))
 
 
@@ -131,14 +133,14 @@ def test_yarn_is_down(user: User, command: tuple[object, ...], elsewhere: Path) 
 
 
 def dfsadmin(user: User, *arguments: object) -> None:
-    """Run it as HDFS's superuser, who is who started it."""
+    """Run `hdfs dfsadmin` as the HDFS superuser, which is the user who started HDFS."""
     environ = {"HADOOP_USER_NAME": None, "USER": None}
     ran = user.run("hdfs", "dfsadmin", *arguments, environ=environ)
     assert ran.returncode == 0, ran.stderr
 
 
 def test_hdfs_is_in_safe_mode(user: User) -> None:
-    """It is waited for, as long as it takes after a start."""
+    """HDFS is in safe mode for a while after startup, so the client waits instead of failing."""
     dfsadmin(user, "-safemode", "enter")
     try:
         started = user.start(*COMMANDS["flow run"])
@@ -160,14 +162,14 @@ def test_a_user_without_a_home_directory(user: User, command: tuple[object, ...]
 def test_a_quota_that_is_used_up(hadoop: Hadoop, command: tuple[object, ...]) -> None:
     frugal = hadoop.user("frugal")
     write_program(frugal)
-    dfsadmin(frugal, "-setQuota", 1, "/user/frugal")  # one: the directory itself
+    dfsadmin(frugal, "-setQuota", 1, "/user/frugal")  # the directory itself uses up the quota
     said = refused(frugal, command)
     assert said.startswith("error: a quota of HDFS leaves no room for hdfs://")
     assert "directory /user/frugal is exceeded: quota=1" in said
 
 
 def test_a_file_that_outgrows_a_quota(hadoop: Hadoop) -> None:
-    """Its first bytes ask for a block, which HDFS counts as a whole."""
+    """The first bytes allocate a block, and HDFS counts the whole block against the quota."""
     dfsadmin(hadoop.user("thrifty"), "-setSpaceQuota", "1m", "/user/thrifty")
     path = "/user/thrifty/file"
     with pytest.raises(HdfsQuotaError, match="a quota of HDFS leaves no room"):
@@ -175,7 +177,7 @@ def test_a_file_that_outgrows_a_quota(hadoop: Hadoop) -> None:
 
 
 def test_a_job_manager_larger_than_the_queue(user: User) -> None:
-    """The small queue never has 2048 MiB: there is nothing to wait for."""
+    """The small queue can never provide 2048 MiB, so waiting would not help."""
     session = ("yarn-session", "-d", "-jm", 2048, "-tm", 512, "-qu", "small")
     said = refused(user, (*session, "-D", "yarn.deployment.timeout=10s"), timeout=200)
     assert "asked 2048 MiB" in said
@@ -183,7 +185,7 @@ def test_a_job_manager_larger_than_the_queue(user: User) -> None:
 
 
 def test_a_job_larger_than_the_queue(user: User) -> None:
-    """Says what was asked and what is free, and gives up after slot.request.timeout."""
+    """The error reports the requested and the free memory."""
     command = ("flow", "run", "-m", "yarn-cluster", "-yqu", "small", "-yjm", 768, "-ytm", 512)
     said = refused(
         user,
@@ -199,7 +201,7 @@ def test_a_job_larger_than_the_queue(user: User) -> None:
 
 
 def session_of(user: User, name: str) -> str:
-    """A session that was started and left. Returns: the application's id."""
+    """Start a detached session and return its application ID."""
     ran = user.yarn_session("-d", "-nm", name, *SMALL, timeout=200)
     assert ran.returncode == 0, ran.stderr
     found = re.search(r"application_\d+_\d+", ran.stdout)
@@ -220,7 +222,7 @@ def stop(user: User, application_id: str) -> None:
 
 
 def test_sessions_of_two_users(hadoop: Hadoop, user: User) -> None:
-    """Each finds their later one, and the earlier one by its id; neither gets at the other's."""
+    """Users reach their latest session by default, older ones by ID, and no other user's."""
     bob = hadoop.user("bob")
     shutil.copy(user.work / "count.py", bob.work)
     first, second = session_of(user, "first"), session_of(user, "second")
@@ -245,7 +247,7 @@ def test_sessions_of_two_users(hadoop: Hadoop, user: User) -> None:
         assert listed.returncode == 0, listed.stderr
         assert len(re.findall(r": count \(FINISHED\)", listed.stdout)) == 1
     stop(user, second)
-    # Whose session ends takes nothing of another with it.
+    # Stopping one session does not affect the others.
     run_count(user, "-m", "yarn-cluster", "-yid", first)
     stop(user, first)
     assert theirs in run_count(bob).stderr

@@ -1,4 +1,4 @@
-"""Checkpoints on a real HDFS: what its NameNode refuses, what dead processes leave."""
+"""Tests for checkpoint storage on a real HDFS, with NameNode errors and killed writers."""
 
 from __future__ import annotations
 
@@ -37,7 +37,7 @@ def place(
     made.files.remove(directory)
 
 
-# A leader that publishes checkpoint after checkpoint, and has one state file open all the time.
+# A leader that publishes checkpoints continuously and always has a state file open.
 LEADER = """
 import sys
 from flowyarn.io.filesystems import join
@@ -72,7 +72,8 @@ def test_what_a_killed_leader_leaves_is_taken_over(place: Place) -> None:
     successor.take_over()
     newest = max(one.checkpoint_id for one in successor.stored() if one.complete)
     assert successor.read(newest) == b"metadata %d" % newest
-    # The state file's writer is dead, but HDFS holds it for open: nobody writes it, all may go.
+    # The writer is dead, but HDFS still considers the state file open. It cannot be written, but it
+    # can be deleted.
     with pytest.raises(FlowyarnError, match="exists already"):
         place.files.open_new(join(successor.path(newest), "a.state"))
     place.take(successor, 9)
@@ -103,7 +104,7 @@ def test_a_name_node_that_hangs_is_given_up_and_may_do_it_later(
     wait_until(lambda: place.files.exists(place.path("new")), "it is renamed")
     wait_until(lambda: place.files.read(place.path("a.state")) == b"state", "it is complete")
     for thread in threading.enumerate():
-        if thread.name == "remote file system":  # one that answers as Python ends aborts it
+        if thread.name == "remote file system":  # a reply during shutdown would abort Python
             thread.join()
 
 

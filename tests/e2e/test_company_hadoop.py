@@ -1,6 +1,6 @@
-"""Hadoop as companies have it: Kerberos, HTTPS only, and two of each master, which die.
+"""Tests on enterprise Hadoop: Kerberos, HTTPS only, and NameNode and ResourceManager failover.
 
-This module has a cluster of its own, on which everybody is who their ticket says.
+This module uses a separate cluster, which identifies users by their Kerberos tickets.
 """
 
 from __future__ import annotations
@@ -30,10 +30,10 @@ def test_who_has_no_ticket_is_told_what_to_do(company: Company) -> None:
 
 @pytest.fixture(scope="module")
 def session(company: Company) -> Iterator[str]:
-    """Alice's, with one TaskManager."""
+    """Start a session for Alice with one TaskManager and yield its application ID."""
     started = company.alice.yarn_session("-d", "-n", "1", *SIZES, timeout=600)
     yield (application_id := application_of(succeeded(started)))
-    company.alice.yarn_session("-id", application_id, stdin="stop\n")  # unless a test has done so
+    company.alice.yarn_session("-id", application_id, stdin="stop\n")  # a test may have stopped it
 
 
 def test_a_stranger_can_do_nothing_with_a_session(company: Company, session: str) -> None:
@@ -50,14 +50,14 @@ def test_a_stranger_can_do_nothing_with_a_session(company: Company, session: str
 
 
 def test_the_clusters_rules_say_how_somebody_is_called(company: Company, session: str) -> None:
-    """`hadoop.security.auth_to_local` makes alice of a.smith@FLOW.TEST."""
+    """`hadoop.security.auth_to_local` maps a.smith@FLOW.TEST to alice."""
     smith, out = company.user("a.smith"), company.new_directory()
     succeeded(smith.flow("run", "-yid", session, company.alice.work / "counting.py", out, 5))
     assert company.written(out) == [1, 2, 3, 4, 5]
 
 
 def test_a_session_outlives_both_masters(company: Company, session: str) -> None:
-    """Its job loses no record, and all commands go on."""
+    """The job loses no records, and CLI commands keep working."""
     alice = company.alice
     count_while_masters_die(company, "-yid", session)
     logs = succeeded(alice.flow("logs", "-yid", session))
@@ -74,7 +74,7 @@ def test_a_cluster_of_one_job_outlives_both_masters(company: Company) -> None:
 
 
 def test_main_runs_in_the_master(company: Company) -> None:
-    """Application mode: where there is a token for HDFS, and no ticket."""
+    """main() runs in the ApplicationMaster, which has an HDFS token but no Kerberos ticket."""
     alice, out = company.alice, company.new_directory()
     started = alice.flow("run-application", *JOB_SIZES, "counting.py", out, 20, timeout=600)
     application_id = application_of(succeeded(started))
@@ -87,10 +87,10 @@ def test_main_runs_in_the_master(company: Company) -> None:
 
 
 def count_while_masters_die(company: Company, *options: str) -> str:
-    """Run a job, and kill the active ResourceManager and NameNode meanwhile; what was printed."""
+    """Run a job, kill the active ResourceManager and NameNode, and return the job's stdout."""
     alice, out = company.alice, company.new_directory()
     serving = company.serving()
-    # 100 s, if nothing stops it.
+    # The job takes 100 s without interruptions.
     with alice.start("flow", "run", *options, "counting.py", out, 2000) as running:
         writes = ("hdfs", "dfs", "-ls", "-R", out)
         wait_until(lambda: "part-" in alice.run(*writes).stdout, "the job writes", 400)

@@ -1,6 +1,6 @@
-"""A cluster of one job fills an Iceberg table on a Hadoop with Kerberos, whose Metastore knows it.
+"""Tests for writing to an Iceberg table in a Hive Metastore from a Kerberized per-job cluster.
 
-The user has a ticket; containers have tokens only, for HDFS and for the Metastore.
+The user has a Kerberos ticket. Containers have only delegation tokens for HDFS and the Metastore.
 """
 
 from __future__ import annotations
@@ -16,7 +16,7 @@ from services import service_directory
 
 pytestmark = [pytest.mark.extended, pytest.mark.timeout(1500)]
 
-#: At twenty a second.
+#: The number of rows, generated at 20 per second.
 COUNT = 1_200
 
 FILLING = """
@@ -36,7 +36,7 @@ run(f'''CREATE TABLE numbers (id BIGINT) WITH ('connector' = 'datagen', 'rows-pe
 run(f"INSERT INTO lake.{database}.numbers SELECT id, MOD(id, 2) FROM numbers").wait()
 """
 
-# pyiceberg reads the rows; before them stand how many snapshots were made, and how many are left.
+# Prints the numbers of created and retained snapshots, then the IDs that pyiceberg reads.
 READING = """
 import sys
 from flowyarn.datastream.connectors.iceberg import CatalogLoader
@@ -49,9 +49,9 @@ print(table.last_sequence_number, len(table.snapshots()), *ids)
 
 @pytest.fixture
 def company(web_pages: str) -> Iterator[Company]:
-    """With a Metastore, whose `hive-site.xml` Alice has."""
+    """Start a cluster with a Hive Metastore, and point Alice at its `hive-site.xml`."""
     with running_company(f"--kerberos={web_pages}") as made, service_directory() as directory:
-        # The server's account cannot enter the cluster's directories.
+        # The Metastore's account cannot access the cluster's directories.
         given = directory / "given"
         given.mkdir(mode=0o755)
         names = (
@@ -75,7 +75,7 @@ def company(web_pages: str) -> Iterator[Company]:
     ("has_keytab", "web_pages"), [(False, "rpc"), (True, "rpc"), (False, "web")]
 )
 def test_a_cluster_of_one_job_fills_an_iceberg_table(has_keytab: bool, company: Company) -> None:
-    """Each row is there once, though the TaskManager is killed."""
+    """Each row is written exactly once, even though the TaskManager is killed."""
     alice, directory = company.alice, company.new_directory()
     database = f"d{directory.rpartition('/')[2]}"
     keytab = ("-D", f"security.kerberos.login.keytab={company.home}/kerberos/alice.keytab")

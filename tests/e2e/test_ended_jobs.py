@@ -1,4 +1,4 @@
-"""A job on YARN that has ended with its cluster: what is left of it, and who finds it."""
+"""Tests for archived jobs and the history server after a YARN cluster has shut down."""
 
 from __future__ import annotations
 
@@ -32,7 +32,7 @@ env.execute("prices")
 
 @pytest.fixture
 def directory(hadoop: Hadoop) -> Iterator[str]:
-    """Where everybody's clusters archive their jobs."""
+    """Create a job archive directory that all users' clusters can write to."""
     files, path = hadoop.filesystem, f"/ended-{uuid.uuid4().hex}"
     files.makedirs(path)
     files.client.set_permission(path, 0o1777)
@@ -42,7 +42,7 @@ def directory(hadoop: Hadoop) -> Iterator[str]:
 
 @pytest.fixture
 def history_server(user: User, directory: str) -> Iterator[int]:
-    """The port at which one shows them."""
+    """Start a history server for the archive directory and yield its port."""
     port, ready = free_port(), user.work / "ready"
     command = ("flow", "history-server", f"-Dhistoryserver.web.port={port}")
     server = user.start(

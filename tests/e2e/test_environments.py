@@ -1,4 +1,4 @@
-"""Environments on YARN: the client's own on nodes that have nothing of it, and what jobs bring."""
+"""Tests for shipping the client's Python environment and job dependencies to YARN nodes."""
 
 from __future__ import annotations
 
@@ -30,7 +30,7 @@ REPOSITORY = Path(__file__).parents[2]
 
 
 class Session:
-    """A session of a user whom no node has seen before, and jobs in it."""
+    """A YARN session of a new user, for whom the nodes have nothing cached."""
 
     def __init__(self, user: User) -> None:
         self.user = user
@@ -43,7 +43,7 @@ class Session:
         self.said = started.stderr
 
     def environments(self) -> dict[str, int]:
-        """What is kept for this user: names and sizes."""
+        """Return the sizes of this user's environment archives on HDFS, by name."""
         files = self.user.hadoop.filesystem
         listed = files.ls(f"/user/{self.user.name}/.flowyarn/envs", detail=True)
         return {one["name"].rpartition("/")[2]: one["size"] for one in listed}
@@ -59,7 +59,7 @@ class Session:
 
 
 def found(process: subprocess.Popen[str]) -> str:
-    """What a job has seen on the cluster."""
+    """Wait for a job and return the value that it computed on the cluster."""
     out, err = process.communicate(timeout=300)
     assert process.returncode == 0, err
     (line,) = (one for one in out.splitlines() if one.startswith("found "))
@@ -77,7 +77,7 @@ def session(hadoop: Hadoop) -> Iterator[Session]:
 
 
 def wheel(directory: Path, name: str, version: str, text: str) -> None:
-    """A wheel with one module."""
+    """Create a wheel that contains one module."""
     directory.mkdir(exist_ok=True)
     info = f"{name}-{version}.dist-info"
     with zipfile.ZipFile(directory / f"{name}-{version}-py3-none-any.whl", "w") as archive:
@@ -108,7 +108,7 @@ def test_nothing_is_asked_of_the_nodes(session: Session) -> None:
 
 def test_the_second_application_starts_without_an_upload(session: Session) -> None:
     before = session.environments()
-    assert len(before) == 3  # the environment, the sources of flowyarn, skein's classes
+    assert len(before) == 3  # the environment, flowyarn's sources and skein's classes
     staged = f"/user/{session.user.name}/.skein/{session.application_id}"
     assert session.user.hadoop.filesystem.du(staged) < 1_000_000
     program = session.user.work / "second.py"
@@ -118,11 +118,11 @@ def test_the_second_application_starts_without_an_upload(session: Session) -> No
     )
     assert ran.returncode == 0, ran.stderr
     assert "found /" in ran.stdout
-    # The client has its results a moment before its cluster has ended.
+    # The client receives its results shortly before the cluster shuts down.
     ended = session.user.hadoop.wait_for_state(session.user.applications()[0]["id"])
     assert ended["finalStatus"] == "SUCCEEDED", ended["diagnostics"]
     added = {name: size for name, size in session.environments().items() if name not in before}
-    # (Whoever works on flowyarn while this runs changes its sources, which are small.)
+    # Allow a small upload, in case a developer edits flowyarn's sources during the test.
     assert sum(added.values()) < 5_000_000
     assert "packing the Python environment" not in ran.stderr
 
@@ -131,7 +131,7 @@ def test_requirements_that_nobody_has_installed(session: Session) -> None:
     work = session.user.work
     packages = work / "packages"
     wheel(packages, "only_there", "1.0", "def double(n): return 2 * n")
-    # What the engine speaks with is not a job's to change.
+    # A job cannot override a package that the engine uses for communication.
     wheel(packages, "cloudpickle", "2.2", "raise RuntimeError('of the job')")
     (work / "requirements.txt").write_text("only_there\ncloudpickle\n")
     named = f"{work}/requirements.txt#{packages}"
@@ -141,13 +141,13 @@ def test_requirements_that_nobody_has_installed(session: Session) -> None:
     assert session.run(body, "-pyreq", named, imports=imports) == "(42, 2)"
     after = session.environments()
     assert len(after) == len(before) + 1
-    # The same again: made once, kept, found.
+    # The second run reuses the cached environment.
     assert session.run(body, "-pyreq", named, imports=imports) == "(42, 2)"
     assert session.environments() == after
 
 
 def test_requirements_of_a_program_in_the_master(session: Session) -> None:
-    """main() has them and the tasks have them; no node has pip."""
+    """Both main() and the tasks can import the requirements, although no node has pip."""
     user = session.user
     wheel(user.work / "more", "only_here", "1.0", "def triple(n): return 3 * n")
     (user.work / "more.txt").write_text("only_here\n")
@@ -181,7 +181,7 @@ def test_numpy_1_and_numpy_2_at_once(session: Session, tmp_path: Path) -> None:
 
 
 def test_an_archive_with_an_interpreter_of_its_own(session: Session) -> None:
-    """As conda-pack makes them; here it is the client's own environment under another name."""
+    """A renamed copy of the client's environment simulates a conda-pack archive."""
     large = max(session.environments().items(), key=lambda one: one[1])[0]
     files = session.user.hadoop.filesystem
     local = session.user.work / "python.tar.gz"
@@ -214,7 +214,7 @@ def test_no_part_of_a_jobs_environment_is_left_on_the_nodes(session: Session) ->
     body = "return open('data/words.txt').read(), os.path.realpath('data')"
     text, directory = eval(session.run(body, "-pyarch", session.user.work / "words.zip#data"))
     assert text == "words"
-    # Another job of the same TaskManager looks.
+    # Check from a second job on the same TaskManager.
     look = (
         f"return os.path.exists({directory!r}), os.path.exists({directory.rpartition('/env')[0]!r})"
     )

@@ -1,6 +1,7 @@
-"""Sessions that outlive their tokens for HDFS: these live for a week elsewhere, for minutes here.
+"""Tests for sessions that outlive their HDFS delegation tokens.
 
-This module has a cluster of its own, with Kerberos.
+This module uses a separate Kerberos cluster, where tokens expire after minutes instead of the usual
+week.
 """
 
 from __future__ import annotations
@@ -15,8 +16,8 @@ from hadoop import User, wait_until
 
 pytestmark = pytest.mark.extended
 
-#: How long tokens live (s); YARN has to renew them after a third of it. hdfs-native does not use
-#: one in its last minute.
+#: The token lifetime in seconds. YARN must renew a token after a third of this time. hdfs-native
+#: does not use a token during its last minute.
 LIFE_S = 120
 
 
@@ -27,31 +28,31 @@ def company() -> Iterator[Company]:
 
 
 def session(user: User, memory_mib: int, *options: str) -> str:
-    """Start one whose TaskManagers are that large; its application id."""
+    """Start a session with `memory_mib` per TaskManager and return its application ID."""
     sizes = ("-jm", "768", "-tm", str(memory_mib))
     return application_of(succeeded(user.yarn_session("-d", *sizes, *options, timeout=600)))
 
 
 def task_managers(company: Company, application_id: str) -> list[psutil.Process]:
-    """The processes of a session's TaskManagers, without those that they have started."""
+    """Return a session's TaskManager processes, excluding their children."""
     module = "flowyarn_engine.entrypoint.yarn.task_manager"
     return company.hadoop.processes(application_id, module)
 
 
 def test_a_session_outlives_its_tokens(company: Company) -> None:
-    """With a keytab its jobs go on, also in new containers; without, it is said what is missing."""
+    """With a keytab, jobs continue, even in new containers. Otherwise the error suggests one."""
     alice = company.alice
     keytab = f"security.kerberos.login.keytab={company.home}/kerberos/alice.keytab"
-    # A node has room for one of its TaskManagers: the second is where YARN has to fetch all files.
+    # Only one of these TaskManagers fits on a node, so YARN must localize all files for the second.
     lasting = session(alice, 3500, "-D", keytab)
     short = session(alice, 512, "-n", "1")
     ended_s = time.monotonic() + LIFE_S
-    # 20 numbers a second: it ends when the tokens of the session's start have long ended.
+    # At 20 numbers per second, the job runs long after the session's initial tokens expire.
     count = 20 * LIFE_S * 2
     out = company.new_directory()
     with alice.start("flow", "run", "-yid", lasting, "counting.py", out, count) as running:
         wait_until(lambda: time.monotonic() > ended_s, "the first tokens end", 2 * LIFE_S)
-        # HDFS asks for a token once a connection, so only a job that begins now is sure to fail.
+        # HDFS checks the token once per connection, so only a new job is certain to fail.
         ran = alice.flow("run", "-yid", short, "counting.py", f"{out}-2", 20, timeout=400)
         assert ran.returncode == 1
         assert "this application's token for HDFS has expired" in ran.stderr

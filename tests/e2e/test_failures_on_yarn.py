@@ -1,6 +1,7 @@
-"""What goes wrong on a real cluster: processes killed, memory exceeded, queues full; what follows.
+"""Tests for failures on a real YARN cluster, such as killed processes and exceeded memory.
 
-The session of this module keeps one TaskManager of one slot and gives others back after seconds.
+The shared session keeps one TaskManager with one slot and releases any others after a few idle
+seconds.
 """
 
 from __future__ import annotations
@@ -74,7 +75,7 @@ env.execute("survivor")
 
 
 class Session:
-    """A session on the cluster, and what runs in it."""
+    """A YARN session, with helpers to run jobs and inspect its processes."""
 
     def __init__(self, user: User, *arguments: str) -> None:
         self.user = user
@@ -87,17 +88,17 @@ class Session:
 
     @property
     def directory(self) -> ApplicationDirectory:
-        """What it has on HDFS."""
+        """The session's application directory on HDFS."""
         base = base_url(self.hadoop.default_fs, self.user.name)
         return ApplicationDirectory(self.hadoop.filesystem, base, self.id)
 
     @property
     def address(self) -> JobManagerAddress | None:
-        """Where its JobManager is now."""
+        """The current address of the session's JobManager."""
         return self.directory.read_address()
 
     def ask(self, path: str) -> Any:
-        """An answer of its REST interface."""
+        """Send a GET request to the session's REST API and return the parsed response."""
         address, credentials = self.address, self.directory.read_credentials()
         assert address is not None and credentials is not None
         token, authority = credentials
@@ -108,7 +109,7 @@ class Session:
             return json.load(answer)
 
     def task_managers(self) -> dict[str, psutil.Process]:
-        """The processes of TaskManagers that run, by their ids."""
+        """Return the running TaskManager processes by ID."""
         found = {}
         for process in self.processes("yarn.task_manager"):
             with suppress(psutil.Error, KeyError):  # the process is exiting
@@ -116,7 +117,7 @@ class Session:
         return found
 
     def processes(self, word: str) -> list[psutil.Process]:
-        """Those whose command line has a word."""
+        """Return the session's processes whose command line contains `word`."""
         matching = []
         for process in self.hadoop.processes(self.id):
             try:
@@ -127,13 +128,13 @@ class Session:
         return matching
 
     def run(self, program: str, *arguments: object, name: str = "job.py") -> subprocess.Popen[str]:
-        """Start `flow run` of a program in this session."""
+        """Start a program in this session with `flow run`."""
         path = self.user.work / name
         path.write_text(program)
         return self.user.start("flow", "run", path, *arguments)
 
     def stop(self) -> None:
-        """End it as `stop` does."""
+        """Stop the session with the `stop` command and wait for it to end."""
         self.user.yarn_session("-id", self.id, stdin="stop\n")
         self.hadoop.wait_for_state(self.id)
 
@@ -144,21 +145,21 @@ def session(hadoop: Hadoop) -> Iterator[Session]:
         hadoop.user(machine="failures"), "-n", "1", "-s", "1",
         "-D", "resourcemanager.taskmanager-timeout=3s",
         "-D", "slot.request.timeout=90s",
-        "-D", "heartbeat.timeout=1h",  # YARN may take its time to look at a container's memory
+        "-D", "heartbeat.timeout=1h",  # YARN may be slow to check a container's memory
     )  # fmt: skip
     yield started
     started.stop()
 
 
 def ended(process: subprocess.Popen[str], timeout: float = DEADLINE_S) -> str:
-    """What a command had to say when it has ended, which it does with a failure."""
+    """Wait for a command that must fail, and return its stdout and stderr."""
     out, err = process.communicate(timeout=timeout)
     assert process.returncode == 1, out + err
     return out + err
 
 
 def submitted(process: subprocess.Popen[str]) -> str:
-    """The id of the job that a running `flow run` has submitted."""
+    """Return the ID of the job that a running `flow run` has submitted."""
     assert process.stdout is not None
     for line in process.stdout:
         if found := re.search(r"JobID ([0-9a-f]{32})", line):
@@ -167,7 +168,7 @@ def submitted(process: subprocess.Popen[str]) -> str:
 
 
 def runs_on(session: Session, count: int, job_id: str) -> dict[str, psutil.Process]:
-    """The TaskManagers, once a job's tasks run on so many."""
+    """Wait until the job runs on `count` TaskManagers, and return their processes."""
 
     def ready() -> bool:
         tasks = session.ask(f"/jobs/{job_id}")["vertices"][0]
@@ -250,7 +251,7 @@ def test_a_slot_that_takes_too_much_memory_is_killed_with_the_numbers(session: S
 def test_a_container_that_yarn_kills_for_memory_says_so_with_the_numbers(session: Session) -> None:
     job = session.run(GREEDY)
     [(name, process)] = runs_on(session, 1, submitted(job)).items()
-    process.suspend()  # so that it does not see to its slots itself
+    process.suspend()  # keep the TaskManager from enforcing the slot's memory limit
 
     said = ended(job)
 

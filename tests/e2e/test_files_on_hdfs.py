@@ -1,4 +1,4 @@
-"""Files on a real HDFS: every format; sinks whose writers are killed, or live on unreachable."""
+"""Tests on a real HDFS for all file formats and for sinks with killed or unreachable writers."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ from flowyarn.common.serialization import Encoder
 from flowyarn.datastream.connectors.file_system import BucketAssigner, FileSink
 from flowyarn.io import filesystems as fs
 
-#: Writes, takes a checkpoint, says what is in it, and goes on when it is told to.
+#: Writes a record, prints its checkpoint state, then writes more for each line on stdin.
 WRITER = """
 import pickle, sys
 from types import SimpleNamespace
@@ -61,7 +61,7 @@ def sink(directory_url: str) -> FileSink:
 
 
 def start_writer(sink: FileSink) -> tuple[subprocess.Popen[str], list[Any]]:
-    """A writer in a process of its own, and what its checkpoint has."""
+    """Start a writer in a subprocess and return the process and its checkpoint state."""
     writer = subprocess.Popen(
         [sys.executable, "-c", WRITER, pickle.dumps(sink).hex()],
         stdin=subprocess.PIPE,

@@ -1,6 +1,6 @@
-"""What scripts/hadoop promises: a real Hadoop, and nothing of this machine in its containers.
+"""Tests that scripts/hadoop runs a real Hadoop whose containers are isolated from the host.
 
-Those that are slow start and stop a cluster of their own.
+The slow tests start and stop a separate cluster.
 """
 
 from __future__ import annotations
@@ -32,7 +32,7 @@ root_only = pytest.mark.skipif(os.getuid() != 0, reason="needs root")
 
 @pytest.fixture(scope="module")
 def home() -> Iterator[Path]:
-    """A cluster of one node that this module may stop."""
+    """Start a single-node cluster that this module may stop, and yield its home directory."""
     directory = scratch_directory() / "home"
     try:
         with running_cluster(directory, "--nodes", "1"):
@@ -60,7 +60,7 @@ def runs(pid: int) -> bool:
 
 
 def shell(home: Path, line: str) -> subprocess.CompletedProcess[str]:
-    """A line of somebody who did what the tool's help says."""
+    """Run a shell command in the environment set up by `scripts/hadoop env`."""
     return subprocess.run(
         ["bash", "-c", f'set -e; eval "$({TOOL} env --home {home})"; {line}'],
         capture_output=True,
@@ -133,7 +133,7 @@ def test_stop_ends_containers_whose_node_manager_died(home: Path, tmp_path: Path
 
 
 def test_a_process_that_is_not_its_own_is_left_alone(tmp_path: Path) -> None:
-    """A record may name the pid of a process that has long been another one's."""
+    """A PID file may be stale, with its PID reused by another process."""
     for directory in ("run", "logs"):
         (tmp_path / directory).mkdir()
     settings = {"nodes": 1, "ports": {}, "node_memory_mib": 1024, "hidden": []}
@@ -180,12 +180,12 @@ def test_unknown_commands_are_told(hadoop: Hadoop) -> None:
 
 
 def submit(user: User, script: str, memory_mib: int = 400) -> str:
-    """Run a script as the master of an application. Returns: its id."""
+    """Submit a script as an ApplicationMaster and return the application ID."""
     specification = {
         "name": "script",
         "master": {"resources": {"memory": memory_mib, "vcores": 1}, "script": script},
     }
-    # YAML, as any JSON is.
+    # JSON is valid YAML.
     (user.work / "script.yaml").write_text(json.dumps(specification))
     ran = user.run("skein", "application", "submit", "script.yaml")
     assert ran.returncode == 0, ran.stderr
@@ -193,7 +193,7 @@ def submit(user: User, script: str, memory_mib: int = 400) -> str:
 
 
 def run_in_container(user: User, script: str, memory_mib: int = 400) -> dict[str, Any]:
-    """Run a script as the master of an application; the application when it is over."""
+    """Run a script as an ApplicationMaster and return the final application report."""
     return user.hadoop.wait_for_state(submit(user, script, memory_mib))
 
 
@@ -223,7 +223,8 @@ def test_containers_see_nothing_of_this_machine(user: User) -> None:
     for name in ("checkout", "interpreter", "client", "libraries"):
         assert f"\n{name}=0\n" in f"\n{logs}", logs
     assert "FLOW=0 VENV=\n" in logs
-    # In the machine's own /etc, containers would lose their user when a package adds another.
+    # With the host's /etc, containers would lose their user when a package installation adds
+    # another user.
     [etc] = re.findall(r"^etc=(\d+)$", logs, re.MULTILINE)
     assert int(etc) != Path("/etc").stat().st_dev
     (path,) = (line for line in logs.splitlines() if line.startswith("PATH="))
@@ -232,7 +233,7 @@ def test_containers_see_nothing_of_this_machine(user: User) -> None:
 
 @root_only
 def test_who_may_run_commands_has_no_rights_of_roots(user: User) -> None:
-    """Without Kerberos everybody on this machine may, in anybody's name."""
+    """Without Kerberos, any local user can submit applications under any name."""
     conf = user.hadoop.conf_dir
     script = f"[ $(id -u) != 0 ] && ! cat /etc/shadow && ! touch {conf}/x"
     app = run_in_container(user.hadoop.user("root"), script)
@@ -240,7 +241,7 @@ def test_who_may_run_commands_has_no_rights_of_roots(user: User) -> None:
 
 
 def logs_of(user: User, application_id: str) -> str:
-    """What `yarn logs` prints; empty until the logs are aggregated."""
+    """Return the output of `yarn logs`, or an empty string until the logs are aggregated."""
     ran = user.run("yarn", "logs", "-applicationId", application_id)
     return ran.stdout if ran.returncode == 0 and "LogType" in ran.stdout else ""
 
@@ -251,7 +252,7 @@ def test_a_container_beyond_its_memory_is_killed(user: User) -> None:
         user, f"/usr/bin/python3 -c '{eater}; import time; time.sleep(20)'", memory_mib=512
     )
     assert app["finalStatus"] == "FAILED"
-    # Which of the dying processes the master hears of first is chance, and so is what it says.
+    # The diagnostics depend on which process exit is noticed first, so check the NodeManager logs.
     container = f"container{app['id'].removeprefix('application')}_"
     complaint = re.compile(rf"{container}\w+\].* beyond the 'PHYSICAL' memory limit")
     logs = (user.hadoop.conf_dir.parent / "logs").glob("nodemanager*.log")
@@ -275,7 +276,7 @@ def test_nodes_are_different_hosts(hadoop: Hadoop) -> None:
 
 
 def refused(*arguments: object, **environ: str) -> str:
-    """What the tool complains about, in one line and perhaps a hint."""
+    """Run the tool, check that it fails with exactly one error line, and return its stderr."""
     ran = run_tool(*arguments, **environ)
     assert ran.returncode == 1, ran.stdout
     lines = ran.stderr.splitlines()
@@ -332,12 +333,12 @@ def test_a_java_that_cannot_run_hadoop_is_named(tmp_path: Path) -> None:
     (java / "bin" / "java").chmod(0o755)
     (java / "release").write_text('JAVA_VERSION="25.0.3"\n')
     ran = run_tool("start", "--home", tmp_path / "home", "--nodes", 0, JAVA_HOME=str(java))
-    # Another one on this machine serves instead: what is refused is the number of nodes.
+    # The tool falls back to another JDK on this machine, so only the node count is rejected.
     assert "0 NodeManagers" in ran.stderr
 
 
 def test_maven_is_missed_only_for_the_jars(tmp_path: Path) -> None:
-    """With no jars in the cache, on a PATH that has Python and no mvn."""
+    """The JAR cache is empty, and PATH contains Python but not mvn."""
     tools = tmp_path / "bin"
     tools.mkdir()
     for name in ("env", "bash", "readlink", "dirname", "python3"):

@@ -138,7 +138,7 @@ def test_company_options_and_job_without_checkpoints(user: User, tmp_path: Path)
 def test_node_with_an_old_glibc_is_named(user: User) -> None:
     getconf = user.work / "getconf"
     getconf.write_text("#!/bin/sh\necho glibc 2.17\n")
-    # Containers do not see this machine's files, so the script is shipped.
+    # Containers cannot access this machine's files, so ship the script.
     path = "-Dcontainerized.master.env.PATH=.:/usr/bin:/bin"
     started = user.yarn_session("-d", "-jm", 768, "-t", getconf, path)
     assert started.returncode == 1

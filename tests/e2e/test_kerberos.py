@@ -1,4 +1,4 @@
-"""A job on a Hadoop with Kerberos. The extended suite has more; see test_company_hadoop.py."""
+"""Tests of a job on Hadoop with Kerberos. See test_company_hadoop.py for the extended suite."""
 
 from __future__ import annotations
 
@@ -42,7 +42,7 @@ def test_per_job_cluster_writes_to_hdfs_and_survives_its_job_manager(company: Co
         _, errors = client.communicate(timeout=DEADLINE_S)
     assert client.returncode == 0 and "JobManagerLost" in errors, errors
     assert company.written(output) == list(range(1, 301))
-    # The operating system user has another name, so HDFS must have taken this one from a token.
+    # The operating system user has a different name, so HDFS must have read "alice" from a token.
     listing = succeeded(alice.run("hdfs", "dfs", "-stat", "%u", f"{output}/*/*"))
     assert set(listing.split()) == {"alice"}
     assert "job is FINISHED" in succeeded(alice.flow("logs", "-yid", application_id))

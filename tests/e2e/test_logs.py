@@ -1,6 +1,7 @@
-"""`flow logs` on a real cluster: live and afterwards, across a death, every line exactly once.
+"""Tests that `flow logs` prints every line exactly once on a real cluster.
 
-What Hadoop's own `yarn logs` says in the end is the truth.
+The tests cover running and finished applications and a killed container. The final output of
+Hadoop's `yarn logs` is the reference.
 """
 
 from __future__ import annotations
@@ -20,7 +21,7 @@ import pytest
 from deadline import DEADLINE_S
 from hadoop import Hadoop, User, wait_until
 
-#: Prints and logs numbers as fast as it can, until it is cancelled or killed, or up to a limit.
+#: A job that rapidly prints and logs numbers until it is canceled, is killed, or reaches a limit.
 COUNT = """
 import logging, sys, time
 from flowyarn.datastream import StreamExecutionEnvironment
@@ -48,7 +49,7 @@ Lines = dict[tuple[str, str], list[str]]
 
 
 class Session:
-    """A session of one user, whose TaskManagers have one slot each."""
+    """A user's YARN session with one slot per TaskManager."""
 
     def __init__(self, user: User) -> None:
         self.user = user
@@ -74,7 +75,7 @@ class Session:
         self.hadoop.wait_for_state(self.id)
 
     def collected(self) -> None:
-        """Wait until its nodes have brought all logs to HDFS."""
+        """Wait until YARN has aggregated all of the session's logs to HDFS."""
         self.hadoop.wait_for_state(self.id)
         wait_until(
             lambda: self.hadoop.application(self.id)["logAggregationStatus"] == "SUCCEEDED",
@@ -83,7 +84,7 @@ class Session:
 
 
 class Follower:
-    """`flow logs -f --json`, running beside."""
+    """A `flow logs -f --json` process that runs in the background."""
 
     def __init__(self, session: Session, *arguments: object) -> None:
         self.lines: list[dict[str, Any]] = []
@@ -107,7 +108,7 @@ class Follower:
         return found
 
     def end(self, timeout: float = DEADLINE_S) -> str:
-        """Wait for its end; what it said on standard error."""
+        """Wait for the process to exit and return its standard error."""
         assert self._process.stderr is not None
         self._process.wait(timeout)
         self._thread.join()
@@ -141,7 +142,7 @@ def by_file(lines: list[dict[str, Any]]) -> Lines:
 
 
 def yarn_logs(user: User, application_id: str) -> Lines:
-    """What Hadoop's own command shows."""
+    """Return the output of `yarn logs`, grouped by container and file."""
     done = user.run("yarn", "logs", "-applicationId", application_id)
     assert done.returncode == 0, done.stderr
     found: Lines = {}
@@ -165,7 +166,7 @@ def session(hadoop: Hadoop) -> Session:
 
 
 def test_every_line_once_across_a_death_and_the_end(session: Session, hadoop: Hadoop) -> None:
-    """Its session ends here; tests below see what is left."""
+    """This test stops the session. The tests below read its aggregated logs."""
     user = session.user
     with following(session) as follower:
         with user.start(
@@ -181,7 +182,7 @@ def test_every_line_once_across_a_death_and_the_end(session: Session, hadoop: Ha
         assert done.returncode == 0, done.stderr
         second = follower.wait_for("second logged 20000")["container"]
         assert second != victim
-        # Somebody who comes only now sees the dead container's lines too.
+        # A client that starts only now also sees the lines of the killed container.
         late = by_file([json.loads(line) for line in session.logs("--json").splitlines()])
         found = user.flow("logs", "-n", 1)
         assert f"Found the YARN session {session.id}" in found.stderr
@@ -277,7 +278,7 @@ def test_other_applications(session: Session, hadoop: Hadoop) -> None:
 
 
 def test_collected_logs_are_gone(session: Session, hadoop: Hadoop) -> None:
-    """Last: it takes the logs away."""
+    """This test must run last because it deletes the logs."""
     session.collected()
     number = int(session.id.rpartition("_")[2])
     directory = (

@@ -1,4 +1,6 @@
-"""Clusters of one job, and of one program: each its own application, that ends as they did."""
+"""Tests of per-job and application mode, where the YARN application ends with its job or
+program.
+"""
 
 from __future__ import annotations
 
@@ -80,7 +82,7 @@ env.execute("in the master")
 
 @pytest.fixture(scope="module")
 def path_without_java(tmp_path_factory: pytest.TempPathFactory) -> Path:
-    """A directory with all commands of this machine but that one."""
+    """A directory with links to all commands in `/usr/bin` and `/bin` except `java`."""
     directory = Path(tmp_path_factory.mktemp("bin"))
     for command in (*Path("/usr/bin").iterdir(), *Path("/bin").iterdir()):
         if command.name != "java" and not (directory / command.name).exists():
@@ -90,7 +92,7 @@ def path_without_java(tmp_path_factory: pytest.TempPathFactory) -> Path:
 
 @pytest.fixture
 def user(hadoop: Hadoop, path_without_java: Path) -> User:
-    """Somebody whose machine has neither Java nor Hadoop's commands: nothing here needs them."""
+    """A user without Java or Hadoop commands on the `PATH`, which these tests must not need."""
     user = hadoop.user(machine="perjob")
     user.environ["PATH"] = str(path_without_java)
     texts = {
@@ -109,7 +111,7 @@ def user(hadoop: Hadoop, path_without_java: Path) -> User:
 
 @contextlib.contextmanager
 def started(user: User, *arguments: object, **options: Any) -> Iterator[subprocess.Popen[str]]:
-    """A command that runs, and does not outlive its test."""
+    """Start a command, and kill it on exit if it is still running."""
     process = user.start(*map(str, arguments), **options)
     try:
         yield process
@@ -127,7 +129,7 @@ def newest(user: User) -> dict[str, Any]:
 
 
 def ended(user: User, application_id: str, status: str) -> dict[str, Any]:
-    """The application, which has ended so and has left nothing."""
+    """Wait for the application to end with `status` and be cleaned up, then return its report."""
     app = user.hadoop.wait_for_state(application_id)
     assert app["finalStatus"] == status, app["diagnostics"]
     wait_until(lambda: not user.hadoop.left_of(application_id), "nothing is left")
@@ -135,7 +137,7 @@ def ended(user: User, application_id: str, status: str) -> dict[str, Any]:
 
 
 def results_of(user: User, application_id: str) -> list[dict[str, Any]]:
-    """What is kept of the jobs that an application has brought to an end."""
+    """Return the stored results of the application's terminated jobs."""
     files = user.hadoop.filesystem
     kept = files.cat(files.glob(f"/user/{user.name}/.flowyarn/results/*.json")).values()
     kept = map(json.loads, kept)
@@ -149,7 +151,7 @@ def job_of(ran: subprocess.CompletedProcess[str]) -> str:
 
 
 def test_a_bundle_on_a_cluster_of_its_own(user: User) -> None:
-    """Attached: shows how the job ends, and its runtime. Input and output are on HDFS."""
+    """An attached client prints the job's outcome and runtime. Input and output are on HDFS."""
     files, home = user.hadoop.filesystem, f"/user/{user.name}"
     with files.open(f"{home}/in.txt", "wb") as file:
         file.write(b"to be or\nnot to be\n")
@@ -180,7 +182,7 @@ def test_an_application_fails_as_its_job_with_the_users_error(user: User) -> Non
 
 
 def test_a_detached_job_is_stopped_and_says_where_its_savepoint_is(user: User) -> None:
-    """Its cluster ends with it, but not before `flow stop` knows that."""
+    """The cluster shuts down with the job, but only after `flow stop` has received the result."""
     often = "-Dexecution.checkpointing.interval=500ms"
     ran = user.flow("run", "-d", often, "-m", "yarn-cluster", *SIZES, "endless.py")
     assert ran.returncode == 0, ran.stderr
@@ -237,7 +239,7 @@ def test_a_program_that_starts_no_job_leaves_no_application(user: User) -> None:
 
 
 def test_main_runs_in_the_master(user: User) -> None:
-    """Application mode: the program, and the module beside it, travel."""
+    """Both the program and its sibling module are shipped."""
     out = user.new_url()
     ran = user.flow(
         "run-application", "-t", "yarn-application", *SIZES, "-ynm", "app", "master.py", out, "one"
@@ -263,7 +265,7 @@ def test_a_failing_main_fails_its_application(user: User) -> None:
 
 
 def test_after_the_master_died_the_client_hears_of_the_end(user: User) -> None:
-    """One attempt: the application fails with its JobManager, and the client says so."""
+    """With a single attempt, the application fails as soon as its ApplicationMaster dies."""
     command = ("run", "-Dyarn.application-attempts=1", "-m", "yarn-cluster", *SIZES, "endless.py")
     with started(user, "flow", *command) as running:
         assert running.stdout and "has been submitted" in running.stdout.readline()
@@ -277,7 +279,7 @@ def test_after_the_master_died_the_client_hears_of_the_end(user: User) -> None:
 
 
 def test_the_client_stays_with_its_job_over_attempts(user: User) -> None:
-    """The ApplicationMaster dies; the next attempt runs the job again, and the client sees it."""
+    """After the ApplicationMaster dies, the client sees the job finish in the next attempt."""
     restart = "-Drestart-strategy.type=fixed-delay"
     (user.work / "slow.py").write_text(ENDLESS.replace("10**9", "2000"))
     with started(user, "flow", "run", restart, "-m", "yarn-cluster", *SIZES, "slow.py") as running:

@@ -1,4 +1,4 @@
-"""A job on YARN that has more to do than it can: it gets another container, and loses nothing."""
+"""Tests that an overloaded job on YARN scales up to another container without losing records."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ from hadoop import Hadoop, User
 
 NUMBERS, KEYS = 100_000, 8
 
-#: One subtask needs two ms for a number, and 200 s for all; two are quick.
+#: At parallelism 1, each number takes 2 ms (200 s in total). At parallelism 2, there is no delay.
 PROGRAM = f"""
 import sys, time
 from flowyarn.common import Types, WatermarkStrategy

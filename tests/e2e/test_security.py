@@ -1,7 +1,8 @@
-"""A stranger on the nodes' network, who knows all ports of a session but not its secret.
+"""Tests against an attacker on the cluster network who knows a session's ports but not its secret.
 
-They are another user of the same machine: they can neither submit nor read nor crash anything.
-YARN's own pages are not tried: this Hadoop has no Kerberos, so it believes whoever says a name.
+The attacker is another user on the same machine and must not be able to submit, read or crash
+anything. YARN's own web UI is not tested, because Hadoop without Kerberos trusts any user name that
+a client claims.
 """
 
 from __future__ import annotations
@@ -41,7 +42,7 @@ Address = tuple[str, int]
 
 
 class Session:
-    """A session with a job that runs, and what a stranger can find out about it."""
+    """A session with a running job, including its addresses and credentials."""
 
     def __init__(self, hadoop: Hadoop, user: User, application_id: str, job_id: str) -> None:
         self.hadoop = hadoop
@@ -59,12 +60,12 @@ class Session:
         self.rpc = _split(self.address["rpc"])
 
     def processes(self) -> list[psutil.Process]:
-        """Ours: Python's."""
+        """Return the application's Python processes, which are the flowyarn processes."""
         found = self.hadoop.processes(self.application_id)
         return [one for one in found if "python" in one.name()]
 
     def ports(self) -> list[Address]:
-        """Where any of its processes listens."""
+        """Return all addresses on which the session's processes listen."""
         found = set()
         for process in self.processes():
             for one in process.net_connections("inet"):
@@ -74,7 +75,7 @@ class Session:
         return sorted(found)
 
     def proxied(self) -> list[Address]:
-        """What listens on loopback only: REST for YARN's proxies."""
+        """Return the loopback-only addresses, which serve the REST API for YARN's proxies."""
         listening = [
             one.laddr
             for process in self.processes()
@@ -84,7 +85,7 @@ class Session:
         return [tuple(one) for one in listening if one.ip == "127.0.0.1"]  # type: ignore[misc]
 
     def records(self) -> int:
-        """How many have been read so far; it is RUNNING."""
+        """Assert that the job is RUNNING and return the number of records read so far."""
         with urllib.request.urlopen(
             f"{self.address['proxy']}jobs/{self.job_id}", timeout=DEADLINE_S
         ) as a:
@@ -102,7 +103,7 @@ def _split(address: str) -> Address:
 def session(hadoop: Hadoop) -> Iterator[Session]:
     user = hadoop.user(machine="security")
     size = ("-n", 2, "-s", 1, "-jm", 768, "-tm", 512)
-    # With each heartbeat the JobManager hears what has been read.
+    # Each heartbeat reports the number of records read to the JobManager.
     often = ("-D", "heartbeat.interval=500ms")
     done = user.yarn_session(*size, *often, "-nm", "security", "-d")
     found = re.search(r"application_\d+_\d+", done.stdout)
@@ -120,7 +121,7 @@ def session(hadoop: Hadoop) -> Iterator[Session]:
 
 @pytest.fixture(autouse=True)
 def unharmed(session: Session) -> Iterator[None]:
-    """Every process lives on, and the job goes on."""
+    """Check that all processes survive the test and that the job continues to make progress."""
     pids = {one.pid for one in session.processes()}
     before = session.records()
     yield
@@ -129,7 +130,7 @@ def unharmed(session: Session) -> Iterator[None]:
 
 
 def try_all(session: Session, attempt: Callable[..., Any], *arguments: Any) -> list[Any]:
-    """An attempt at every port."""
+    """Run `attempt` as the attacker against every port and return the results."""
     ports = session.ports()
     assert len(ports) >= 5, "rpc, REST twice, two slots"
     return [as_stranger(attempt, port, *arguments) for port in ports]
@@ -150,12 +151,12 @@ def test_garbage_gets_nothing(session: Session) -> None:
 
 
 def _is_nothing(answer: bytes) -> bool:
-    """Whether a port that speaks TLS said nothing, or gave an alert."""
+    """Return whether the response from a TLS port is empty or a TLS alert."""
     return answer == b"" or answer.startswith(b"\x15\x03")
 
 
 def _ask(address: Address, requests: list[bytes]) -> list[bytes]:
-    """By HTTPS."""
+    """Send the requests over HTTPS and return the responses."""
     return stranger.say_each(address, requests, tls=True)
 
 
@@ -304,7 +305,7 @@ def test_slots_refuse_who_does_not_know_the_secret(session: Session) -> None:
 
 def _connects(path: Path) -> bool:
     try:
-        # The path as such is too long for a socket's address.
+        # The full path is too long for a Unix socket address.
         directory = os.open(path.parent, os.O_RDONLY)
         with socket.socket(socket.AF_UNIX) as connection:
             connection.connect(f"/proc/self/fd/{directory}/{path.name}")
@@ -354,7 +355,7 @@ def test_no_file_with_a_secret_can_be_read_on_the_nodes(session: Session) -> Non
 
 
 def _reachable(path: Path) -> bool:
-    """Whether others may go all the way to a file."""
+    """Return whether other users can traverse all parent directories of `path`."""
     return all(parent.stat().st_mode & stat.S_IXOTH for parent in path.parents)
 
 
@@ -376,5 +377,5 @@ def test_other_users_of_hdfs_read_nothing(session: Session, hadoop: Hadoop) -> N
         assert done.returncode != 0
         assert session.token not in done.stdout + done.stderr
         assert "ermission" in done.stderr or "AccessControl" in done.stderr, done.stderr
-    # Their own user reads them.
+    # The owner can read the files.
     assert session.user.run("python", "-c", script, f"{session.directory}/jobmanager.json").stdout

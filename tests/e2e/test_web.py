@@ -1,4 +1,4 @@
-"""The web page of a session behind the ResourceManager's proxy, as a person meets it."""
+"""Browser tests of a session's web UI, accessed through the ResourceManager's proxy."""
 
 from __future__ import annotations
 
@@ -44,7 +44,7 @@ class Session:
         return found[1]
 
     def ask(self, method: str, path: str) -> tuple[int, Any]:
-        """An answer through the ResourceManager's proxy."""
+        """Send a request through the ResourceManager's proxy and return the status and body."""
         request = urllib.request.Request(self.page + path, method=method)
         try:
             with urllib.request.urlopen(request, timeout=DEADLINE_S) as answer:
@@ -86,7 +86,7 @@ def test_the_tracking_url_leads_to_our_page(session: Session, browser: Browser) 
     browser.click("#servicePages")
     first = browser.find(".dropdown-menu a")
     assert first.text == "flowyarn"
-    browser.complaints()  # what skein's own page says is not ours
+    browser.complaints()  # discard messages from skein's own page
     first.click()
     browser.find(".tile", "TaskManagers")
     browser.see(session.application_id)
@@ -124,8 +124,8 @@ def test_what_yarn_says_of_the_application_leads_there_too(
     report = session.user.run("yarn", "application", "-status", session.application_id).stdout
     found = re.search(r"Tracking-URL : (\S+)", report)
     assert found, report
-    # The ApplicationMaster's own address. It sends those away to the proxy who do not come from
-    # there; on this machine all do.
+    # This is the ApplicationMaster's own address. It redirects clients to the proxy unless they
+    # connect from the proxy's host, which all clients on this machine do.
     browser.open(found[1])
     browser.click("#servicePages")
     browser.click(".dropdown-menu a", "flowyarn")

@@ -1,4 +1,4 @@
-"""Sessions on YARN: `yarn-session` and what finds the session that it has started."""
+"""Tests of `yarn-session` and of how other commands discover the session that it started."""
 
 from __future__ import annotations
 
@@ -80,7 +80,7 @@ def address_of(user: User, application_id: str) -> JobManagerAddress:
 
 @contextlib.contextmanager
 def started(user: User, *arguments: object, **options: Any) -> Iterator[subprocess.Popen[str]]:
-    """A command that runs, and does not outlive its test."""
+    """Start a command, and kill it on exit if it is still running."""
     process = user.start(*map(str, arguments), **options)
     try:
         yield process
@@ -114,7 +114,7 @@ def session(alice: User) -> Iterator[str]:
     (alice.work / "one ü.txt").write_text("1")
     shipped = ("-t", directory, "-t", "one ü.txt")
     application_id, ran = start_session(alice, "-n", 2, "-nm", "test", *shipped, LC_ALL="C")
-    # What scripts look for is on standard output; the wait is on the other one.
+    # Output that scripts parse is on standard output. Progress messages are on standard error.
     assert re.search(r"^JobManager Web Interface: http://\S+/proxy/\S+", ran.stdout, re.MULTILINE)
     assert f'echo "stop" | yarn-session -id {application_id}' in ran.stdout
     assert f"yarn application -kill {application_id}" in ran.stdout
@@ -182,7 +182,9 @@ def test_queries_run_on_the_session(alice: User, session: str) -> None:
 
 
 def test_a_list_needs_no_jvm_and_little_time(alice: User, session: str) -> None:
-    """Half a second on a machine of one's own; here it is compared with any client of a web API."""
+    """`flow list` takes 0.5 s on an idle machine. The baseline is a typical HTTP client's
+    imports.
+    """
     no_tools = {"PATH": "/nonexistent", "JAVA_HOME": "/nonexistent"}
 
     def listed() -> None:
@@ -195,7 +197,7 @@ def test_a_list_needs_no_jvm_and_little_time(alice: User, session: str) -> None:
 
 
 def processor_time(call: Callable[[], object]) -> float:
-    """How much of it child processes take (s), in the better one of two tries."""
+    """Return the CPU seconds that child processes use during `call`, as the best of two runs."""
     taken = []
     for _ in range(2):
         before = resource.getrusage(resource.RUSAGE_CHILDREN)
@@ -220,7 +222,7 @@ def test_what_yarn_has(alice: User, session: str) -> None:
 
 
 def test_attaching_again_reads_commands(alice: User, session: str) -> None:
-    """The end of input ends the reading, not the session; an unknown command shows the others."""
+    """EOF does not stop the session. An unknown command prints the list of commands."""
     with started(alice, "yarn-session", "-id", session) as attached:
         assert attached.stdin and attached.stdout and attached.stderr
         assert session in attached.stdout.readline()
@@ -237,7 +239,7 @@ def test_attaching_again_reads_commands(alice: User, session: str) -> None:
                 "stop - stop the YARN session",
             ]
         )
-        time.sleep(3)  # longer than it looks after the application: nothing may happen meanwhile
+        time.sleep(3)  # longer than the client's status polling interval
         assert attached.poll() is None
         attached.kill()
         attached.wait()
@@ -245,7 +247,7 @@ def test_attaching_again_reads_commands(alice: User, session: str) -> None:
 
 
 def test_files_that_are_shipped(alice: User, session: str) -> None:
-    """A directory and a file, in the directory of every container; whatever they are called."""
+    """Both a directory and a file whose name has a space and a non-ASCII character are shipped."""
     [master] = alice.hadoop.processes(session, "flowyarn_engine.entrypoint.yarn.job_manager")
     there = Path(master.cwd())
     assert (there / "data" / "words.txt").read_text() == "to be or not"
@@ -253,7 +255,7 @@ def test_files_that_are_shipped(alice: User, session: str) -> None:
 
 
 def test_an_attached_session_ends_with_its_command(hadoop: Hadoop) -> None:
-    """By Ctrl-C. (By other signals: tests/unit/flowyarn/deployment/yarn/test_session.py.)"""
+    """For other signals, see tests/unit/flowyarn/deployment/yarn/test_session.py."""
     user = hadoop.user(machine="attached")
     with started(user, "yarn-session", *SIZES, stderr=subprocess.DEVNULL) as attached:
         assert attached.stdout
@@ -262,7 +264,7 @@ def test_an_attached_session_ends_with_its_command(hadoop: Hadoop) -> None:
         attached.send_signal(signal.SIGINT)
         assert attached.wait(DEADLINE_S) == 0
         assert hadoop.wait_for_state(application_id)["finalStatus"] == "SUCCEEDED"
-        # Nobody is led to it any more.
+        # Later commands no longer discover the session.
         ran = user.flow("list")
         assert "no cluster is named" in ran.stderr
 
@@ -293,7 +295,6 @@ def test_a_stale_properties_file_is_said_to_be_stale(hadoop: Hadoop) -> None:
 
 
 def test_who_loses_patience_leaves_nothing(hadoop: Hadoop) -> None:
-    """Ctrl-C while a session comes up."""
     user = hadoop.user(machine="hasty")
     before = [app["id"] for app in user.applications()]
     with started(user, "yarn-session", "-d", *SIZES) as starting:

@@ -1,4 +1,4 @@
-"""A standalone cluster of real processes, for tests that need one."""
+"""Fixtures for integration tests: multi-process standalone clusters and external services."""
 
 from __future__ import annotations
 
@@ -42,14 +42,16 @@ def start_cluster() -> Iterator[Callable[..., StandaloneCluster]]:
 
 
 def _starter() -> Iterator[Callable[..., StandaloneCluster]]:
-    """Starts clusters, `start_cluster(task_managers=1, slots=2)`, and stops them in the end."""
+    """Yield a cluster factory, `start(task_managers=1, slots=2)`, and stop its clusters
+    afterward.
+    """
     started: list[StandaloneCluster] = []
     with pytest.MonkeyPatch.context() as patch:
 
         def start(*, task_managers: int, slots: int, options: str = "") -> StandaloneCluster:
             cluster = StandaloneCluster(task_managers, slots, options)
             started.append(cluster)
-            # Clients find the cluster's secret there.
+            # Clients locate the cluster's secret through this directory.
             patch.setenv("FLOW_CONF_DIR", str(cluster.directory / "conf"))
             return cluster
 
@@ -59,9 +61,11 @@ def _starter() -> Iterator[Callable[..., StandaloneCluster]]:
 
 
 class Everywhere:
-    """Runs programs embedded at 1, embedded at 2 and on a standalone cluster of 2 x 1.
+    """A runner that executes a program on three targets and compares the results.
 
-    A program takes an environment and gives the stream whose records are compared.
+    The targets are embedded at parallelism 1, embedded at parallelism 2, and a standalone cluster
+    of two TaskManagers with one slot each. A program takes an environment and returns the stream
+    whose records are compared.
     """
 
     def __init__(self, directory: Path) -> None:
@@ -109,11 +113,11 @@ class Everywhere:
         program: Callable[[StreamExecutionEnvironment], DataStream],
         key: Callable[[Any], Any] | None = None,
     ) -> list[str]:
-        """The records of a program, as sorted texts, after having seen that they are the same.
+        """Assert that all targets produce the same records and return their sorted `repr` strings.
 
         Args:
-            program: what to run.
-            key: of a record; records of one key must also come in the same order.
+            program: The program to run.
+            key: A key selector. If set, records with the same key must also be in the same order.
         """
         outputs = [self._records(program, env, key) for env in self.environments()]
         assert outputs[0], "a program without records says nothing"
@@ -126,13 +130,13 @@ class Everywhere:
             records = list(results)
         if key is None:
             return sorted(repr(record) for record in records)
-        records.sort(key=lambda record: repr(key(record)))  # stable: keeps the order of each key
+        records.sort(key=lambda record: repr(key(record)))  # a stable sort keeps per-key order
         return [repr(record) for record in records]
 
 
 @pytest.fixture(scope="module")
 def everywhere() -> Iterator[Everywhere]:
-    """Where the same programs must give the same records."""
+    """A runner that checks that a program produces the same records on all targets."""
     cluster = Everywhere(scratch_directory())
     with pytest.MonkeyPatch.context() as patch:
         patch.setenv("FLOW_CONF_DIR", str(cluster.directory / "conf"))
@@ -145,7 +149,7 @@ def everywhere() -> Iterator[Everywhere]:
 
 @pytest.fixture
 def kafka(server_pool: ServerPool) -> KafkaServer:
-    """A broker that tests share. Use your own topics and groups."""
+    """A Kafka broker shared between tests. Use your own topics and groups."""
     return server_pool.get("kafka", lambda: KafkaServer.running("kafka"))
 
 
@@ -185,19 +189,19 @@ def iceberg_rest(server_pool: ServerPool) -> Service:
 
 @pytest.fixture
 def mariadb(server_pool: ServerPool) -> DatabaseServer:
-    """A server that tests share. Use your own tables."""
+    """A MariaDB server shared between tests. Use your own tables."""
     return server_pool.get("mariadb", lambda: DatabaseServer.running("mariadb"))
 
 
 @pytest.fixture
 def mysql(server_pool: ServerPool) -> DatabaseServer:
-    """A server that tests share. Use your own tables."""
+    """A MySQL server shared between tests. Use your own tables."""
     return server_pool.get("mysql", lambda: DatabaseServer.running("mysql"))
 
 
 @pytest.fixture
 def postgresql(server_pool: ServerPool) -> DatabaseServer:
-    """A server that tests share. Use your own tables."""
+    """A PostgreSQL server shared between tests. Use your own tables."""
     return server_pool.get("postgresql", lambda: DatabaseServer.running("postgresql"))
 
 
@@ -210,16 +214,16 @@ def realm() -> Iterator[Path]:
 
 @pytest.fixture(params=["mariadb", "postgresql"])
 def database(request: pytest.FixtureRequest) -> DatabaseServer:
-    """A server of each kind."""
+    """A database server, parametrized over MariaDB and PostgreSQL."""
     server: DatabaseServer = request.getfixturevalue(request.param)
     return server
 
 
 @pytest.fixture(scope="session")
 def bucket() -> Iterator[str]:
-    """The URL of a bucket in an S3 of this machine's, which this process takes for Amazon's.
+    """The URL of a bucket on a local S3 server, which this process uses instead of Amazon S3.
 
-    One server lasts for all tests, since fsspec keeps each file system with its first address.
+    All tests share one server because fsspec caches each file system with its first endpoint.
     """
     from moto.server import ThreadedMotoServer
 

@@ -1,4 +1,4 @@
-"""A cluster of real pods. `scripts/test --suite kubernetes` starts Kubernetes on this machine."""
+"""Fixtures for real pods. `scripts/test --suite kubernetes` starts a local Kubernetes."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ from kubernetes_cluster import Kubernetes, kubectl
 
 @pytest.fixture(scope="session", autouse=True)
 def allowed() -> None:
-    """The JobManager's account, as the guide has it."""
+    """Create the JobManager's service account as described in the guide."""
     if "FLOW_POD_TEMPLATE" not in os.environ:
         pytest.fail("there is no Kubernetes here: run scripts/test --suite kubernetes")
     kubectl("apply", "-f", str(Path(__file__).parents[2] / "examples/kubernetes/rbac.yaml"))
@@ -21,7 +21,7 @@ def allowed() -> None:
 
 @pytest.fixture
 def kubernetes() -> Iterator[Kubernetes]:
-    """Commands for a cluster of the test's own."""
+    """A helper that runs commands against a cluster dedicated to the test."""
     shared = Path(os.environ["FLOW_SHARED"], uuid.uuid4().hex[:8])
     shared.mkdir(parents=True)
     found = Kubernetes(f"test-{shared.name}", shared)

@@ -1,4 +1,4 @@
-"""Clusters of real pods: jobs, ends of pods, and what people do wrong."""
+"""Clusters on real pods: job execution, pod failures, and user errors."""
 
 from __future__ import annotations
 
@@ -29,19 +29,19 @@ env.execute("numbers")
 """
 
 
-#: Else a job with checkpoints is restarted whatever its function does.
+#: Without this option, a job with checkpointing is restarted after every failure.
 NO_RESTART = "-Drestart-strategy.type=none"
 
 
 def program(directory: Path, work: str = "pass", count: int = 100, out: str = "/tmp/out") -> str:
-    """A job that writes numbers, doing something for each."""
+    """Write a program that runs `work` for each number and outputs it. Return the path."""
     path = directory / "count_numbers.py"
     path.write_text(PROGRAM.format(work=work, count=count, out=out))
     return str(path)
 
 
 def written(out: Path) -> list[int]:
-    """The numbers in a file, or in all files of a directory."""
+    """Return the sorted numbers in a file, or in all files of a directory."""
     files = [file for file in [out, *out.rglob("*")] if file.is_file()]
     return sorted(int(line) for file in files for line in file.read_text().splitlines())
 
@@ -109,7 +109,7 @@ def test_nothing_is_lost_whichever_pod_is_deleted(kubernetes: Kubernetes, replic
 
 
 def has_checkpoint(kubernetes: Kubernetes) -> bool:
-    """Whether the job runs, and its last checkpoint is younger than its last start."""
+    """Return whether the job is running and has completed a checkpoint since its last start."""
     listed = kubernetes.flow("list", "--json")
     if listed.returncode != 0:
         return False
@@ -135,7 +135,7 @@ def test_a_program_can_run_on_the_cluster_which_ends_with_it(kubernetes: Kuberne
 
 
 def events(kubernetes: Kubernetes) -> str:
-    """What Kubernetes tells of the Deployment."""
+    """Return the Kubernetes events of the Deployment."""
     name = f"involvedObject.name={kubernetes.cluster_id}"
     return kubectl("get", "events", "--field-selector", name)
 
@@ -180,7 +180,7 @@ def test_a_quota(kubernetes: Kubernetes) -> None:
 
 
 def test_who_may_not(kubernetes: Kubernetes, tmp_path: Path) -> None:
-    """Somebody with an account that may do nothing."""
+    """The client uses a service account that has no permissions."""
     token = kubectl("create", "token", "default").strip()
     config = json.loads(kubectl("config", "view", "--raw", "-o", "json"))
     config["users"][0]["user"] = {"token": token}

@@ -1,4 +1,4 @@
-"""Programs run embedded, at parallelism 1 (in this process) and 2 (in slots of their own)."""
+"""Programs run embedded, at parallelism 1 (in this process) and 2 (in separate slots)."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ def env(parallelism):
 
 @pytest.fixture
 def collect():
-    """collect(stream) -> its records, sorted by their text."""
+    """A function that returns the records of a stream, sorted by `repr`."""
 
     def run(stream):
         with stream.execute_and_collect() as records:

@@ -1,11 +1,11 @@
-"""Runs the programs by which Flink tests its SQL planner, and compares what they give.
+"""Runs the test programs of Flink's SQL planner and compares the results with Flink's.
 
     python tests/parity/flink_sql_programs.py [PROGRAM ...]
 
-Maven brings them, in a jar of Flink's tests; Java and 300 MB are needed, for the first run also
-the network. They are Apache Flink's, and not in this repository. A program gives the same changes,
-or the same table in the end, or is refused by name. What works by processing time, or has late
-rows, depends on when it runs.
+The programs belong to Apache Flink and are not in this repository. Maven downloads them in a Flink
+test jar, which requires Java, 300 MB, and network access on the first run. Each program should
+produce the same changelog, produce the same final table, or be rejected explicitly as unsupported.
+Results that involve processing time or late rows depend on timing.
 """
 
 from __future__ import annotations
@@ -47,7 +47,7 @@ Step = dict[str, Any]
 
 
 def programs() -> Iterator[dict[str, Any]]:
-    """All programs; dumped once."""
+    """Yield all programs, extracting them from the jar on first use."""
     found = CACHE / "programs.jsonl"
     if not found.exists():
         CACHE.mkdir(parents=True, exist_ok=True)
@@ -61,7 +61,7 @@ def programs() -> Iterator[dict[str, Any]]:
 
 
 def value_of(value: Any, kind: DataType) -> Any:
-    """A value as records have it."""
+    """Convert a JSON value to the record representation of its data type."""
     if value is None:
         return None
     if isinstance(kind, RowType):
@@ -90,7 +90,7 @@ def value_of(value: Any, kind: DataType) -> Any:
 
 
 def declared(step: Step, connector: str) -> tuple[str, Schema]:
-    """CREATE TABLE of a source or sink, and the columns."""
+    """Return the CREATE TABLE statement and the schema of a source or sink."""
     columns = ", ".join(step["schemaComponents"])
     text = f"CREATE TABLE `{step['name']}` ({columns}) WITH ('connector' = '{connector}')"
     node = parse_statement(text)
@@ -99,7 +99,7 @@ def declared(step: Step, connector: str) -> tuple[str, Schema]:
 
 
 def add_source(tables: StreamTableEnvironment, step: Step) -> None:
-    """Make the rows of a source a view."""
+    """Register the rows of a source as a view."""
     text, schema = declared(step, "values")
     fields = schema.read_fields
     types = [one.data_type for one in fields]
@@ -120,12 +120,12 @@ def add_source(tables: StreamTableEnvironment, step: Step) -> None:
 
 
 def plain(text: str) -> str:
-    """A row's text, with numbers that are compared to six digits."""
+    """Round the decimal numbers in a formatted row to six significant digits."""
     return re.sub(r"-?\d+\.\d+(E-?\d+)?", lambda found: f"{float(found[0]):.6g}", text)
 
 
 def expected(sink: Step) -> list[str]:
-    """The changes that Flink's program expects."""
+    """Return the changelog that Flink's program expects."""
     found: list[str] = []
     for part in ("expectedBeforeRestore", "expectedAfterRestore"):
         found += sink.get(f"{part}Strings") or [
@@ -135,7 +135,7 @@ def expected(sink: Step) -> list[str]:
 
 
 def java_text(value: Any) -> str:
-    """A value as Java prints it."""
+    """Format a value as Java prints it."""
     if isinstance(value, dict):
         return f"{{{', '.join([f'{key}={java_text(one)}' for key, one in value.items()])}}}"
     return (
@@ -144,7 +144,7 @@ def java_text(value: Any) -> str:
 
 
 def table_of(changes: Sequence[str], keys: Sequence[int]) -> Any:
-    """The rows that are there after changes; with a key, the latest of each."""
+    """Materialize a changelog. With a key, keep only the latest row per key."""
     if not keys:
         rows: Counter[str] = Counter()
         for one in changes:
@@ -162,7 +162,7 @@ def table_of(changes: Sequence[str], keys: Sequence[int]) -> Any:
 
 
 def run(statements: Sequence[str], sources: Sequence[Step], sink: Step) -> list[str]:
-    """The changes that a program gives here."""
+    """Run a program on flowyarn and return its changelog."""
     tables = StreamTableEnvironment.create()
     tables._env.set_parallelism(1)
     tables.get_config().set_local_timezone("UTC")
@@ -187,7 +187,7 @@ def run(statements: Sequence[str], sources: Sequence[Step], sink: Step) -> list[
 
 
 def outcome(program: dict[str, Any]) -> tuple[str, str] | None:
-    """What became of a program, and why; None for one that is not of SQL alone."""
+    """Return a program's verdict and details, or None if it cannot be checked with SQL alone."""
     by_kind: dict[str, list[Step]] = {}
     for step in program["steps"]:
         by_kind.setdefault(step["step"], []).append(step)
@@ -215,7 +215,7 @@ def outcome(program: dict[str, Any]) -> tuple[str, str] | None:
 
 
 def main() -> None:
-    """Print what became of each program that is not the same, and how many there are."""
+    """Print each program that fails or differs from Flink, and the count of each verdict."""
     counts: Counter[str] = Counter()
     for program in programs():
         if sys.argv[1:] and program["id"] not in sys.argv[1:]:

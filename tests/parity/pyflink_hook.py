@@ -2,10 +2,10 @@
 
     python tests/parity/pyflink_hook.py /path/to/flink/flink-python [file or file::test ...]
 
-`import pyflink.X` gives `flowyarn.X`, and nothing of flowyarn is changed. Stood in for is what only
-tests of PyFlink import: their collecting sink, py4j, and names of what flowyarn has not. A test
-that needs Java, or one of these names, counts as skipped. Those of tables need `pytz`. The tests
-themselves are Apache Flink's and are not in this repository.
+`import pyflink.X` resolves to the unmodified `flowyarn.X`. Stubs replace the imports that only
+PyFlink's tests need: their collecting sink, py4j, and names that flowyarn lacks. A test that needs
+Java or one of these names counts as skipped. The Table API tests need `pytz`. The tests belong to
+Apache Flink and are not in this repository.
 """
 
 from __future__ import annotations
@@ -43,12 +43,12 @@ from flowyarn.table.connectors.base import Connector, SinkChangelogMode
 from flowyarn.testing import CollectSink
 from flowyarn.util.java_names import no_jvm
 
-#: Where the tests are.
+#: The PyFlink packages that contain tests.
 PACKAGES = ("common", "datastream", "datastream/formats", "datastream/connectors", "table")
 TEST_SECONDS_MAX = 60
 TIMESTAMP = re.compile(r"(\d{4}-\d\d-\d\d) (\d\d:\d\d)(:\d\d)\.(\d+)")
 
-#: Modules of which a name that is not here may be imported, as long as nobody uses it.
+#: Modules from which a missing name can be imported. Only using the name fails.
 INCOMPLETE = (
     "pyflink.datastream.connectors.",
     "pyflink.datastream.formats.",
@@ -63,7 +63,7 @@ INCOMPLETE = (
 
 
 class DataStreamTestSinkFunction(CollectSink):
-    """The tests' sink: gives what has come since it was last asked, as text."""
+    """A test sink that returns the records received since the last call, as strings by default."""
 
     def get_results(self, is_python_object: bool = False, stringify: bool = True) -> list[Any]:
         if is_python_object:
@@ -80,7 +80,7 @@ class SecondColumnTimestampAssigner(TimestampAssigner):
 
 
 class TestSink(Connector):
-    """The connector `test-sink`, whose rows `results` gives."""
+    """The `test-sink` connector. `results` returns its rows."""
 
     name = "test-sink"
     sink = CollectSink()
@@ -93,7 +93,7 @@ class TestSink(Connector):
 
 
 class TestTableSink(TableSink):
-    """A table of that connector, as tests made it until PyFlink 1.13."""
+    """A `test-sink` table, constructed as in the tests up to PyFlink 1.13."""
 
     def __init__(self, names: list[str], types: list[Any], *_: Any) -> None:
         schema = Schema.new_builder().from_fields(names, types).build()
@@ -101,7 +101,7 @@ class TestTableSink(TableSink):
 
 
 class StreamTables(flowyarn.testing.test_case_utils.PyFlinkTestCase):
-    """Each test has an environment of its own, as until PyFlink 1.13."""
+    """A test case with a new environment for each test, as up to PyFlink 1.13."""
 
     def setUp(self) -> None:
         self.env = StreamExecutionEnvironment.create_local_environment(1)
@@ -118,7 +118,7 @@ class BatchTables(flowyarn.testing.test_case_utils.PyFlinkTestCase):
 
 
 def as_local_time(found: re.Match[str]) -> str:
-    """A java.sql.Timestamp as Java writes a LocalDateTime."""
+    """Reformat a java.sql.Timestamp string as Java prints a LocalDateTime."""
     day, minute, second, fraction = found.groups()
     if int(fraction):
         return f"{day}T{minute}{second}.{fraction:0<3}"
@@ -126,7 +126,7 @@ def as_local_time(found: re.Match[str]) -> str:
 
 
 def results(minor: int) -> list[str]:
-    """The rows that are there after all changes: "+I[1, a]", before PyFlink 1.13 "1,a"."""
+    """Return the materialized rows, formatted as "+I[1, a]", or as "1,a" before PyFlink 1.13."""
     rows: Counter[str] = Counter()
     for text in TestSink.sink.texts():
         rows[text[2:]] += 1 if text.startswith("+") else -1
@@ -138,14 +138,14 @@ def results(minor: int) -> list[str]:
 
 
 class Refusing(type):
-    """Of classes that have nothing."""
+    """A metaclass whose classes raise `NoJvmError` for every undefined attribute."""
 
     def __getattr__(cls, name: str) -> Any:
         raise no_jvm("this test")
 
 
 class Missing(unittest.TestCase, metaclass=Refusing):
-    """Whatever a test does with it, it is about something else than flowyarn."""
+    """A placeholder for a name that flowyarn lacks. A test that uses it counts as skipped."""
 
     def __init__(self, *arguments: Any, **_: Any) -> None:
         if type(self) is Missing:
@@ -157,7 +157,7 @@ class Missing(unittest.TestCase, metaclass=Refusing):
 
 
 def incomplete(name: str) -> types.ModuleType:
-    """What flowyarn has of a module, and `Missing` for everything else."""
+    """Return a copy of flowyarn's module in which undefined names resolve to `Missing`."""
     module = types.ModuleType(name)
     try:
         found = importlib.import_module(name.replace("pyflink", "flowyarn", 1))
@@ -169,12 +169,12 @@ def incomplete(name: str) -> types.ModuleType:
 
 
 def tables_of_tests(minor: int) -> types.ModuleType:
-    """`source_sink_utils`, and what it stands on."""
+    """Create the `source_sink_utils` stub, and register the connector and test cases it needs."""
     utils = types.ModuleType("source_sink_utils")
     utils.results = partial(results, minor)
     utils.TestAppendSink = utils.TestRetractSink = TestTableSink
     flowyarn.testing.source_sink_utils = utils
-    if minor < 13:  # there was another planner, too
+    if minor < 13:  # these versions had two planners
         cases = flowyarn.testing.test_case_utils
         cases.PyFlinkBlinkStreamTableTestCase = cases.PyFlinkStreamTableTestCase = StreamTables
         cases.PyFlinkBlinkBatchTableTestCase = cases.PyFlinkBatchTableTestCase = BatchTables
@@ -183,7 +183,7 @@ def tables_of_tests(minor: int) -> types.ModuleType:
 
 
 def only_for_tests(minor: int) -> dict[str, types.ModuleType]:
-    """Modules that PyFlink has for its tests, and py4j; `minor`: 14 for 1.14."""
+    """Return stubs for PyFlink's test modules and py4j. `minor` is 14 for version 1.14."""
     util, py4j = types.ModuleType("test_util"), types.ModuleType("py4j")
     util.DataStreamTestSinkFunction = DataStreamTestSinkFunction
     util.SecondColumnTimestampAssigner = SecondColumnTimestampAssigner
@@ -195,21 +195,22 @@ def only_for_tests(minor: int) -> dict[str, types.ModuleType]:
     return {
         "pyflink.datastream.tests.test_util": util,
         "pyflink.testing.source_sink_utils": tables_of_tests(minor),
-        "pandas.util.testing": importlib.import_module("pandas.testing"),  # its name until pandas 2
+        # its name before pandas 2
+        "pandas.util.testing": importlib.import_module("pandas.testing"),
         **dict.fromkeys(names, py4j),
     }
 
 
 class Finder(importlib.abc.MetaPathFinder, importlib.abc.Loader):
-    """Finds tests and examples in their directory, everything else of PyFlink's in flowyarn."""
+    """Imports PyFlink's tests and examples from `root`, and its other modules from flowyarn."""
 
     def __init__(self, root: Path) -> None:
         self.root = root
-        version = root / "pyflink" / "version.py"  # of its sources; others are taken for new
+        version = root / "pyflink" / "version.py"  # if missing, assume a recent version
         found = version.exists() and re.search(r'"1\.(\d+)\b', version.read_text())
         minor = int(found[1]) if found else 99
         self.modules = only_for_tests(minor)
-        if 13 <= minor < 15:  # each test has an environment of its own
+        if 13 <= minor < 15:  # each test gets a new environment
             case = flowyarn.testing.test_case_utils.PyFlinkStreamTableTestCase
             case.setUp = lambda test: type(test).setUpClass()
 
@@ -242,7 +243,7 @@ class Finder(importlib.abc.MetaPathFinder, importlib.abc.Loader):
 
 
 class TimedResult(unittest.TestResult):
-    """Ends a test that takes longer than TEST_SECONDS_MAX."""
+    """A test result that aborts tests after `TEST_SECONDS_MAX` seconds."""
 
     def startTest(self, test: Any) -> None:
         super().startTest(test)
@@ -259,12 +260,12 @@ def _too_long(number: int, frame: Any) -> None:
 
 
 def about_java(text: str) -> bool:
-    """Whether a test failed at something of Java's: a private name by which PyFlink reaches it."""
+    """Return whether a test failed because it needs the JVM or a private Java attribute."""
     return re.search(r"NoJvmError|AttributeError: .*'(_j_|get_java)\w+'", text) is not None
 
 
 def error_in(text: str) -> str:
-    """The first line of the last error in a traceback."""
+    """Return the first line of the last error in a traceback."""
     last = text.rpartition("Traceback (most recent call last):\n")[2]
     return next(line for line in last.splitlines() if not line.startswith(" "))
 
@@ -278,7 +279,7 @@ def tests_of(suite: Any) -> Iterator[Any]:
 
 
 def run(module_name: str, pattern: str) -> tuple[int, int, int]:
-    """Run the tests of a module whose id holds a text; how many passed, failed, were skipped."""
+    """Run a module's tests whose id contains `pattern`. Return (passed, failed, skipped)."""
     suite = unittest.defaultTestLoader.loadTestsFromName(module_name)
     result = TimedResult()
     unittest.TestSuite(one for one in tests_of(suite) if pattern in one.id()).run(result)
@@ -296,7 +297,7 @@ def run(module_name: str, pattern: str) -> tuple[int, int, int]:
 def main(arguments: Sequence[str]) -> int:
     root = Path(arguments[0]).resolve()
     sys.meta_path.insert(0, Finder(root))
-    # PyFlink's test cases set the first, its workers have the second.
+    # PyFlink sets the first variable in its test cases and the second in its workers.
     os.environ.update(_python_worker_execution_mode="process", _PYTHON_WORKER_MEMORY_LIMIT="-1")
     selected = [one.partition("::") for one in arguments[1:]] or [("", "", "")]
     counts = []

@@ -1,4 +1,4 @@
-"""Async functions from end to end."""
+"""End-to-end tests of async functions."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ LONG = Time.seconds(30)
 
 
 class Lookup(AsyncFunction):
-    """Answers the later ones first."""
+    """Delays every fifth lookup, so that results complete out of order."""
 
     def open(self, runtime_context):
         self.prefix = "user"

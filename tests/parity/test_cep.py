@@ -1,4 +1,4 @@
-"""Patterns from end to end: conditions and functions of the program's own, keys, side outputs."""
+"""End-to-end tests of CEP: user-defined conditions and functions, keys, and side outputs."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Jobs with several sinks that a test looks into."""
+"""Tests of `CollectSink`, including jobs with several sinks."""
 
 from __future__ import annotations
 

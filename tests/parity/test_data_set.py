@@ -1,4 +1,4 @@
-"""The old batch words, run."""
+"""End-to-end tests of the legacy DataSet API."""
 
 from __future__ import annotations
 

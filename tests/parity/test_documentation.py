@@ -1,4 +1,4 @@
-"""Programs of Flink's documentation, and lines as many PyFlink programs have them."""
+"""Programs from Flink's documentation, and idioms that are common in PyFlink programs."""
 
 from __future__ import annotations
 
@@ -26,14 +26,14 @@ class CarTime(TimestampAssigner):
 
 
 def test_top_speed_windowing(env, collect) -> None:
-    """At every 50 m, the highest speed of the last 10 s."""
+    """Every 50 m, emit the highest speed of the last 10 s."""
     cars = [(1, 50, 0, 0), (1, 60, 40, 3000), (1, 40, 60, 6000), (1, 30, 90, 14_000)]
     cars += [(1, 20, 120, 15_000), (2, 99, 0, 0)]
     strategy = WatermarkStrategy.for_monotonous_timestamps().with_timestamp_assigner(CarTime())
     fastest = (
         env.from_collection(cars, Types.TUPLE([Types.INT()] * 4))
         .assign_timestamps_and_watermarks(strategy)
-        .set_parallelism(1)  # the records of a car stay in order
+        .set_parallelism(1)  # keeps each car's records in order
         .key_by(lambda car: car[0])
         .window(GlobalWindows.create())
         .evictor(TimeEvictor.of(Time.seconds(10)))
@@ -66,7 +66,7 @@ def test_average_of_two(env, collect) -> None:
 
 
 def test_a_sink_by_its_first_names(env, tmp_path) -> None:
-    """As the documentation of 1.12 had it, and old programs have it still."""
+    """The 1.12 documentation used these names, and old programs still do."""
     rows = env.from_collection([(1, "a")], Types.ROW([Types.INT(), Types.STRING()]))
     sink = StreamingFileSink.for_row_format(str(tmp_path / "out"), SimpleStringEncoder()).build()
     rows.add_sink(sink)

@@ -1,7 +1,7 @@
-"""Nexmark's queries, on a stream that ends, beside DuckDB.
+"""Nexmark queries on a bounded stream, compared with DuckDB.
 
-Three are left out: Flink has no q6, q12 goes by the clock, and q13 joins a side input of the
-benchmark's own.
+Three queries are omitted: Flink has no q6, q12 uses processing time, and q13 joins a side input
+that is specific to the benchmark.
 """
 
 from __future__ import annotations
@@ -50,7 +50,7 @@ CHANNEL_ID = "REGEXP_EXTRACT(url, '(&|^)channel_id=([^&]*)', 2)"
 
 
 def tumbling(table: str, keys: str) -> str:
-    """The keys of each window of ten seconds."""
+    """Return a subquery for the distinct keys in each 10-second tumbling window."""
     return f"""(SELECT {keys}, window_start AS starttime, window_end AS endtime
         FROM TABLE(TUMBLE(TABLE {table}, DESCRIPTOR(dateTime), INTERVAL '10' SECOND))
         GROUP BY {keys}, window_start, window_end)"""
@@ -120,7 +120,7 @@ DUCK_HOP = """SELECT auction, COUNT(*) AS num, starttime FROM
     (SELECT auction, time_bucket(INTERVAL 2 SECOND, dateTime) - k * INTERVAL 2 SECOND AS starttime
      FROM bid, range(5) AS steps(k)) GROUP BY auction, starttime"""
 DUCK_WINDOW = "time_bucket(INTERVAL 10 SECOND, dateTime)"
-#: What DuckDB says otherwise.
+#: Queries that need different SQL in DuckDB.
 DUCK = {
     "q5": f"""WITH counts AS ({DUCK_HOP}) SELECT auction, num, starttime FROM counts
         WHERE num = (SELECT MAX(num) FROM counts AS o WHERE o.starttime = counts.starttime)""",
@@ -139,7 +139,7 @@ DUCK = {
 
 
 def rows(rng: random.Random) -> dict[str, pa.Table]:
-    """People, auctions and bids, each at a moment and of a price of its own."""
+    """Generate people, auctions and bids with unique timestamps per table and random prices."""
 
     def times(count: int) -> list[datetime.datetime]:
         chosen = sorted(rng.sample(range(300_000), count))
@@ -222,7 +222,7 @@ def tables(directory: Path, request: pytest.FixtureRequest) -> TableEnvironment:
 
 
 def plain(value: Any) -> Any:
-    """What both say alike: numbers of all types, and texts that are missing."""
+    """Normalize a value for comparison: numbers become floats, and empty strings become None."""
     if isinstance(value, str) or value is None:
         return value or None
     return value if isinstance(value, datetime.date) else float(value)
@@ -241,7 +241,7 @@ def test_the_answers_are_duckdbs(
     query = query.replace(CHANNEL_ID, f"NULLIF({CHANNEL_ID}, '')")
     expected = Counter(tuple(map(plain, row)) for row in database.execute(query).fetchall())
     assert expected
-    if name == "q4" or name == "q17":  # whole numbers have whole averages
+    if name == "q4" or name == "q17":  # AVG of integers is an integer in Flink
         found, expected = _rounded(found), _rounded(expected)
     assert +found == expected
 

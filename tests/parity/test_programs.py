@@ -1,4 +1,4 @@
-"""Programs as people write them for PyFlink, and what they give."""
+"""Typical PyFlink programs and their expected results."""
 
 from __future__ import annotations
 
@@ -234,7 +234,7 @@ class TestRecordByRecord:
 
 
 class TestDeclaredTypes:
-    """`output_type` is often a little untrue; PyFlink looks at it where records leave Python."""
+    """`output_type` is often inaccurate. PyFlink checks it only where records leave Python."""
 
     TEXTS = Types.MAP(Types.STRING(), Types.STRING())
 

@@ -1,4 +1,4 @@
-"""The hook that runs PyFlink's tests, with a test written as they are."""
+"""Tests the hook that runs PyFlink's tests, using a test written in PyFlink's style."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Random queries beside DuckDB: `scripts/random-sql` runs more of them."""
+"""Random queries, compared with DuckDB. `scripts/random-sql` runs more of them."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Queries in batch mode, beside DuckDB."""
+"""Queries in batch mode, compared with DuckDB."""
 
 from __future__ import annotations
 
@@ -61,7 +61,7 @@ CALLS = [
 SIZES = [("a", 10, 1), ("a", 20, 2), ("c", 5, 3)]
 QUERIES = [
     "SELECT k, RANK() OVER (ORDER BY SUM(v) DESC) FROM t GROUP BY k",
-    # Queries for one value.
+    # Scalar subqueries.
     "SELECT id, (SELECT MAX(w) FROM s WHERE s.k = t.k) FROM t",
     "SELECT id, (SELECT COUNT(*) FROM s WHERE s.k = t.k) FROM t",
     "SELECT id, (SELECT MAX(w) + COUNT(*) FROM s WHERE s.k = t.k AND s.w > 12) FROM t",
@@ -73,7 +73,7 @@ QUERIES = [
     "SELECT k, SUM(v), (SELECT MAX(w) FROM s WHERE s.k = t.k) FROM t GROUP BY k",
     "SELECT k, SUM(v * (SELECT MIN(w) FROM s)) FROM t GROUP BY k",
     "SELECT (SELECT MAX(w) FROM s) + 1",
-    # Rows among others.
+    # IN and EXISTS subqueries.
     "SELECT id FROM t WHERE (k, id) IN (SELECT k, id FROM s)",
     "SELECT id FROM t WHERE (k, v) NOT IN (SELECT k, w FROM s)",
     "SELECT id FROM t WHERE id NOT IN (SELECT id FROM s WHERE s.k = t.k)",
@@ -86,13 +86,13 @@ QUERIES = [
     "SELECT k, v, COUNT(*), GROUPING(v) FROM t GROUP BY CUBE (k, v)",
 ]
 
-#: Queries that are joined to the rows around them.
+#: Subqueries that are joined with the rows of the outer query.
 JOINED = [
     "SELECT id FROM t WHERE v > ALL (SELECT w FROM s WHERE s.w < 7)",
     "SELECT id, v = ANY (SELECT w FROM s), v <> ANY (SELECT id FROM s) FROM t WHERE v IS NOT NULL",
     "SELECT id, v >= SOME (SELECT id FROM t AS u WHERE u.k = t.k AND u.v = 9) FROM t",
     "SELECT id FROM t WHERE v <= ALL (SELECT u.v FROM t AS u WHERE u.k = t.k)",
-    # Queries of groups that depend on the row around them.
+    # Correlated subqueries with aggregation.
     "SELECT id FROM t WHERE EXISTS (SELECT v FROM t AS u WHERE u.k = t.k GROUP BY v "
     "HAVING COUNT(*) > 3)",
     "SELECT id FROM t WHERE NOT EXISTS (SELECT 1 FROM s WHERE s.k = t.k HAVING COUNT(*) > 1)",
@@ -124,7 +124,7 @@ def readings() -> list[tuple[Any, ...]]:
 
 
 def session(settings: EnvironmentSettings) -> TableEnvironment:
-    """The tables t and s."""
+    """Return a table environment with the views `t` and `s`."""
     found = TableEnvironment.create(settings)
     found.create_temporary_view("t", found.from_elements(readings(), DataTypes.ROW(COLUMNS)))
     columns = DataTypes.ROW([COLUMNS[1], DataTypes.FIELD("w", DataTypes.INT()), COLUMNS[0]])
@@ -148,7 +148,7 @@ def duck() -> Iterator[duckdb.DuckDBPyConnection]:
 
 
 def test_functions_with_over(tables: TableEnvironment, duck: duckdb.DuckDBPyConnection) -> None:
-    # One query for all: a job each would take a minute.
+    # Use a single query, because one job per function would take a minute.
     query = f"SELECT id, {', '.join(CALLS)} FROM t"
     found = sorted([tuple(row) for row in tables.execute_sql(query).collect()])
     expected = sorted(duck.execute(query).fetchall())

@@ -12,7 +12,7 @@ from tests.runner.stages import ROOT
 
 
 def pytest_launcher(run: Path) -> list[str]:
-    """Return the arguments of Python that start pytest under coverage measurement."""
+    """Return the Python arguments that start pytest under coverage measurement."""
     options = [f"--rcfile={ROOT / 'setup.cfg'}", f"--data-file={run / 'coverage'}"]
     return ["-m", "coverage", "run", *options, "-m", "pytest"]
 

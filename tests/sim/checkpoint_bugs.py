@@ -1,4 +1,4 @@
-"""Bugs in a job's checkpoints that the simulation must find; see planted_bugs.py."""
+"""Planted checkpointing bugs that the simulation must detect. See planted_bugs.py."""
 
 from __future__ import annotations
 
@@ -150,7 +150,7 @@ def checkpoints_of_finished_jobs_are_kept(original: Any, *args: Any) -> bool:
     return True
 
 
-# ---------------------------------------------------------------- savepoints, another parallelism
+# ------------------------------------------------------------------------ savepoints and rescaling
 
 
 @plant(CheckpointCoordinator, "_end", CHECKPOINT_BUGS)

@@ -1,4 +1,4 @@
-"""What must hold of checkpoints: what a run begins with, what is committed, and what is left."""
+"""Checkpoint invariants: the restored state, committed results and retained checkpoints."""
 
 from __future__ import annotations
 
@@ -23,19 +23,19 @@ if TYPE_CHECKING:
 
 @dataclass(eq=False)
 class Record:
-    """What was seen of a job's checkpoints.
+    """The observed checkpointing state of one job.
 
     Attributes:
-        run: the newest that the storage was opened for.
-        opened: the storage has answered for it.
-        newest_id: the last id that was used.
-        pending: the checkpoint under way.
-        due: all results of checkpoints that the job knew to be complete.
-        prepared: by operator, results that nobody can see yet.
-        removed: those of them that were cleaned up.
-        committed: results that can be seen, or were given to the client.
-        closed: the storage is.
-        kept: the job's last checkpoints are to stay.
+        run: The latest run for which the storage was opened.
+        opened: Whether the storage has responded for that run.
+        newest_id: The last checkpoint ID used.
+        pending: The ID of the checkpoint in progress.
+        due: The results of all checkpoints that the job knew to be complete.
+        prepared: The results prepared for commit, by operator.
+        removed: The prepared results that were cleaned up.
+        committed: The results that are visible or were delivered to the client.
+        closed: Whether the storage is closed.
+        kept: Whether the job's last checkpoints must be retained.
     """
 
     run: int = 0
@@ -51,21 +51,21 @@ class Record:
 
 
 class CheckpointProperties:
-    """Watches the checkpoints of all jobs of a world."""
+    """Checker of the checkpoint invariants for all jobs in a simulation."""
 
     def __init__(self, world: World) -> None:
         self.world = world
         self.records = {job_id: Record() for job_id in world.storages}
-        #: DesiredState for savepoints that are not answered, and jobs that were to end with one.
+        #: The IDs of unanswered savepoint requests, and the jobs stopping with a savepoint.
         self.asked: set[str] = set()
         self.stopped: set[str] = set()
-        #: By attempt: its job, and where it was deployed.
+        #: The job ID, connection and allocation ID of each deployed attempt.
         self.deployed: dict[str, tuple[str, int, str]] = {}
 
-    # ---------------------------------------------------------------- while it runs
+    # ----------------------------------------------------------------------- checks during the run
 
     def before(self, event: cp.Event) -> None:
-        """An event is about to be handled."""
+        """Record a storage response before the control plane handles it."""
         if not isinstance(event, cp.StorageResult):
             return
         record, answer = self.records[event.job_id], event.answer
@@ -76,13 +76,13 @@ class CheckpointProperties:
             record.due.update(results_of(published.operators))
 
     def status(self, job_id: str) -> JobStatus:
-        """Where a job stands, as the control plane has it."""
+        """Return a job's status according to the control plane."""
         master = self.world.plane.dispatcher.job(job_id)
         assert master is not None
         return master.status
 
     def saw(self, command: cp.Command) -> None:
-        """The control plane decided something."""
+        """Check a command from the control plane."""
         match command:
             case jm.UseStorage():
                 self.uses_storage(command.job_id, command.action)
@@ -106,7 +106,7 @@ class CheckpointProperties:
                 self.for_slot(command.connection, command.message.for_slot)
 
     def uses_storage(self, job_id: str, action: sm.StorageAction) -> None:
-        """Something is to be done in a storage: once, and while it is open."""
+        """Check that the storage is not closed and that runs and checkpoint IDs are unique."""
         record = self.records[job_id]
         require(not record.closed, f"{action} comes after the end of job {job_id}")
         match action:
@@ -126,7 +126,9 @@ class CheckpointProperties:
                 self.closes_storage(job_id, action)
 
     def answered(self, job_id: str, answer: SavepointEnded) -> None:
-        """Somebody hears of his savepoint, once; a complete one may end the job."""
+        """Check that a savepoint request is answered only once, and record its effect on the
+        job.
+        """
         savepoint = answer.savepoint
         require(savepoint.request_id in self.asked, f"{savepoint} is answered twice")
         self.asked.remove(savepoint.request_id)
@@ -141,7 +143,7 @@ class CheckpointProperties:
             require(widths == {savepoint.parallelism}, f"job {job_id} has parallelisms {widths}")
 
     def closes_storage(self, job_id: str, action: sm.CloseStorage) -> None:
-        """A job is over: its checkpoints stay where that was wanted, or with lost results."""
+        """Check that checkpoints are retained as configured and that no results are lost."""
         settings, status = self.world.jobs[job_id].checkpoints, self.status(job_id)
         assert settings is not None
         wanted = {
@@ -159,7 +161,7 @@ class CheckpointProperties:
         require(not (action.committed and lost), f"job {job_id} is {status.name} without {lost}")
 
     def deploying(self, connection: int, message: pb.DeployTasks) -> None:
-        """Tasks are deployed when all is known that they begin with, and all is ready."""
+        """Check that tasks restore the latest checkpoint and that their coordinators are ready."""
         job_id = self.world.properties.job_of(message.allocation_id)
         for task in message.tasks:
             self.deployed[task.attempt.id] = (job_id, connection, message.allocation_id)
@@ -168,7 +170,7 @@ class CheckpointProperties:
         settings, record = self.world.jobs[job_id].checkpoints, self.records[job_id]
         is_new = settings is not None and settings.on_demand and not record.newest_id
         if is_new and not record.opened:
-            return  # there is nothing to begin with, nor to wait for
+            return  # A new job has no state to restore, so it need not wait.
         require(record.opened, f"job {job_id} does not know what it begins with")
         coordinators = self.world.coordinators.get(job_id)
         require(coordinators is None or coordinators.ready, "coordinators are not ready")
@@ -179,7 +181,7 @@ class CheckpointProperties:
             require(restored == newest, f"{task.attempt.id} begins with {restored}, not {newest}")
 
     def for_slot(self, connection: int, message: pb.ForSlot) -> None:
-        """Tasks are told something of checkpoints: tasks that live, where they are."""
+        """Check that checkpoint messages address live tasks in the correct slot."""
         kind = message.message.WhichOneof("message")
         if kind not in ("trigger_checkpoint", "notify_checkpoint", "end_sources", "close_tasks"):
             return
@@ -195,7 +197,7 @@ class CheckpointProperties:
             self.notifying(job_id, told)
 
     def notifying(self, job_id: str, notice: pb.NotifyCheckpoint) -> None:
-        """A checkpoint is said to be complete, or off."""
+        """Check that a checkpoint is reported as complete only if it was published."""
         record = self.records[job_id]
         if notice.checkpoint_id == record.pending:
             record.pending = None
@@ -203,7 +205,7 @@ class CheckpointProperties:
         require(published or not notice.completed, f"{notice.checkpoint_id} is not published")
 
     def closing(self, job_id: str) -> None:
-        """Tasks may end: all data was processed, and what is to be committed is safe."""
+        """Check that tasks close only after processing all data and checkpointing their results."""
         world = self.world
         if job_id in self.stopped:
             for attempt in world.properties.current(job_id):
@@ -220,36 +222,36 @@ class CheckpointProperties:
             require(ended, f"job {job_id} ends without a last checkpoint")
 
     def commits(self, job_id: str) -> bool:
-        """Whether a job has results that wait for a complete checkpoint."""
+        """Return whether a job has operators that commit results when a checkpoint completes."""
         vertices = self.world.jobs[job_id].graph.vertices
         return any(commits(operator) for vertex in vertices for operator in vertex.operators)
 
     def prepared(self, job_id: str, operator_id: str, result: bytes) -> None:
-        """A sink has something that waits for a complete checkpoint."""
+        """Record a result that a sink has prepared for commit."""
         self.records[job_id].prepared.setdefault(operator_id, set()).add(result)
 
     def cleaned_up(self, job_id: str, operator_id: str, known: set[bytes]) -> None:
-        """All that a sink had prepared is removed, but what is known."""
+        """Record the removal of a sink's uncommitted results, except for those in `known`."""
         record = self.records[job_id]
         removed = record.prepared.get(operator_id, set()) - known - record.committed
         record.removed |= removed
 
     def committed(self, job_id: str, result: bytes) -> None:
-        """A result can be seen from now on: it is in a complete checkpoint."""
+        """Record a commit and check that the result belongs to a completed checkpoint."""
         record = self.records[job_id]
         require(result in self.world.storages[job_id].results, f"{result!r} is in no checkpoint")
         require(result not in record.removed, f"{result!r} is to be committed, and was removed")
         record.committed.add(result)
 
     def finished(self, job_id: str) -> None:
-        """A job has FINISHED: all that it prepared can be seen."""
+        """Check that a FINISHED job has committed all results of its completed checkpoints."""
         missing = self.world.storages[job_id].results - self.records[job_id].committed
         require(not missing, f"job {job_id} is FINISHED, {missing} are not committed")
 
-    # ---------------------------------------------------------------- at the end
+    # -------------------------------------------------------------------------------- final checks
 
     def at_the_end(self) -> None:
-        """Everything has come to rest."""
+        """Check the final state of all savepoint requests, storages and results."""
         require(not self.asked, f"nobody has answered {self.asked}")
         for job_id, record in self.records.items():
             require(record.closed, f"the storage of job {job_id} is open")
@@ -271,7 +273,7 @@ class CheckpointProperties:
             require(not lost, f"{lost} are neither committed nor in a checkpoint that is kept")
             master = self.world.plane.dispatcher.job(job_id)
             assert master is not None
-            if master.checkpoints is None:  # an earlier JobManager had them
+            if master.checkpoints is None:  # The job ended under an earlier JobManager.
                 continue
             for checkpoint in master.checkpoints.history.checkpoints:
                 took_ms, timeout_ms = checkpoint.duration_ms, master.checkpoints.settings.schedule

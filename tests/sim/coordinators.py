@@ -1,4 +1,4 @@
-"""The coordinator process of a simulated job: it lives as long as a run, or dies before."""
+"""The coordinator process of a simulated job, which lasts for one run unless it crashes."""
 
 from __future__ import annotations
 
@@ -16,11 +16,11 @@ if TYPE_CHECKING:
 
 
 class Coordinators:
-    """One process.
+    """A simulated coordinator process.
 
     Attributes:
         state: "running", "draining", "drained", "stopped" or "failed".
-        ready: all have started, and have committed what they had to.
+        ready: Whether all coordinators have started and committed their restored results.
     """
 
     def __init__(self, world: World, job_id: str, start: pb.StartCoordinators) -> None:
@@ -29,9 +29,9 @@ class Coordinators:
         self.job_id = job_id
         self.state = "running"
         self.ready = False
-        #: By operator: what it was told to commit, and has not.
+        #: The results that still have to be committed, by operator.
         self._open: dict[str, list[bytes]] = {}
-        #: By operator: what the newest complete checkpoint has, as far as is known here.
+        #: The results in the latest completed checkpoint known to this process, by operator.
         self._known: dict[str, list[bytes]] = {}
         self._busy_until_ms = world.now + rng.randrange(1, 500)
         for spec in start.coordinators:
@@ -49,10 +49,10 @@ class Coordinators:
         return self.state in ("running", "draining")
 
     def tell(self, message: pb.ToSlot) -> None:
-        """Its JobManager has a message for it."""
+        """Handle a message from the JobManager."""
         world = self.world
         match message.WhichOneof("message"):
-            case "operator_event":  # it answers
+            case "operator_event":  # Echo the event as a reply.
                 event = message.operator_event
                 world.later(world.rng.randrange(300), world.post, cp.CoordinatorSent(event))
             case "snapshot_coordinators":
@@ -67,7 +67,7 @@ class Coordinators:
                 self._then(self._say, pb.FromSlot(committed=committed))
 
     def stop(self, command: jm.StopCoordinators) -> None:
-        """Its JobManager wants it to end."""
+        """Handle a stop request from the JobManager."""
         if not command.drain:
             self.state = "stopped"
             return
@@ -77,11 +77,11 @@ class Coordinators:
         self._then(self._drained)
         if command.cancelled:
             world.later(CANCEL_TIMEOUT_MS, self._fail, "slow committer")
-        elif world.faulty() and world.rng.random() < 0.3:  # results are not committed yet
+        elif world.faulty() and world.rng.random() < 0.3:  # Crash before the results are committed.
             world.later(world.rng.randrange(30), self._die)
 
     def _then(self, action: Callable[..., None], *args: Any) -> None:
-        """Do something after all that was to be done before."""
+        """Schedule an action to run after all previously queued actions."""
         world = self.world
         slow = world.faulty() and world.rng.random() < 0.1
         takes_ms = world.rng.randrange(5_000 if slow else 50)

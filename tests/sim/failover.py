@@ -1,7 +1,7 @@
-"""A cluster whose JobManager dies, and whose next one goes on with the jobs.
+"""A simulated cluster whose JobManager crashes and whose successor recovers the jobs.
 
-What was kept of them is what `kept_jobs` has written by then: the end of a job comes a while after
-its master has decided it, and only then its checkpoints are removed.
+The successor sees only the data persisted before the crash. A job's terminal state is persisted
+some time after its JobMaster decides it, and only then are its checkpoints removed.
 """
 
 from __future__ import annotations
@@ -19,20 +19,20 @@ from flowyarn_engine.rpc.commands import failure
 from flowyarn_engine.rpc.timers import Timers
 from tests.sim.simulation import HEAL_MS, World
 
-#: How long a TaskManager may take to notice (ms).
+#: The maximum time until a TaskManager detects the JobManager's crash, in milliseconds.
 NOTICED_MS: Final = 3_000
-#: How long it may take until a job's end is kept (ms).
+#: The maximum time until a job's terminal state is persisted, in milliseconds.
 KEPT_MS: Final = 200
 
 
 class FailoverWorld(World):
-    """See World; TaskManagers come by themselves."""
+    """A `World` with JobManager failover and standalone TaskManagers."""
 
     def __init__(self, seed: int) -> None:
         super().__init__(seed)
         self.framework = None
         self.deaths = 0
-        #: How jobs have ended, as far as that is kept; and what becomes of checkpoints then.
+        #: The persisted terminal states, and the storage closures that wait for persistence.
         self.ends: dict[str, jm.JobEnd] = {}
         self.closing: dict[str, CloseStorage] = {}
         self.plane = self.new_plane("leader-0")
@@ -40,7 +40,7 @@ class FailoverWorld(World):
             self.later(self.rng.randrange(HEAL_MS), self.job_manager_dies)
 
     def carry_out(self, command: cp.Command) -> None:
-        """Checkpoints of a job go when it is kept that it has ended."""
+        """Execute a command, but close a storage only after the job's end is persisted."""
         if isinstance(command, jm.UseStorage) and isinstance(command.action, CloseStorage):
             self.see(command)
             self.closing[command.job_id] = command.action
@@ -51,7 +51,7 @@ class FailoverWorld(World):
             self.later(self.rng.randrange(KEPT_MS), self.end_is_kept, master, self.deaths)
 
     def end_is_kept(self, master: JobMaster, deaths: int) -> None:
-        """No later JobManager goes on with a job."""
+        """Persist a job's terminal state, so that no later JobManager resumes the job."""
         if deaths == self.deaths:
             job_id = master.job_id
             closing = self.closing.pop(job_id, None)
@@ -60,7 +60,7 @@ class FailoverWorld(World):
                 self.storages[job_id].use(closing)
 
     def job_manager_dies(self) -> None:
-        """With it all that it knew, its coordinators, and what its storages were to do."""
+        """Replace the JobManager, losing its memory, coordinators and queued storage actions."""
         self.deaths += 1
         masters = list(self.plane.dispatcher.jobs())
         self._timers.close()
@@ -82,7 +82,7 @@ class FailoverWorld(World):
             self.recover(master)
 
     def recover(self, master: JobMaster) -> None:
-        """The next JobManager reads what was kept of a job."""
+        """Recover a job in the new JobManager from its persisted data."""
         job_id = master.job_id
         end = self.ends.get(job_id)
         if end is None:
@@ -94,19 +94,19 @@ class FailoverWorld(World):
         self.post(cp.SubmitJob(master.graph, self.now, recovered))
 
     def forget(self, job_id: str, collects: bool) -> None:
-        """Properties begin anew, as the job does; who wanted its end wants it again."""
+        """Reset the checkers for a recovered job, and repeat a pending cancellation request."""
         self.closing.pop(job_id, None)
         self.properties.ended.pop(job_id, None)
         self.properties.shown.discard(job_id)
         if collects:
-            self.properties.shown.add(job_id)  # it may not restart
+            self.properties.shown.add(job_id)  # The job must not restart.
             self.cause(job_id, failure("JobManagerLost", LOST_RESULTS))
         record = self.checkpoint_properties.records.get(job_id)
         if record is not None:
             record.run, record.opened, record.pending, record.closed = 0, False, None, False
             record.newest_id = max(
                 self.storages[job_id].directories, default=0
-            )  # others never were
+            )  # IDs without a directory may be reused.
             self.checkpoint_properties.stopped.discard(job_id)
         if self.cancel_asked.pop(job_id, None) is not None:
             self.later(self.rng.randrange(1_000), self.ask_cancel, self.jobs[job_id])

@@ -1,7 +1,7 @@
-"""A resource framework (YARN) on virtual time: containers come, come late, die young, or never.
+"""A simulated resource framework (YARN) whose containers may be late, crash or never start.
 
-Half of the worlds have one; in the others TaskManagers come by themselves. What the driver's shell
-does is simulated with it: it tells of containers, and says nothing more of those that are released.
+About 40% of the simulations use a framework, and the others use standalone TaskManagers. The
+driver's I/O layer is simulated too. It reports container events, except for released containers.
 """
 
 from __future__ import annotations
@@ -25,7 +25,7 @@ RETRY_INTERVAL_MS = 1_500
 
 @dataclass(eq=False)
 class Container:
-    """What is known, in truth, of a worker."""
+    """The actual state of a worker's container."""
 
     worker_id: str
     host: str = ""
@@ -35,30 +35,30 @@ class Container:
 
 
 class Framework:
-    """Brings TaskManagers to a world."""
+    """The resource framework that starts the TaskManagers of a simulation."""
 
     def __init__(self, world: World) -> None:
         rng = world.rng
         self.world = world
-        #: A calm one brings every TaskManager that is asked for, in time.
+        #: Whether every requested TaskManager starts in time.
         self.calm = rng.random() < 0.4
-        #: On this node containers die young, as long as there are faults.
+        #: The host on which containers crash during startup while faults are enabled.
         self.broken_host = rng.choice((None, "node1"))
         self.containers: dict[str, Container] = {}
         self.settings = _settings(rng)
 
-    # ---------------------------------------------------------------- what the driver is told
+    # ---------------------------------------------------------------------- commands to the driver
 
     def request(self, command: working.RequestWorker) -> None:
-        """A container is asked for."""
+        """Request a container."""
         container = self.containers[command.worker_id] = Container(command.worker_id)
         rng, world = self.world.rng, self.world
         delay = rng.randrange(20, 2_000)
         if world.faulty() and not self.calm:
             fate = rng.random()
-            if fate < 0.1:  # the queue is full
+            if fate < 0.1:  # The queue is full.
                 delay = rng.randrange(5_000, 40_000)
-            elif fate < 0.15:  # refused; perhaps it comes all the same
+            elif fate < 0.15:  # The request is rejected, but the container may still start.
                 world.later(rng.randrange(1, 500), self.end, container, "refused")
                 if rng.random() < 0.5:
                     world.later(delay, self.start, container)
@@ -66,26 +66,26 @@ class Framework:
         world.later(delay, self.allocate, container)
 
     def release(self, command: working.ReleaseWorker) -> None:
-        """A container, or the request for it, is taken back."""
+        """Release a container, or cancel the request for it."""
         container = self.containers[command.worker_id]
         container.released = True
         self.world.later(self.world.rng.randrange(1, 2_000), self.kill, container)
 
-    # ---------------------------------------------------------------- what happens to containers
+    # ------------------------------------------------------------------------- container lifecycle
 
     def allocate(self, container: Container) -> None:
-        """The request is met."""
+        """Fulfill a container request."""
         rng, world = self.world.rng, self.world
         if container.over or (container.released and rng.random() < 0.8):
-            return  # else it was under way already
+            return  # Otherwise, the allocation was already in progress.
         container.host = rng.choice(HOSTS)
         said = working.WorkerAllocated
-        told_ms = rng.randrange(1, 1_000)  # the driver looks now and then
+        told_ms = rng.randrange(1, 1_000)  # The driver polls periodically.
         world.later(told_ms, self.tell, container, said)
         young = world.faulty() and not self.calm
         if young and (container.host == self.broken_host or rng.random() < 0.1):
             world.later(rng.randrange(1, 2_000), self.end, container, "exit code 1")
-        elif young and rng.random() < 0.1:  # it hangs; perhaps it comes too late
+        elif young and rng.random() < 0.1:  # The container hangs and may start too late.
             if rng.random() < 0.7:
                 late_ms = rng.randrange(REGISTRATION_TIMEOUT_MS, 3 * REGISTRATION_TIMEOUT_MS)
                 world.later(late_ms, self.start, container)
@@ -93,20 +93,20 @@ class Framework:
             world.later(rng.randrange(1, 1_500), self.start, container)
 
     def tell(self, container: Container, said: type[working.WorkerAllocated]) -> None:
-        """The driver has seen a container."""
+        """Report an allocated container to the JobManager."""
         if not (container.over or container.released):
             event = said(container.worker_id, container.host, self.world.now)
             self.world.post(event)
 
     def start(self, container: Container) -> None:
-        """The TaskManager's process runs."""
+        """Start the TaskManager process in a container."""
         if container.over and container.host:
             return
         container.manager = self.world.start_worker(container.worker_id)
         container.over = False
 
     def end(self, container: Container, reason: str) -> None:
-        """A container ends by itself; the driver says so, unless it was released."""
+        """Simulate a container's exit, which the driver reports unless it was released."""
         if container.over:
             return
         container.over = True
@@ -117,20 +117,20 @@ class Framework:
             self.world.later(delay, self.tell_end, container, reason)
 
     def tell_end(self, container: Container, reason: str) -> None:
-        """The driver has seen that a container is gone."""
+        """Report a container's exit to the JobManager."""
         if not container.released:
             self.world.properties.workers.ended(container.worker_id)
             event = working.WorkerEnded(container.worker_id, reason, self.world.now)
             self.world.post(event)
 
     def manager_ended(self, manager: TaskManager, reason: str) -> None:
-        """A TaskManager's process is gone, and its container with it."""
+        """End the container of a TaskManager whose process has exited."""
         container = self.containers[manager.name]
         if container.manager is manager:
             self.end(container, reason)
 
     def kill(self, container: Container) -> None:
-        """The framework ends a container that was released."""
+        """Kill a released container."""
         container.over = True
         if container.manager is not None and container.manager.alive:
             container.manager.crash_connected()

@@ -1,6 +1,7 @@
-"""Bugs that the simulation must find: each is planted by a patch of a core.
+"""Planted bugs that the simulation must detect. Each one patches a state machine.
 
-The list is how the simulation is tested. A bug that was made once, or nearly, belongs here.
+These mutations test the simulation itself. Add any bug that was introduced, or nearly introduced,
+in the real code.
 """
 
 from __future__ import annotations
@@ -55,14 +56,14 @@ from flowyarn_engine.rpc.heartbeat import HeartbeatMonitor, HeartbeatReceived
 from flowyarn_engine.taskmanager import slots
 from flowyarn_engine.taskmanager.slots import TaskSlot, TaskSlotState, TaskSlotTable
 
-#: By its name, what a bug takes the place of: owner, method, the wrong one.
+#: The patch for each bug name, as (owner, method name, faulty replacement).
 PLANTED_BUGS: dict[str, tuple[Any, str, Callable[..., Any]]] = {}
 
 
 def plant(
     owner: Any, method: str, bugs: dict[str, tuple[Any, str, Callable[..., Any]]] = PLANTED_BUGS
 ) -> Callable[[Callable[..., Any]], Callable[..., Any]]:
-    """Put a bug on the list: a wrong method, which gets the right one as its first argument."""
+    """Register a faulty method, which receives the original method as its first argument."""
 
     def decorate(bug: Callable[..., Any]) -> Callable[..., Any]:
         original = getattr(owner, method)
@@ -77,12 +78,12 @@ def plant(
 
 
 def answer(name: str, owner: Any, method: str, result: Any) -> None:
-    """A bug: a method does nothing, and gives that."""
+    """Register a bug in which a method only returns a copy of `result`."""
     PLANTED_BUGS[name] = (owner, method, lambda *args, **kwargs: copy(result))
 
 
 def deaf(name: str, owner: Any, kind: type) -> None:
-    """A bug: a core does not hear events of one kind."""
+    """Register a bug in which a state machine ignores events of type `kind`."""
     original = owner.handle
     PLANTED_BUGS[name] = (
         owner,
@@ -92,7 +93,7 @@ def deaf(name: str, owner: Any, kind: type) -> None:
 
 
 def without(name: str, owner: Any, method: str, kind: type) -> None:
-    """A bug: a method's commands of one kind are forgotten."""
+    """Register a bug in which a method drops its commands of type `kind`."""
     original = getattr(owner, method)
     PLANTED_BUGS[name] = (
         owner,
@@ -292,7 +293,7 @@ answer("requests_never_time_out", ResourceManager, "_timed_out", [])
 
 @plant(ResourceManager, "_serve")
 def a_job_gets_the_slots_it_can_have(original: Any, self: ResourceManager) -> Any:
-    """Two jobs that each hold half of what they need wait for each other."""
+    """Allocate slots partially, so that two jobs can deadlock with half of their slots each."""
     for job_id, pending in list(self._pending.items()):
         free = self.free_slots()
         if 0 < free < len(pending):

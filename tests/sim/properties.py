@@ -1,6 +1,6 @@
-"""What must hold in every run of the simulation, whatever goes wrong.
+"""Invariants that must hold in every simulation run, regardless of faults.
 
-Checked while the run goes on where that is possible, so that a violation names its moment.
+They are checked during the run where possible, so that a violation is raised when it occurs.
 """
 
 from __future__ import annotations
@@ -24,24 +24,24 @@ if TYPE_CHECKING:
     from tests.sim.simulation import World
     from tests.sim.task_manager import Slot, TaskManager
 
-#: A cancelled job ends within this: its TaskManagers may have to be given up first (heartbeat
-#: timeout), or stall for a while; killing takes the grace; the rest is the network's delay. Then
-#: what is published is committed.
+#: The maximum time for a canceled job to end. It covers lost TaskManagers (heartbeat timeout),
+#: stalled connections, the grace period before a kill, network delay and, finally, the commit of
+#: published results.
 CANCEL_MS_MAX = 25_000 + CANCEL_TIMEOUT_MS
 
 
 class Violation(AssertionError):
-    """A property does not hold."""
+    """An invariant was violated."""
 
 
 def require(holds: bool, text: str) -> None:
-    """Raise Violation with that text unless it holds."""
+    """Raise `Violation` with the message `text` unless `holds` is true."""
     if not holds:
         raise Violation(text)
 
 
 class Properties:
-    """Watches one world."""
+    """Checker of the job, task and slot invariants in one simulation."""
 
     def __init__(self, world: World) -> None:
         self.world = world
@@ -55,14 +55,14 @@ class Properties:
         self.freed: Counter[tuple[int, str]] = Counter()
         self.restarts: Counter[str] = Counter()
         self.refusals: Counter[str] = Counter()
-        #: Jobs some of whose results are out: a restart would repeat them.
+        #: The jobs that have already exposed results, which a restart would duplicate.
         self.shown: set[str] = set()
         self.workers = WorkerProperties(world)
 
-    # ---------------------------------------------------------------- while it runs
+    # ----------------------------------------------------------------------- checks during the run
 
     def before(self, event: cp.Event) -> None:
-        """An event is about to be handled."""
+        """Record a task's terminal state before the control plane handles the event."""
         if not isinstance(event, cp.Received) or event.message.epoch != self.world.plane.epoch:
             return
         if not self.world.connections[event.connection].open_above:
@@ -73,7 +73,7 @@ class Properties:
                 self.over.add(state.attempt.id)
 
     def after(self, event: cp.Event) -> None:
-        """An event has been handled."""
+        """Check the invariants after the control plane has handled an event."""
         for resource_id, manager in self.world.plane.resources.task_managers.items():
             require(
                 len(manager.allocations) <= manager.info.slots,
@@ -90,7 +90,7 @@ class Properties:
             self.slot_was_lost(event)
 
     def slot_was_lost(self, event: cp.Received) -> None:
-        """The loss of a slot whose tasks ran fails their job at once, or begins a restart."""
+        """Check that the attempts in a lost slot immediately reach a terminal state."""
         lost = event.message.slot_lost
         if event.message.epoch != self.world.plane.epoch:
             return
@@ -105,7 +105,7 @@ class Properties:
             )
 
     def saw(self, command: cp.Command) -> None:
-        """The control plane decided something."""
+        """Check a command from the control plane."""
         match command:
             case jm.StatusChanged():
                 self.status_changed(command)
@@ -166,7 +166,7 @@ class Properties:
             self.finished(job_id)
 
     def finished(self, job_id: str) -> None:
-        """A job that is FINISHED has done its work, in truth."""
+        """Check that the tasks and coordinators of a FINISHED job have actually finished."""
         job = self.world.jobs[job_id]
         for vertex in job.graph.vertices:
             for index in range(vertex.parallelism):
@@ -183,7 +183,7 @@ class Properties:
         )
 
     def deploying(self, command: cp.Send) -> None:
-        """Tasks are sent to a slot: nothing else of theirs may live in a TaskManager we know."""
+        """Check that a deployed subtask has no other live attempt on a connected TaskManager."""
         message = command.message.deploy_tasks
         connection = command.connection
         for deployment in message.tasks:
@@ -215,10 +215,10 @@ class Properties:
             self.allocated[attempt.id] = message.allocation_id
 
     def allocating(self, message: pb.AllocateSlot) -> None:
-        """A job that runs is given a slot: one of its subtasks waits for it."""
+        """Check that a slot is allocated to a running job only if a subtask is waiting for it."""
         master = self.world.plane.dispatcher.job(message.job.job_id)
         if master is None or master.status is not JobStatus.RUNNING:
-            return  # it failed, or was cancelled, at the same moment
+            return  # The job failed or was canceled at the same time.
         key = master._slots._pool.key(message.allocation_id)
         waits = any(
             slot_of(subtask) == key and subtask.current.state is ExecutionState.SCHEDULED
@@ -227,7 +227,7 @@ class Properties:
         require(waits, f"job {master.job_id} gets slot {key}, which it does not need")
 
     def given_up(self, attempt_id: str) -> bool:
-        """Whether an attempt was lost with its TaskManager's connection."""
+        """Return whether an attempt was lost together with its TaskManager's connection."""
         connection, _ = self.deployed[attempt_id]
         return not self.world.connections[connection].open_above
 
@@ -238,7 +238,7 @@ class Properties:
         return owners[0]
 
     def current(self, job_id: str) -> list[pb.ExecutionAttempt]:
-        """The latest attempts of all subtasks that a job has now."""
+        """Return the latest attempt of each of a job's current subtasks."""
         widths = {one.id: one.parallelism for one in self.world.jobs[job_id].graph.vertices}
         return [
             attempt
@@ -247,7 +247,9 @@ class Properties:
         ]
 
     def complete_wiring(self, job_id: str) -> None:
-        """Once a job is deployed, every channel of every partition has exactly one consumer."""
+        """Check that every channel of every partition of a deployed job has exactly one
+        consumer.
+        """
         ends: Counter[tuple[str, ChannelKey]] = Counter()
         begins: Counter[tuple[str, ChannelKey]] = Counter()
         for attempt in self.current(job_id):
@@ -261,13 +263,13 @@ class Properties:
         require(ends == begins, f"job {job_id}: channels without another end")
 
     def coordinators_start(self, job_id: str) -> None:
-        """A job (re)starts its coordinators: the earlier ones are gone, and what they knew."""
+        """Check that a job's previous coordinators have ended, and discard their known attempts."""
         earlier = self.world.coordinators_state(job_id)
         require(earlier in ("", "stopped", "failed"), f"coordinators of job {job_id} are {earlier}")
         self.ready = {known for known in self.ready if known[0] != job_id}
 
     def to_coordinators(self, command: jm.ToCoordinators) -> None:
-        """Coordinators know of one attempt of a subtask at a time, and hear of no other."""
+        """Check that coordinators receive messages about only one attempt per subtask at a time."""
         message, job_id = command.message, command.job_id
         kind = message.WhichOneof("message")
         if kind == "operator_event":
@@ -289,7 +291,7 @@ class Properties:
             self.ready.discard(key)
 
     def accepted(self, event: pb.OperatorEvent) -> None:
-        """An event of a task was acted upon: the task must be its subtask's live attempt."""
+        """Check that an accepted operator event was sent by its subtask's live attempt."""
         attempt_id = event.payload.decode()
         task = self.world.tasks[attempt_id]
         require(
@@ -304,7 +306,7 @@ class Properties:
         )
 
     def event_for_task(self, slot: Slot, event: pb.OperatorEvent) -> None:
-        """A coordinator's event has reached a slot: the attempt was deployed there."""
+        """Check that a coordinator's event reached the slot in which its attempt was deployed."""
         expected = [
             (operator.id, task.deployment.attempt.attempt_number)
             for task in slot.tasks.values()
@@ -315,7 +317,7 @@ class Properties:
         require(known, f"an event came to {slot.slot_id}, where nobody expects it")
 
     def manager_lost(self, command: cp.TaskManagerLost) -> None:
-        """A TaskManager is given up: for a reason."""
+        """Check that a TaskManager is declared lost for a valid reason."""
         name, why = command.resource_id, command.reason.message
         require(name in why, "the reason does not name the TaskManager")
         manager = next(m for m in reversed(self.world.managers) if m.name == name)
@@ -339,10 +341,10 @@ class Properties:
     def refusal_came(self, job_id: str) -> None:
         require(self.refusals[job_id] == 1, f"job {job_id} was accepted twice")
 
-    # ---------------------------------------------------------------- at the end
+    # -------------------------------------------------------------------------------- final checks
 
     def at_the_end(self) -> None:
-        """Everything has come to rest."""
+        """Check that all jobs have ended and that no tasks, slots or workers have leaked."""
         for job_id in self.world.jobs:
             self.job_at_rest(job_id)
         self.no_leaks()
@@ -427,7 +429,7 @@ class Properties:
 
 
 class WorkerProperties:
-    """What must hold of the TaskManagers that a framework brings."""
+    """Checker of the invariants for TaskManagers that a resource framework starts."""
 
     def __init__(self, world: World) -> None:
         self.world = world
@@ -442,11 +444,13 @@ class WorkerProperties:
         return workers
 
     def pending(self) -> int:
-        """How many workers are believed to be on their way."""
+        """Return the number of workers that the JobManager expects to register."""
         return sum(w.state is not WorkerState.REGISTERED for w in self.core.workers.values())
 
     def requested(self, command: working.RequestWorker) -> None:
-        """One more is asked for: it is needed, allowed, and not too soon."""
+        """Check that a requested worker is needed, within the slot limit and not retried too
+        soon.
+        """
         world, settings = self.world, self.core.settings
         require(command.worker_id not in self.known, "a worker's name is used twice")
         self.known.add(command.worker_id)
@@ -468,7 +472,7 @@ class WorkerProperties:
         )
 
     def released(self, command: working.ReleaseWorker) -> None:
-        """One is given up: nothing runs there that anybody wants, and enough are left."""
+        """Check that a released worker is not in use and that the minimum is maintained."""
         require(command.worker_id not in self.gone, "a worker is released twice")
         self.gone.add(command.worker_id)
         plane = self.world.plane
@@ -488,25 +492,25 @@ class WorkerProperties:
             self.failed_ms.append(self.world.now)
 
     def nothing_is_forgotten(self) -> None:
-        """Whatever was asked for is wanted, or was given up."""
+        """Check that every requested worker is still tracked, or was released or has exited."""
         if self.world.framework is not None:
             forgotten = self.known - self.gone - self.core.workers.keys()
             require(not forgotten, f"{forgotten} were asked for, and are forgotten")
 
     def registered(self, manager: TaskManager) -> None:
-        """A TaskManager is taken in: it was asked for, and not given up."""
+        """Check that a registering TaskManager has not been released and has not exited."""
         if self.world.framework is not None:
             require(manager.name not in self.gone, f"{manager.name} was given up, and registers")
 
     def ended(self, worker_id: str) -> None:
-        """A container is gone, by itself."""
+        """Record that a container exited without being released."""
         worker = self.core.workers.get(worker_id)
         if worker is not None and worker.state is not WorkerState.REGISTERED:
             self.failed_ms.append(self.world.now)
         self.gone.add(worker_id)
 
     def slots_were_refused(self, job_id: str) -> None:
-        """A job did not get its slots: not so where whatever is asked for comes."""
+        """Check that with a reliable framework, a job lacks slots only if a slot limit is set."""
         framework = self.world.framework
         if framework is not None and framework.calm:
             require(
@@ -515,7 +519,7 @@ class WorkerProperties:
             )
 
     def at_the_end(self) -> None:
-        """Everything has come to rest: the minimum is there, and nothing else."""
+        """Check that exactly the minimum number of workers remains at the end."""
         framework = self.world.framework
         if framework is None:
             return

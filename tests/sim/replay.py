@@ -1,6 +1,6 @@
-"""Runs one seed and prints what happens: python -m tests.sim.replay SEED [TEXT]
+"""Replay one seed and print its trace: python -m tests.sim.replay SEED [TEXT]
 
-With TEXT, only the lines that contain it (a part of a job's or an attempt's id, say).
+With TEXT, print only the lines that contain it, such as part of a job ID or attempt ID.
 """
 
 from __future__ import annotations
@@ -12,7 +12,7 @@ from tests.sim.simulation import World
 
 
 def show(what: object) -> str:
-    """An event or command on one line; ids are cut to what tells them apart."""
+    """Format an event or command as one line of at most 400 characters."""
     message = getattr(what, "message", None)
     if message is not None and "message" in message.DESCRIPTOR.oneofs_by_name:
         kind = message.WhichOneof("message")
@@ -24,7 +24,7 @@ def show(what: object) -> str:
 
 
 def replay(seed: int, only: str) -> None:
-    """Run, and print."""
+    """Run the simulation and print the events and commands that contain `only`."""
     world = World(seed)
     before, saw = world.properties.before, world.properties.saw
 

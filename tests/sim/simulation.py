@@ -1,7 +1,8 @@
-"""A whole cluster on virtual time: the real cores of JobManager and TaskManagers, a bad network.
+"""Deterministic simulation of a cluster with virtual time and an unreliable network.
 
-One seeded random source decides everything; the same seed gives the same run. The world knows the
-truth, which `properties` compares with what the JobManager believes.
+It runs the real JobManager and TaskManager state machines. One seeded random generator makes all
+decisions, so the same seed reproduces the same run. `World` holds the actual state, which
+`properties` compares with the JobManager's view.
 """
 
 from __future__ import annotations
@@ -31,7 +32,7 @@ from tests.sim.storage import Storage
 from tests.sim.task_manager import DEPOSED, EPOCH, Task, TaskManager
 from tests.sim.workload import Job, random_jobs
 
-#: Faults happen before this; afterwards everything must come to rest by END_MS.
+#: Faults occur only before this time. The cluster must then settle by END_MS.
 HEAL_MS = 30_000
 END_MS = 110_000
 SETTINGS = cp.Settings(
@@ -42,15 +43,15 @@ SETTINGS = cp.Settings(
 
 
 class Connection:
-    """A stream: in order, no loss while it lives; may stall, may break."""
+    """A connection that is ordered and lossless while open, but may stall or break."""
 
     def __init__(self, world: World, number: int, manager: TaskManager) -> None:
         self.world = world
         self.number = number
         self.manager = manager
         self.epoch = world.plane.epoch
-        self.open_below = True  # the TaskManager believes it is open
-        self.open_above = True  # the JobManager does
+        self.open_below = True  # the TaskManager's view
+        self.open_above = True  # the JobManager's view
         self.stalled_until = 0
         self._last = [0, 0]
 
@@ -62,7 +63,7 @@ class Connection:
         return at
 
     def up(self, message: pb.ToJobManager, epoch: str = "") -> None:
-        """TaskManager -> JobManager."""
+        """Send a message from the TaskManager to the JobManager."""
         if not self.open_below:
             return
         message.epoch = epoch or self.epoch
@@ -74,7 +75,7 @@ class Connection:
         self.world.at(self._arrival(0), arrive)
 
     def down(self, message: pb.ToTaskManager, epoch: str = "") -> None:
-        """JobManager -> TaskManager."""
+        """Send a message from the JobManager to the TaskManager."""
         message.epoch = epoch or self.epoch
 
         def arrive() -> None:
@@ -84,7 +85,7 @@ class Connection:
         self.world.at(self._arrival(1), arrive)
 
     def break_up(self, above_ms: int, below_ms: int) -> None:
-        """The stream breaks; each end notices after its time."""
+        """Break the connection. Each side detects the break after its own delay."""
         self.world.later(above_ms, self.notice_above)
         self.world.later(below_ms, self.notice_below)
 
@@ -99,7 +100,7 @@ class Connection:
             self.manager.disconnected(self)
 
     def close_from_above(self) -> None:
-        """The JobManager hangs up."""
+        """Close the connection from the JobManager's side."""
         if self.open_above:
             self.open_above = False
             self.world.at(self._arrival(1), self.notice_below)
@@ -107,7 +108,7 @@ class Connection:
 
 
 class Timer:
-    """Something that will happen unless it is cancelled."""
+    """A scheduled action that can be canceled."""
 
     def __init__(self, action: Callable[[], None]) -> None:
         self.action = action
@@ -117,7 +118,7 @@ class Timer:
 
 
 class World:
-    """Everything, and the time."""
+    """The simulated cluster and its virtual clock."""
 
     def __init__(self, seed: int) -> None:
         from tests.sim.checkpoint_properties import CheckpointProperties
@@ -145,12 +146,12 @@ class World:
         self.properties = Properties(self)
         self.slot_properties = SlotProperties(self)
         self.checkpoint_properties = CheckpointProperties(self)
-        #: Brings TaskManagers; None: they come by themselves.
+        #: The framework that starts TaskManagers, or None for standalone TaskManagers.
         self.framework = Framework(self) if self.rng.random() < 0.4 else None
         self.plane = self.new_plane(EPOCH)
 
     def new_plane(self, epoch: str) -> cp.ControlPlane:
-        """What a JobManager begins with."""
+        """Create the control plane of a new JobManager."""
         settings = SETTINGS
         if self.framework is not None:
             workers = self.framework.settings
@@ -174,15 +175,15 @@ class World:
         return self.at(self.now + delay_ms, lambda: action(*args))
 
     def call_later(self, delay_s: float, action: Callable[..., None], *args: Any) -> Any:
-        """As that of an asyncio loop."""
+        """Schedule an action, like `call_later` of an asyncio event loop."""
         return self.later(round(delay_s * 1000), action, *args)
 
     def faulty(self) -> bool:
-        """Whether bad things may still happen."""
+        """Return whether faults may still be injected."""
         return self.now < HEAL_MS
 
     def run(self) -> None:
-        """From the beginning to the end; raises Violation where a property does not hold."""
+        """Run the simulation to its end, raising `Violation` if an invariant does not hold."""
         self.post(cp.Begin(0))
         for _ in range(self.rng.randrange(1, 5)):
             self.later(self.rng.randrange(2_000), self.come_by_itself)
@@ -193,7 +194,8 @@ class World:
             for at_ms, wish in job.desired_state:
                 self.later(at_ms, self.wish, job, wish)
         self.later(self.rng.randrange(1, 3_000), self.misfortune)
-        # Simulated jobs are small. Half of them are deployed in parts, as large ones are.
+        # Simulated jobs are small, so half of the runs force the batched deployment that large jobs
+        # use.
         at_once = self.rng.choice([1, job_slots.DEPLOYED_AT_ONCE])
         with patch.object(job_slots, "DEPLOYED_AT_ONCE", at_once):
             while self._queue and self._queue[0][0] <= END_MS:
@@ -203,16 +205,16 @@ class World:
         self.properties.at_the_end()
         self.checkpoint_properties.at_the_end()
 
-    # ---------------------------------------------------------------- what happens
+    # ------------------------------------------------------------------ external events and faults
 
     def come_by_itself(self) -> None:
-        """Somebody starts a TaskManager, where no framework does."""
+        """Start a standalone TaskManager, unless the simulation has a resource framework."""
         slots = self.rng.randrange(1, 5)
         if self.framework is None:
             self.managers.append(TaskManager(self, f"tm{len(self.managers)}", slots))
 
     def start_worker(self, name: str) -> TaskManager:
-        """The framework starts one."""
+        """Start a TaskManager on behalf of the resource framework."""
         assert self.framework is not None
         manager = TaskManager(self, name, self.framework.settings.slots)
         self.managers.append(manager)
@@ -225,7 +227,7 @@ class World:
 
     def submit(self, job: Job) -> None:
         self.post(cp.SubmitJob(job.graph, self.now))
-        if self.rng.random() < 0.2:  # a client that got no answer says it again
+        if self.rng.random() < 0.2:  # A client that received no response resubmits the job.
             self.later(self.rng.randrange(1, 10_000), self.post_again, job)
 
     def post_again(self, job: Job) -> None:
@@ -242,7 +244,7 @@ class World:
             self.post(cp.CancelJob(job.id, self.now))
 
     def wish(self, job: Job, savepoint: Savepoint) -> None:
-        """Somebody wants a savepoint, the job's end with one, or another parallelism."""
+        """Request a savepoint, a stop with a savepoint, or rescaling."""
         master = self.plane.dispatcher.job(job.id)
         if master is None or master.status.is_terminal_state():
             return
@@ -253,7 +255,7 @@ class World:
             self.post(cp.WantSavepoint(job.id, savepoint, self.now))
 
     def misfortune(self) -> None:
-        """Something goes wrong; then again, until the world heals."""
+        """Inject a random fault and schedule the next one, until `HEAL_MS`."""
         if not self.faulty():
             return
         self.later(self.rng.randrange(1, 6_000), self.misfortune)
@@ -270,7 +272,7 @@ class World:
             slot = self.rng.choice(done if done and self.rng.random() < 0.7 else slots)
             slot.end("killed by SIGKILL")
         elif fate in ("crash", "vanish") and connection is not None:
-            # A killed process breaks its connection at once; a machine that vanishes does not.
+            # A killed process breaks its connection immediately, but a lost host does not.
             if fate == "crash":
                 manager.crash_connected()
             else:
@@ -285,10 +287,11 @@ class World:
             self.deposed_speaks(manager, connection)
 
     def strike(self, job_id: str) -> None:
-        """A checkpoint was just published: that is when faults hurt most."""
+        """Inject a fault just after a checkpoint is published, when faults are most harmful."""
         slots = [slot for one in self.managers for slot in one.slots.values()]
         own = [slot for slot in slots if slot.job_id == job_id]
-        # Where no source runs, the next barrier may be there before the news of this checkpoint.
+        # On a TaskManager without sources, the next barrier can arrive before this checkpoint's
+        # completion notification.
         deaf = [slot.manager.connection for slot in own if not slot.manager.has_sources(job_id)]
         connection = self.rng.choice(deaf) if deaf else None
         if connection is not None and self.rng.random() < 0.7:
@@ -300,7 +303,7 @@ class World:
             self.later(self.rng.randrange(500), self.ask_cancel, self.jobs[job_id])
 
     def deposed_speaks(self, manager: TaskManager, connection: Connection) -> None:
-        """News that were meant for an earlier leader arrive, or what that still wants."""
+        """Deliver stale messages to and from a deposed leader."""
         for allocation_id in manager.slots:
             free = pb.FreeSlot(allocation_id=allocation_id, reason="an earlier leader's wish")
             connection.down(pb.ToTaskManager(free_slot=free), epoch=DEPOSED)
@@ -313,10 +316,10 @@ class World:
             update = pb.TaskStateUpdate(job_id=task.job.id, state=state)
             connection.up(pb.ToJobManager(task_state=update), epoch=DEPOSED)
 
-    # ---------------------------------------------------------------- tasks, the truth
+    # --------------------------------------------------------------------------- actual task state
 
     def cause(self, job_id: str, reason: pb.Failure) -> None:
-        """Something that may be a job's reason to fail."""
+        """Record a valid failure cause for a job."""
         self.causes.setdefault(job_id, []).append(reason)
 
     def consumers(self, producer: Task) -> list[Task]:
@@ -327,21 +330,21 @@ class World:
         ]
 
     def takes_checkpoints(self, job_id: str) -> bool:
-        """Whether a job goes on from its own checkpoints: then a restart repeats no results."""
+        """Return whether a job restarts from its own checkpoints, without duplicating results."""
         settings = self.jobs[job_id].checkpoints
         return settings is not None and settings.enabled and not settings.on_demand
 
     def coordinators_state(self, job_id: str) -> str:
-        """Where the newest coordinators of a job stand; "" if it never had any."""
+        """Return the state of a job's latest coordinators, or "" if it never had any."""
         coordinators = self.coordinators.get(job_id)
         return coordinators.state if coordinators else ""
 
     def producers_of(self, task: Task) -> list[Task]:
-        """Those of a task's producers that were deployed."""
+        """Return the producers of a task that have been deployed."""
         return [self.places[one] for one in task.producers if one in self.places]
 
     def data_ended(self, task: Task) -> None:
-        """Nothing more comes from a task."""
+        """Notify a task's consumers that its output has ended."""
         for consumer in self.consumers(task):
             self.finish_if_fed(consumer)
 
@@ -353,7 +356,7 @@ class World:
             self.later(self.rng.randrange(1, 100), task.end_data)
 
     def task_vanished(self, task: Task) -> None:
-        """A task ended before its output was complete: its peers notice."""
+        """Fail the peers of a task that ended before its output was complete."""
         if task.state == pb.FINISHED:
             return
         if task.alive:
@@ -362,7 +365,7 @@ class World:
             if peer.alive:
                 self.later(self.rng.randrange(1, 200), peer.lost_peer)
 
-    # ---------------------------------------------------------------- the JobManager's shell
+    # ------------------------------------------------------------------ the JobManager's I/O layer
 
     def post(self, event: cp.Event) -> None:
         self._posted.append(event)

@@ -1,4 +1,4 @@
-"""What must hold of every TaskManager: what it makes of its slots, and tells of them."""
+"""TaskManager invariants for managing slots and reporting their state."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ if TYPE_CHECKING:
 
 
 class SlotProperties:
-    """Watches the cores of all TaskManagers of a world."""
+    """Checker of the slot state machines of all TaskManagers in a simulation."""
 
     def __init__(self, world: World) -> None:
         self.world = world
@@ -27,7 +27,7 @@ class SlotProperties:
     def heard(
         self, manager: TaskManager, event: core.Event, commands: Sequence[core.Command]
     ) -> None:
-        """A core has handled an event."""
+        """Record released slots, and check that messages from a deposed leader are ignored."""
         if isinstance(event, core.ReleaseAll):
             self.given_back |= manager.slots.keys()
         elif isinstance(event, core.Received) and event.message.epoch != _epoch(manager):
@@ -36,11 +36,11 @@ class SlotProperties:
             self.given_back.add(event.message.free_slot.allocation_id)
 
     def deployed(self, slot: Slot) -> None:
-        """Tasks have come to a slot's process, the first that it ever had."""
+        """Check that tasks are deployed to a slot's process only once."""
         require(not slot.tasks, f"{slot.slot_id} gets tasks again: a job restarts in new processes")
 
     def saw(self, manager: TaskManager, command: core.Command) -> None:
-        """A core decided something."""
+        """Check a command from a TaskManager's state machine."""
         if isinstance(command, core.StartProcess):
             self.jobs[command.allocation_id] = command.job.job_id
             twins = [slot for slot in manager.slots.values() if slot.index == command.index]
@@ -54,7 +54,7 @@ class SlotProperties:
             self.told(manager, command.message)
 
     def told(self, manager: TaskManager, message: pb.ToJobManager) -> None:
-        """The JobManager is told something."""
+        """Check a message that a TaskManager sends to the JobManager."""
         match message.WhichOneof("message"):
             case "register":
                 require(not manager.slots, f"{manager.name} registers, and its slots still run")
@@ -77,11 +77,11 @@ class SlotProperties:
                     self.ended.add(attempt_id)
 
     def wanted(self, allocation_id: str) -> None:
-        """A slot has something to say: it was not given back."""
+        """Check that a slot that sends a message has not been released."""
         require(allocation_id not in self.given_back, f"{allocation_id} was given back, and speaks")
 
 
 def _epoch(manager: TaskManager) -> str:
-    """Of the JobManager that a TaskManager serves."""
+    """Return the epoch of the JobManager to which a TaskManager is connected."""
     assert manager.connection is not None
     return manager.connection.epoch

@@ -1,6 +1,6 @@
-"""Where simulated jobs keep their checkpoints: one thing after the other, some slow, some in vain.
+"""Simulated checkpoint storage, whose operations run in order and may be slow or fail.
 
-It knows the truth, whatever was said of it and when.
+It holds the actual state, regardless of the responses that have been delivered so far.
 """
 
 from __future__ import annotations
@@ -25,12 +25,12 @@ from tests.sim.workload import SINK_KIND, Job, commits
 if TYPE_CHECKING:
     from tests.sim.simulation import World
 
-#: The checkpoint that some jobs start from.
+#: The checkpoint ID of the savepoint from which some jobs start.
 SAVEPOINT_ID = 7
 
 
 def results_of(operators: Iterable[OperatorMetadata]) -> Iterator[bytes]:
-    """What sinks had prepared for a checkpoint."""
+    """Yield the results that sinks prepared for a checkpoint."""
     for operator in operators:
         prefix = 8 if operator.kind == COLLECT_KIND else 0
         for subtask in operator.subtasks:
@@ -38,17 +38,17 @@ def results_of(operators: Iterable[OperatorMetadata]) -> Iterator[bytes]:
 
 
 class Storage:
-    """The checkpoints of one job.
+    """The checkpoint storage of one job.
 
     Attributes:
-        published: those that are complete, and not removed.
-        savepoints: copies of them, by directory: nobody removes those.
-        committed: those of them that are marked so.
-        results: what sinks had prepared for any that ever was complete.
-        refused: the job was told that it cannot run.
-        unfinished: sinks were kept from their last work when the job ended.
-        alive: its JobManager is.
-        directories: of all checkpoints that ever had one, by id.
+        published: The completed checkpoints that have not been removed.
+        savepoints: The savepoints, by directory. Checkpoint cleanup never removes them.
+        committed: The IDs of the checkpoints that are marked as committed.
+        results: The results that sinks prepared for any checkpoint that ever completed.
+        refused: Whether opening the storage failed, so that the job cannot run.
+        unfinished: Whether the job ended before its sinks could finalize their output.
+        alive: Whether the JobManager that uses this storage is alive.
+        directories: The IDs of all checkpoints whose directory was ever created.
     """
 
     def __init__(self, world: World, job: Job) -> None:
@@ -60,7 +60,7 @@ class Storage:
         self.savepoints: dict[str, CheckpointMetadata] = {}
         self.committed: set[int] = set()
         self.results: set[bytes] = set()
-        if self.savepoint is not None:  # what was collected is with an earlier client
+        if self.savepoint is not None:  # An earlier client already has the collected results.
             of_sinks = [one for one in self.savepoint.operators if one.kind == SINK_KIND]
             self.results.update(results_of(of_sinks))
         self.refused = self.unfinished = False
@@ -71,11 +71,11 @@ class Storage:
 
     @property
     def newest(self) -> CheckpointMetadata | None:
-        """The checkpoint to go on from."""
+        """The checkpoint from which to restore."""
         return self.published[max(self.published)] if self.published else self.savepoint
 
     def use(self, action: sm.StorageAction) -> None:
-        """Do something after all that was wanted before."""
+        """Schedule an action to run after all previously queued actions."""
         rng, world = self.world.rng, self.world
         slow = world.faulty() and rng.random() < 0.05
         takes_ms = rng.randrange(8_000 if slow else 40)
@@ -147,7 +147,7 @@ class Storage:
         return self.world.faulty() and self.world.rng.random() < 0.05
 
     def _answer(self, answer: sm.StorageAnswer) -> None:
-        """Say something, after all that was said before; the next thing is done meanwhile."""
+        """Send a response after all earlier responses, without delaying the next action."""
         world = self.world
         late_ms = world.rng.choice((0, 1, 50, 300))
         self._answered_ms = max(self._answered_ms, world.now + late_ms)
@@ -156,7 +156,7 @@ class Storage:
 
 
 def _savepoint(graph: JobGraph) -> CheckpointMetadata:
-    """What an earlier job left: its sinks' results; what it collected its client has."""
+    """Create an earlier job's savepoint, with one result per committing subtask."""
     metadata = CheckpointMetadata(job_id="f" * 32, checkpoint_id=SAVEPOINT_ID, savepoint=True)
     for vertex in graph.vertices:
         for operator in vertex.operators:

@@ -1,8 +1,8 @@
-"""A stream on virtual time: the real cores of checkpoints, and their real store, on model records.
+"""Simulation of a streaming job with the real checkpointing state machines and store.
 
-Splits of numbered records are read, counted by key, and committed. Tasks, coordinator processes,
-JobManagers and the file system fail, are slow, or sleep and wake up. Whatever happens, in the end
-each record was committed once, with the count that it would have had without any fault.
+The job reads splits of numbered records, counts them by key and commits the results. Tasks,
+coordinator processes, JobManagers and the file system can fail, slow down, or pause and resume. In
+the end, each record must have been committed exactly once, with the same count as without faults.
 """
 
 from __future__ import annotations
@@ -23,13 +23,13 @@ from tests.sim.stream_files import ModelFiles
 from tests.sim.stream_leader import SPLITS, Leader, committables
 from tests.sim.stream_tasks import Reader
 
-#: Faults happen before this; afterwards everything must come to its end.
+#: Faults occur only before this time. The job must then finish by END_MS.
 HEAL_MS = 1_500
 END_MS = 20_000
 
 
 class Wire:
-    """Messages from one to another: in order, each after some time."""
+    """A one-way link that delivers messages in order, each after a random delay."""
 
     def __init__(self, world: World) -> None:
         self.world = world
@@ -41,7 +41,7 @@ class Wire:
 
 
 class World:
-    """One run of one seed; it knows the truth."""
+    """One simulation run for a seed, including the actual state that the checks use."""
 
     def __init__(self, seed: int) -> None:
         rng = self.rng = Random(seed)
@@ -62,18 +62,18 @@ class World:
         self.prepared: dict[str, Any] = {}
         self.committed: dict[str, Any] = {}
         self.complete: set[str] = set()
-        #: How many jobs were to end with a savepoint, and have one.
+        #: The number of jobs that completed a savepoint in order to stop with it.
         self.stopped = 0
-        #: By directory: who was asked for it, and what he answered.
+        #: The leader that received each savepoint request and its response, by directory.
         self.savepoints: dict[str, tuple[Leader, str]] = {}
-        #: Jobs that have a result. It is written before anything is deleted: then a job is not
-        #: started again.
+        #: The jobs whose result is recorded. The result is written before any files are deleted,
+        #: and it prevents the job from restarting.
         self.results: set[int] = set()
         self.finished: Leader | None = None
-        #: What was printed, and whether anything failed: then some of it is printed again.
+        #: The printed records, and whether a failure occurred, which allows duplicates.
         self.printed: list[Any] = []
         self.has_failed = False
-        #: The savepoint that the job began with.
+        #: The savepoint from which the job started.
         self.savepoint = ""
         self.jobs = 0
         self.leaders: list[Leader] = []
@@ -95,7 +95,7 @@ class World:
         return 0 < self.now < HEAL_MS
 
     def run(self) -> None:
-        """Until the job has finished and all is as it must be."""
+        """Run until the job finishes, then check the final state."""
         while self.finished is None:
             self.now += 1
             assert self.now < END_MS, "the job does not end"
@@ -109,7 +109,7 @@ class World:
         self.check_end(self.finished)
 
     def start_job(self) -> None:
-        """Somebody starts the program, perhaps from a savepoint."""
+        """Submit the job, from a savepoint if one exists."""
         self.jobs += 1
         self.directory = f"/checkpoints/{self.jobs}"
         self.leaders.append(Leader(self, len(self.leaders) + 1))
@@ -119,9 +119,9 @@ class World:
         self.later(0, self.leaders[-1].restart)
 
     def job_ended(self, leader: Leader) -> None:
-        """A job that was stopped with a savepoint goes on from it as another one."""
+        """Finish the run, or start a new job if this job was stopped with a savepoint."""
         if leader.job != self.jobs or self.finished is not None:
-            return  # another leader has said so
+            return  # Another leader has already reported the job's end.
         assert self.directory not in self.files.tree, "files are left"
         if self.savepoint:
             self.start_job()
@@ -140,23 +140,23 @@ class World:
             self.at(asked_ms, self.ask_savepoint, f"/savepoints/{number}")
 
     def kill(self) -> None:
-        """A task or the coordinator process dies."""
+        """Simulate the crash of a task or the coordinator process."""
         self.leaders[-1].fail("killed")
 
     def strike(self, leader: Leader) -> None:
-        """A publication failed, and its outcome is not known: that is when faults hurt most."""
+        """Inject crashes while a failed publication's outcome is unknown, the most harmful time."""
         if self.cruel and self.faulty():
             for earliest, latest in ((1, 10), (30, 100), (100, 200)):
                 self.later(self.rng.randrange(earliest, latest), leader.fail, "killed")
 
     def silence(self) -> None:
-        """A connection stalls."""
+        """Stall a random input channel."""
         channels = [one for task in self.leaders[-1].tasks for one in task.inputs]
         if channels:
             self.rng.choice(channels).silent_until = self.now + self.rng.randrange(1, 300)
 
     def depose(self) -> None:
-        """Another JobManager takes over; the old one is dead, or does not know."""
+        """Start a new leader. The old leader is either dead or unaware of the change."""
         self.has_failed = True
         old = self.leaders[-1]
         old.alive = self.rng.random() < 0.7
@@ -169,10 +169,10 @@ class World:
             savepoint = msg.Savepoint(directory, directory, stop=self.rng.random() < 0.5)
             self.leaders[-1].post(msg.SavepointRequested(savepoint, 0))
 
-    # ---------------------------------------------------------------- the truth
+    # --------------------------------------------------------------------- actual state and checks
 
     def published(self, source: str, data: bytes) -> None:
-        """A checkpoint became complete."""
+        """Validate and record a checkpoint that has just completed."""
         content = metadata.read(data, source)
         owners = Tally(json.loads(next(o.coordinator for o in content.operators if o.id == SPLITS)))
         for operator in content.operators:
@@ -189,14 +189,16 @@ class World:
         self.complete.update(committables(content))
 
     def commit(self, name: str) -> None:
-        """Make results visible; again, late and by two at the same time is fine."""
+        """Make results visible. Repeated, late and concurrent commits are allowed."""
         assert name in self.complete, f"{name} is committed, but in no complete checkpoint"
         if name not in self.committed:
             assert name in self.prepared, f"{name} is to be committed, but was cleaned up"
             self.committed[name] = self.prepared.pop(name)
 
     def clean_up(self, before: tuple[int, int], known: set[str]) -> None:
-        """Remove what earlier attempts began and the checkpoint does not know."""
+        """Remove results that earlier attempts prepared and that the checkpoint does not
+        contain.
+        """
         for name in list(self.prepared):
             epoch, run, *_ = name.split("-")
             if name not in known and (int(epoch), int(run)) < before:

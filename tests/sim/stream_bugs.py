@@ -1,6 +1,7 @@
-"""Bugs that the simulated stream must find: in the cores, in the store, and in what drives them.
+"""Planted bugs that the stream simulation must detect.
 
-Those in the model's own tasks and JobManager are mistakes that the real ones could make too.
+They affect the state machines, the checkpoint store and the code that drives them. The bugs in the
+simulated tasks and JobManager are mistakes that the real implementations could also make.
 """
 
 from __future__ import annotations
@@ -78,14 +79,14 @@ def barriers_of_a_checkpoint_that_was_given_up_count(original: Any, self: Aligne
     return commands
 
 
-# --------------------------------------------------------------------------- store and retained
+# ----------------------------------------------------------------------------- store and retention
 
 
 @plant(CheckpointStore, "_empty")
 def a_job_is_restored_while_a_checkpoint_is_being_published(
     original: Any, self: CheckpointStore
 ) -> None:
-    """The renaming that was given up is carried out later, and nobody took its source away."""
+    """Leave the source of an abandoned rename in place, so that the rename can succeed later."""
 
 
 @plant(ModelFiles, "missing")

@@ -1,7 +1,6 @@
-"""A file system that fails, fails though it has done it, or does it after it has failed.
+"""A simulated file system whose failed operations may still take effect, even later.
 
-It has HDFS's rules: `rename` replaces nothing, nothing but `make_directories` makes what is
-missing.
+As in HDFS, `rename` never overwrites, and only `make_directories` creates missing parents.
 """
 
 from __future__ import annotations
@@ -17,7 +16,7 @@ from flowyarn.errors import OutputError
 if TYPE_CHECKING:
     from tests.sim.stream import World
 
-#: What a directory has in place of content.
+#: The content value that marks a directory.
 DIRECTORY = None
 
 
@@ -26,7 +25,7 @@ def parent(path: str) -> str:
 
 
 def unreliable(method: Callable[..., Any]) -> Callable[..., Any]:
-    """Let a call fail now and then; what it was to do may be done all the same, now or later."""
+    """Make a method fail at random. A failed call may still take effect, immediately or later."""
 
     @functools.wraps(method)
     def call(self: ModelFiles, *args: Any) -> Any:
@@ -44,7 +43,7 @@ def unreliable(method: Callable[..., Any]) -> Callable[..., Any]:
 
 
 class NewFile(BytesIO):
-    """A file that is there when it is closed."""
+    """A file that is created only when it is closed."""
 
     def __init__(self, create: Callable[[bytes], None]) -> None:
         super().__init__()
@@ -58,7 +57,9 @@ class NewFile(BytesIO):
 
 
 class ModelFiles:
-    """Implements `checkpoint.store.Files`; `published` is told of every complete checkpoint."""
+    """An in-memory `checkpoint.store.Files` that calls `published` for each completed
+    checkpoint.
+    """
 
     def __init__(self, world: World, published: Callable[[str, bytes], None]) -> None:
         self.world = world
@@ -67,14 +68,14 @@ class ModelFiles:
         self.tree: dict[str, bytes | None] = {"": DIRECTORY}
 
     def attempt(self, method: Callable[..., Any], *args: Any) -> None:
-        """Do what nobody waits for any more."""
+        """Run an operation that was reported as failed, ignoring `OutputError`."""
         try:
             method(self, *args)
         except OutputError:
             pass
 
     def missing(self, path: str) -> None:
-        """What a path that has to exist, and does not, comes to."""
+        """Raise the error for a required path that does not exist."""
         raise OutputError(f"{path} does not exist")
 
     def _put(self, path: str, content: bytes | None) -> None:
@@ -102,7 +103,7 @@ class ModelFiles:
     def rename(self, source: str, target: str) -> None:
         if source not in self.tree:
             raise OutputError(f"{source} does not exist")
-        self._put(target, self.tree[source])  # which may be refused: then nothing has happened
+        self._put(target, self.tree[source])  # If this call fails, nothing has changed.
         del self.tree[source]
         for path in [one for one in self.tree if one.startswith(f"{source}/")]:
             self.tree[target + path[len(source) :]] = self.tree.pop(path)

@@ -1,7 +1,7 @@
-"""A JobManager of the simulated stream, and the coordinator process beside it.
+"""The JobManager and coordinator process of the stream simulation.
 
-What is here is what the real shell has to do: carry out what the core commands, in order, and
-restart a job from what the store has.
+This module models the duties of the real I/O layer. It executes the checkpoint coordinator's
+commands in order and restarts the job from the checkpoint store.
 """
 
 from __future__ import annotations
@@ -33,7 +33,7 @@ SPLITS, COMMITS = "splits", "commits"
 
 
 class Host:
-    """The coordinator process of a run: hands out splits, commits what sinks have prepared."""
+    """The coordinator process of one run, which assigns splits and commits sink results."""
 
     def __init__(self, leader: Leader, splits: list[int], commits: list[str]) -> None:
         self.leader = leader
@@ -47,7 +47,7 @@ class Host:
         self.world.later(1, self.work)
 
     def ask(self, reader: Reader) -> None:
-        """A reader has nothing to do."""
+        """Handle a split request from an idle reader."""
         if self.alive:
             split = self.splits.pop() if self.splits else None
             self.up.send(reader.down.send, reader.split_sent, split, self.after_checkpoint)
@@ -64,11 +64,11 @@ class Host:
         self.commits += names
 
     def drain(self) -> None:
-        """The job ends when all is committed."""
+        """End the job once all pending results are committed."""
         self.draining = True
 
     def work(self) -> None:
-        """Commit one after the other."""
+        """Commit the pending results one at a time."""
         if not self.alive:
             return
         if self.commits:
@@ -82,7 +82,7 @@ class Host:
 
 
 class Leader:
-    """A JobManager: carries out what the core commands, and restarts the job."""
+    """A JobManager that executes the checkpoint coordinator's commands and restarts the job."""
 
     def __init__(self, world: World, epoch: int) -> None:
         self.world = world
@@ -99,20 +99,20 @@ class Leader:
         self.timer = 0
         self.io_until = 0
         self.committables: dict[int, list[str]] = {}
-        #: Where the state is that the job goes on with, and the number of a checkpoint of its own.
+        #: The path of the restored state, and its ID if it is one of this job's checkpoints.
         self.restored = ""
         self.restored_id = 0
-        #: The savepoint that it is to end with.
+        #: The savepoint with which the job is stopping.
         self.last_savepoint = ""
 
-    # ---------------------------------------------------------------- the job's runs
+    # ------------------------------------------------------------------------------- job lifecycle
 
     def task_ended(self, attempt_id: str) -> None:
         if self.tasks and all(task.ended for task in self.tasks):
             self.post(msg.InputEnded(0))
 
     def fail(self, reason: str) -> None:
-        """A task or the coordinator process is gone: all of them begin again."""
+        """Restart all tasks and the coordinator process after one of them has failed."""
         if self.alive and (self.tasks or self.ending):
             self.world.has_failed = True
             self.last_savepoint = ""
@@ -127,7 +127,7 @@ class Leader:
         self.tasks = []
 
     def restart(self) -> None:
-        """Find the checkpoint to go on from, and commit what it holds."""
+        """Find the checkpoint to restore, and commit the results that it contains."""
         if self.job in self.world.results:
             self.remove_job()
             return
@@ -142,7 +142,7 @@ class Leader:
                 data = self.world.files.read(f"{self.restored}/_metadata")
                 known = metadata.read(data, self.restored)
         except NotLeaderError:
-            self.alive = False  # another one leads
+            self.alive = False  # Another JobManager is the leader.
             return
         except OutputError:
             self.io(self.restart)
@@ -153,13 +153,13 @@ class Leader:
         commits = committables(known)
         for name in commits:
             if self.world.faulty() and self.world.rng.random() < 0.05:
-                self.io(self.restart)  # the coordinator process died in the midst of it
+                self.io(self.restart)  # The coordinator process crashed while committing.
                 return
             self.world.commit(name)
         self.io(self.deploy, operators, set(commits))
 
     def deploy(self, operators: dict[str, pb.OperatorMetadata], known: set[str]) -> None:
-        """Clean up behind earlier attempts, and start new ones."""
+        """Clean up after earlier attempts and start new ones."""
         self.run += 1
         self.world.clean_up((self.epoch, self.run), known)
         every = list(range(len(self.world.splits)))
@@ -198,11 +198,11 @@ class Leader:
         return [kind(self, index, parallelism, begins[index]) for index in range(parallelism)]
 
     def read(self, file: str) -> Any:
-        """The state of an old subtask."""
+        """Read a subtask's state file from the restored checkpoint."""
         return self._read(f"{self.restored}/{file}")
 
     def read_shared(self, file: str) -> Any:
-        """A file of it that other checkpoints may have, too."""
+        """Read a state file that several checkpoints may share."""
         return self._read(f"{self.restored.rpartition('/')[0]}/{SHARED}/{file}")
 
     def _read(self, path: str) -> Any:
@@ -210,7 +210,7 @@ class Leader:
         assert path in self.world.files.tree or not leads, f"{path} is needed, and gone"
         return json.loads(self.world.files.read(path))
 
-    # ---------------------------------------------------------------- the core's shell
+    # ------------------------------------------------------------------------- events and commands
 
     def post(self, event: Any) -> None:
         if not self.alive or self.core is None:
@@ -277,7 +277,7 @@ class Leader:
     # ---------------------------------------------------------------- the store's thread
 
     def io(self, call: Callable[..., None], *args: Any) -> None:
-        """Do something after all that waits for the store already."""
+        """Schedule a call to run after all previously queued store operations."""
         rng = self.world.rng
         delay = rng.randrange(300) if self.world.faulty() and rng.random() < 0.1 else 2
         self.io_until = max(self.io_until, self.world.now) + delay
@@ -287,7 +287,7 @@ class Leader:
         try:
             call(*args)
         except OutputError:
-            pass  # the next time does it
+            pass  # The next attempt will do the work.
 
     def make_directory(self, command: msg.MakeDirectory) -> None:
         try:
@@ -337,7 +337,7 @@ class Leader:
             self.post(msg.NotPublished(checkpoint_id, "no answer", 0))
 
     def sweep(self, newest: int) -> None:
-        """Delete what is superfluous; what is left is needed."""
+        """Delete obsolete files, and check that exactly the required shared files remain."""
         self.store.sweep(newest)
         directory, tree = self.world.directory, self.world.files.tree
         shared = f"{directory}/{SHARED}/"
@@ -349,11 +349,11 @@ class Leader:
             assert left == needed, "shared files are left that nobody needs"
 
     def remove_job(self) -> None:
-        """All is committed: whatever happens now, the job has ended well."""
+        """Record the job's success and remove its files, after all results are committed."""
         self.ending = False
         try:
             if self.job not in self.world.results:
-                self.store.take_over()  # a deposed leader has no say in it
+                self.store.take_over()  # This call fails for a deposed leader.
                 self.world.results.add(self.job)
                 self.world.savepoint = self.last_savepoint
             self.store.remove_job()
@@ -366,7 +366,7 @@ class Leader:
 
 
 def committables(content: pb.CheckpointMetadata) -> list[str]:
-    """All that a checkpoint holds and that may not be committed yet."""
+    """Return all results in a checkpoint that may still need to be committed."""
     names = [
         name.decode()
         for operator in content.operators

@@ -1,6 +1,6 @@
-"""Runs a seed of the stream, and prints it: python -m tests.sim.stream_replay SEED [TEXT]
+"""Replay one seed of the stream simulation: python -m tests.sim.stream_replay SEED [TEXT]
 
-With TEXT, only the lines that contain it.
+With TEXT, print only the lines that contain it.
 """
 
 from __future__ import annotations
@@ -13,7 +13,7 @@ from tests.sim.stream_leader import Leader
 
 
 def replay(seed: int, only: str) -> None:
-    """Run, and print what the cores of all leaders hear and command."""
+    """Run the simulation and print the events and commands of all leaders."""
     world = World(seed)
 
     def tell(leader: Leader, mark: str, what: object) -> None:

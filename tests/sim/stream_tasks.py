@@ -1,6 +1,6 @@
-"""The tasks of the simulated stream: readers of splits, keyed counters, sinks that commit.
+"""The tasks of the stream simulation: split readers, keyed counters and committing sinks.
 
-Their aligners are the real ones. What they do is as little as can go wrong with a cut.
+They use the real barrier aligner and have only enough logic to expose inconsistent snapshots.
 """
 
 from __future__ import annotations
@@ -37,14 +37,17 @@ class Barrier:
 
 @dataclass(eq=False)
 class Channel:
-    """In order, of limited length, and silent at times."""
+    """A bounded FIFO channel that sometimes stalls."""
 
     elements: deque[Any] = field(default_factory=deque)
     silent_until: int = 0
 
 
 class Task:
-    """A subtask: takes elements, cuts when its aligner says so, sends what it has to send first."""
+    """A subtask that processes elements and takes snapshots when its barriers are aligned.
+
+    It sends pending output before doing any other work.
+    """
 
     kind = ""
 
@@ -65,22 +68,24 @@ class Task:
         self.ended_inputs: set[int] = set()
         self.ended = False
         self.cutting: int | None = None
-        #: The last that came, and whether the task holds still behind the cut.
+        #: The latest barrier, and whether the task is paused after its snapshot.
         self.barrier = Barrier(0)
         self.holds_still = False
-        #: Records that wait for company, and what waits for room in its channel.
+        #: The records in the current batch, and the elements waiting for channel capacity.
         self.batch: list[tuple[Channel, Any]] = []
         self.outbox: deque[tuple[Channel, Any]] = deque()
         self.restore(begins)
 
     def start(self) -> None:
-        """All channels are there."""
+        """Create the aligner after all channels are connected."""
         self.aligner = aligning.Aligner(len(self.inputs))
 
-    # ---------------------------------------------------------------- a turn
+    # ---------------------------------------------------------------------------------- processing
 
     def step(self) -> None:
-        """Do one thing, whatever is first."""
+        """Perform one action: send pending output, take a snapshot or process input, in that
+        order.
+        """
         if self.outbox:
             channel, element = self.outbox[0]
             if len(channel.elements) < CHANNEL_ELEMENTS:
@@ -94,7 +99,7 @@ class Task:
                 self.flush()
 
     def work(self) -> None:
-        """Take an element of any input that has one."""
+        """Process one element from a random input that is ready."""
         now = self.world.now
         ready = [
             (index, channel)
@@ -123,7 +128,7 @@ class Task:
         self.batch.clear()
 
     def finish(self) -> None:
-        """There is no more data; the task stays, and answers barriers."""
+        """Signal the end of data. The task stays alive to handle barriers."""
         self.flush()
         self.outbox.extend((channel, END_OF_DATA) for channel in self.outputs)
         self.ended = True
@@ -144,12 +149,12 @@ class Task:
                     raise AssertionError("an input ended though tasks stay until the end")
 
     def triggered(self, barrier: Barrier) -> None:
-        """A checkpoint begins; this task has no input."""
+        """Start a checkpoint in a source task."""
         self.barrier = barrier
         self.prepare_barrier(barrier.checkpoint_id)
 
     def prepare_barrier(self, checkpoint_id: int) -> None:
-        """Send what belongs before the barrier; the cut follows when it has left."""
+        """Flush the records that precede the barrier. The snapshot is taken once they are sent."""
         self.flush()
         self.cutting = checkpoint_id
 
@@ -164,7 +169,7 @@ class Task:
         self.world.later(delay, self.write, checkpoint_id, snapshot, state)
 
     def write(self, checkpoint_id: int, snapshot: pb.SubtaskMetadata, state: Any) -> None:
-        """Write what was taken; a TaskManager does this even if the slot died meanwhile."""
+        """Write a snapshot. A TaskManager does so even if the slot has died in the meantime."""
         try:
             self.store(self.leader.store.path(checkpoint_id), snapshot, state)
         except OutputError as error:
@@ -184,32 +189,32 @@ class Task:
         self.holds_still = holds_still
 
     def notified(self, checkpoint_id: int, completed: bool) -> None:
-        """A checkpoint is complete, or off."""
+        """Handle the notification that a checkpoint has completed or was aborted."""
         if not completed:
             self.hold_still(False)
             self.align(aligning.Aborted(checkpoint_id))
 
-    # ---------------------------------------------------------------- what tasks differ in
+    # ------------------------------------------------------------------------------ subclass hooks
 
     def restore(self, begins: TaskStateAssignment | None) -> None:
-        """Begin with what the checkpoint has; None: anew."""
+        """Restore the state from a checkpoint, or start with empty state if `begins` is None."""
 
     def process(self, record: Any) -> None:
         raise NotImplementedError
 
     def snapshot(self, checkpoint_id: int, snapshot: pb.SubtaskMetadata) -> Any:
-        """Copy the state, and say what it is."""
+        """Return a copy of the state, and describe it in `snapshot`."""
         return []
 
 
 class Reader(Task):
-    """Reads splits, one after the other, each from where it was left."""
+    """A source that reads splits sequentially, resuming each at its last position."""
 
     kind = "read"
 
     def restore(self, begins: TaskStateAssignment | None) -> None:
         self.splits: list[list[int]] = []
-        #: Splits that were sent after a cut which this task has still to make.
+        #: Splits sent after a checkpoint for which this task has yet to take its snapshot.
         self.held: list[tuple[int, int | None]] = []
         self.passed = 0
         self.asked = False
@@ -240,7 +245,9 @@ class Reader(Task):
             self.up.send(self.leader.host.ask, self)
 
     def split_sent(self, split: int | None, after_checkpoint: int) -> None:
-        """A split, or the word that there are no more; it may have to wait for a cut."""
+        """Receive a split, or None if no more exist. Defer it until `after_checkpoint` has
+        passed.
+        """
         if after_checkpoint > self.passed:
             self.held.append((after_checkpoint, split))
             return
@@ -251,7 +258,7 @@ class Reader(Task):
             self.splits.append([split, 0])
 
     def passes(self, checkpoint_id: int) -> None:
-        """A cut is made, or off."""
+        """Process the deferred splits after a snapshot is taken or its checkpoint is aborted."""
         self.passed = max(self.passed, checkpoint_id)
         held, self.held = self.held, []
         for after_checkpoint, split in held:
@@ -272,13 +279,13 @@ class Reader(Task):
 
 
 class Counter(Task):
-    """Numbers the records of each key; its state is in files that never change, as RocksDB's is."""
+    """A task that counts records per key and stores its state in immutable files, like RocksDB."""
 
     kind = "count"
 
     def restore(self, begins: TaskStateAssignment | None) -> None:
         self.counts: dict[int, int] = {}
-        #: What is in files, by name, the newest last; and keys that have changed since.
+        #: The file contents by name, newest last, and the keys changed since the newest file.
         self.tables: dict[str, Any] = {}
         self.changed: set[int] = set()
         shares = begins.shares if begins else ()
@@ -313,7 +320,7 @@ class Counter(Task):
         )
         if self.barrier.whole or not self.counts:
             return list(self.counts.items())
-        if self.world.rng.random() < 0.2:  # all files become one
+        if self.world.rng.random() < 0.2:  # Compact all files into one.
             self.tables, self.changed = {}, set(self.counts)
         if self.changed:
             name = f"{self.attempt_id}-{checkpoint_id}"
@@ -334,7 +341,7 @@ class Counter(Task):
 
 
 class Sink(Task):
-    """Prepares what it got since the last barrier; the coordinator process commits it."""
+    """A sink that prepares the records since the last barrier for the coordinator to commit."""
 
     kind = "sink"
 
@@ -352,7 +359,7 @@ class Sink(Task):
             self.world.prepared[name] = self.rows
             self.prepared[name] = checkpoint_id
             self.rows = []
-        # Those of checkpoints that were given up go with this one.
+        # Include the committables of aborted checkpoints.
         snapshot.committables.extend(name.encode() for name in self.prepared)
         return []
 

@@ -1,4 +1,4 @@
-"""How a simulated task takes part in checkpoints, and stays when it has processed all its data."""
+"""Checkpointing of a simulated task, which stays alive after processing all its data."""
 
 from __future__ import annotations
 
@@ -15,12 +15,13 @@ if TYPE_CHECKING:
 
 
 class TaskCheckpoints:
-    """A task's part.
+    """The checkpointing state of one task.
 
     Attributes:
-        data_ended: it has processed all its data.
-        cuts: the checkpoints that it has cut for.
-        held_by: the checkpoint that its job is to end with, behind which it does nothing.
+        data_ended: Whether the task has processed all its data.
+        cuts: The IDs of the checkpoints for which the task has taken a snapshot.
+        held_by: The ID of the checkpoint with which the job is stopping. The task pauses after its
+            snapshot for that checkpoint.
     """
 
     def __init__(self, task: Task) -> None:
@@ -33,19 +34,19 @@ class TaskCheckpoints:
         operator = task.deployment.vertex.operators[0]
         self._operator_id = operator.id
         self._collects = operator.kind == COLLECT_KIND
-        #: It has results that wait for a checkpoint, or will have.
+        #: Whether the task still prepares results for checkpoints to commit.
         self._prepares = commits(operator) and not restore.ended
-        #: By checkpoint, what is first in it and in none that is known to be complete.
+        #: The results not yet in a checkpoint known to be complete, by their first checkpoint.
         self._prepared: dict[int, bytes] = {}
 
     def end_data(self) -> None:
-        """All data is processed: whoever decides is told."""
+        """Report to the JobMaster that the task has processed all its data."""
         self.data_ended = True
         ended = pb.DataEnded(attempt_id=self.task.id)
         self.task.slot.say(pb.FromSlot(data_ended=ended))
 
     def handle(self, message: pb.ToSlot) -> None:
-        """The job's master says something about checkpoints."""
+        """Handle a checkpointing message from the JobMaster."""
         world = self.task.world
         match message.WhichOneof("message"):
             case "trigger_checkpoint" if self.task.deployment.vertex.is_source:
@@ -59,7 +60,7 @@ class TaskCheckpoints:
                 world.later(world.rng.randrange(1, 100), self.task.enter, pb.FINISHED)
 
     def notify(self, notice: pb.NotifyCheckpoint) -> None:
-        """A checkpoint is complete, or was given up."""
+        """Handle the notification that a checkpoint has completed or was aborted."""
         self._passed = max(self._passed, notice.checkpoint_id)
         if self.held_by == notice.checkpoint_id and not notice.completed:
             self.held_by = None
@@ -69,13 +70,13 @@ class TaskCheckpoints:
             self._prepared = newer
 
     def barrier(self, barrier: pb.Barrier) -> None:
-        """A barrier has come from one of the producers."""
+        """Handle a barrier from one of the producers."""
         producers = [one.checkpoints for one in self.task.world.producers_of(self.task)]
         if all(one is not None and barrier.checkpoint_id in one.cuts for one in producers):
             self.cut(barrier)
 
     def cut(self, barrier: pb.Barrier) -> None:
-        """Take the state, and pass the barrier on."""
+        """Take a snapshot and forward the barrier."""
         task, world, checkpoint_id = self.task, self.task.world, barrier.checkpoint_id
         if task.state != pb.RUNNING or checkpoint_id <= self._passed:
             return
@@ -96,7 +97,7 @@ class TaskCheckpoints:
         faulty = world.faulty()
         fate = world.rng.random() if faulty else 1.0
         if fate < 0.02:
-            return  # the checkpoint will wait in vain
+            return  # The checkpoint is never acknowledged.
         if fate < 0.04:
             reason = pb.Failure(task=task.id, message=f"a state of {task.id} cannot be pickled")
             world.cause(task.job.id, reason)

@@ -1,6 +1,7 @@
-"""A TaskManager on virtual time: the real core, and slots whose tasks do as chance will have it.
+"""A simulated TaskManager with the real slot state machine and randomly behaving tasks.
 
-The world knows the truth, of processes and tasks; what of it is told, and when, the core decides.
+The simulation holds the actual state of processes and tasks. The state machine decides which
+changes are reported to the JobManager, and when.
 """
 
 from __future__ import annotations
@@ -20,7 +21,7 @@ from tests.sim.workload import Job
 if TYPE_CHECKING:
     from tests.sim.simulation import Connection, World
 
-#: The leader's epoch, and that of one before.
+#: The epochs of the current leader and of a deposed leader.
 EPOCH = "e2"
 DEPOSED = "e1"
 GRACE_MS = 500
@@ -28,13 +29,13 @@ GRACE_MS = 500
 
 @dataclass(eq=False)
 class Task:
-    """An attempt in a slot."""
+    """An execution attempt in a slot."""
 
     deployment: pb.TaskDeployment
     job: Job
     slot: Slot
     state: int = pb.DEPLOYING
-    #: Its function does not let go when it is cancelled.
+    #: Whether the user function ignores cancellation.
     hangs: bool = False
     cancelled: bool = False
     completes: bool = False
@@ -42,7 +43,7 @@ class Task:
 
     def __post_init__(self) -> None:
         source = {edge.index: edge.source for edge in self.deployment.edges}
-        #: The channels that it reads, by the slot in which they begin; and who fills them.
+        #: The input channels, each with the ID of its producer's slot, and their producers.
         self.channels: list[tuple[str, ChannelKey]] = []
         self.producers: list[tuple[str, str, int]] = []
         for channel in self.slot.producers.channels(self.deployment):
@@ -67,7 +68,7 @@ class Task:
 
     @property
     def place(self) -> tuple[str, str, int]:
-        """By this its consumers know it: a slot's process runs a subtask once."""
+        """The key by which consumers identify this task. A slot's process runs a subtask once."""
         attempt = self.deployment.attempt
         return (self.slot.slot_id, attempt.vertex_id, attempt.subtask_index)
 
@@ -77,11 +78,11 @@ class Task:
 
     @property
     def through(self) -> bool:
-        """Whether its consumers have all its data."""
+        """Whether the task has sent all its data to its consumers."""
         return self.state == pb.FINISHED or bool(self.checkpoints and self.checkpoints.data_ended)
 
     def enter(self, state: int, reason: pb.Failure | None = None) -> None:
-        """It changes its state by itself."""
+        """Transition to a new state and report it."""
         if not self.alive:
             return
         world = self.slot.manager.world
@@ -111,7 +112,7 @@ class Task:
         world.later(rng.randrange(1, 2_000), self.send_events)
 
     def go_on(self) -> None:
-        """It processes data until there is no more."""
+        """Start or resume processing until the data ends."""
         world = self.slot.manager.world
         if not self.deployment.vertex.is_source:
             world.finish_if_fed(self)
@@ -119,7 +120,7 @@ class Task:
             world.later(world.rng.randrange(1, 5_000), self.end_data)
 
     def end_data(self) -> None:
-        """It has processed all its data: it ends, or stays for checkpoints."""
+        """Finish the task at the end of its data, or keep it alive for checkpoints."""
         if self.checkpoints is None:
             self.enter(pb.FINISHED)
         elif self.checkpoints.held_by is not None:
@@ -144,8 +145,8 @@ class Task:
         world = self.slot.manager.world
         ends = self.deployment.vertex.is_source and not (self.job.endless or self.checkpoints)
         if ends and self.state == pb.RUNNING and world.rng.random() < 0.3:
-            self.enter(pb.FINISHED)  # it was about to, all the same
-        elif world.rng.random() < 0.1:  # it has results to complete first
+            self.enter(pb.FINISHED)  # The task was about to finish anyway.
+        elif world.rng.random() < 0.1:  # The task must finalize its results first.
             self.completes = True
             self.say(pb.CANCELING)
             world.later(world.rng.randrange(1, 5_000), self.enter, pb.CANCELED)
@@ -187,12 +188,12 @@ class Slot:
 
     @property
     def freeing(self) -> bool:
-        """Whether its TaskManager knows that it is to end."""
+        """Whether the TaskManager is releasing this slot or has already released it."""
         known = self.manager.core.slots.get(self.allocation_id)
         return known is None or known.state is core.TaskSlotState.RELEASING
 
     def tell(self, event: core.Event) -> None:
-        """Its TaskManager hears of something, in order."""
+        """Deliver an event to the TaskManager, preserving order."""
         world = self.manager.world
         self._heard_ms = max(self._heard_ms, world.now + world.rng.choice((0, 0, 1, 20)))
         world.at(self._heard_ms, lambda: self.manager.post(event))
@@ -227,7 +228,7 @@ class Slot:
                     task = self.tasks[attempt_id]
                     assert task.checkpoints is not None, "it takes no part in checkpoints"
                     task.checkpoints.handle(message)
-            case "shutdown" if world.rng.random() < 0.9:  # else it hangs
+            case "shutdown" if world.rng.random() < 0.9:  # Otherwise, the process hangs.
                 world.later(world.rng.randrange(1, GRACE_MS), self.leave)
 
     def ready(self) -> None:
@@ -240,13 +241,13 @@ class Slot:
         self.end("it was not started")
 
     def leave(self) -> None:
-        """It ends as it was told to."""
+        """Shut down gracefully on request."""
         for task in self.tasks.values():
             task.enter(pb.CANCELED)
         self.end("exit code 0")
 
     def end(self, how: str) -> None:
-        """The process ends; what runs in it ends with it."""
+        """Terminate the process and its tasks, and notify the TaskManager."""
         if not self.dead:
             self.die()
             self.tell(core.ProcessEnded(self.allocation_id, f"{self.slot_id} ended: {how}"))
@@ -258,7 +259,7 @@ class Slot:
 
 
 class TaskManager:
-    """A TaskManager's process: a shell for the core, as `taskmanager.task_executor` is."""
+    """A TaskManager process that drives the state machine, like `taskmanager.task_executor`."""
 
     def __init__(self, world: World, name: str, slots: int) -> None:
         self.world = world
@@ -268,14 +269,14 @@ class TaskManager:
         self.timers = Timers(
             lambda key: self.post(core.TimerFired(key, world.now)), world.call_later
         )
-        #: Its slots' processes, until it knows that they are gone.
+        #: The slot processes whose exit the TaskManager has not yet observed.
         self.slots: dict[str, Slot] = {}
         self.alive = True
         self.connection: Connection | None = None
         self.connect()
 
     def has_sources(self, job_id: str) -> bool:
-        """Whether tasks without input of that job run here."""
+        """Return whether any source task of a job runs on this TaskManager."""
         tasks = [task for slot in self.slots.values() for task in slot.tasks.values()]
         return any(task.job.id == job_id and task.deployment.vertex.is_source for task in tasks)
 
@@ -315,7 +316,8 @@ class TaskManager:
                 self.connection.up(command.message)
                 of_tasks = command.message.WhichOneof("message") in ("task_state", "for_job")
                 if of_tasks and world.faulty() and world.rng.random() < 0.1:
-                    delay = world.rng.choice((0, 10, world.rng.randrange(5_000)))  # said again
+                    # duplicate message
+                    delay = world.rng.choice((0, 10, world.rng.randrange(5_000)))
                     world.later(delay, self.connection.up, command.message)
             case core.StartProcess():
                 slot = Slot(
@@ -335,14 +337,14 @@ class TaskManager:
                 world.later(world.rng.randrange(1, 300), self.connect)
 
     def crash(self) -> None:
-        """The process dies, and its slots with it."""
+        """Kill the process and its slots."""
         self.alive = False
         for slot in self.slots.values():
             slot.die()
         self.slots.clear()
 
     def crash_connected(self) -> None:
-        """The process dies, and its connection breaks."""
+        """Kill the process and break its connection."""
         if not self.alive:
             return
         self.crash()

@@ -1,4 +1,4 @@
-"""Whole clusters on virtual time: jobs end, for the right reason, and leave nothing behind."""
+"""Cluster simulation in virtual time: jobs end for the right reason and leak nothing."""
 
 from __future__ import annotations
 

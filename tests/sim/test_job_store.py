@@ -1,4 +1,4 @@
-"""The jobs of a cluster, on a file system that answers late or not at all, and several leaders."""
+"""Simulation of the job store with leader changes on a slow, unreliable file system."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ END = JobEnd(JobStatus.FINISHED, 1, 2)
 
 
 class World:
-    """What the file system needs of one: chance, and things that are done late."""
+    """The minimal simulation that `ModelFiles` needs: randomness and delayed calls."""
 
     def __init__(self, seed: int) -> None:
         self.rng = Random(seed)
@@ -38,7 +38,7 @@ class World:
         self.late.append(partial(call, *arguments))
 
     def jobs(self) -> dict[str, bytes | None]:
-        """All that is kept."""
+        """Return the stored job files and directories by path."""
         return {path: data for path, data in self.files.tree.items() if "/jobs/" in path}
 
     def insist(self, call: Callable[..., Any], *arguments: Any) -> Any:
@@ -52,14 +52,14 @@ class World:
         pytest.fail("it never succeeds")
 
     def do_late(self) -> None:
-        """Let some of what was given up happen now."""
+        """Execute a random subset of the delayed calls that their callers have abandoned."""
         late = [one for one in self.late if self.rng.random() < 0.5]
         self.late = [one for one in self.late if one not in late]
         for one in late:
             one()
 
     def lead(self) -> JobStore:
-        """The next JobManager; one that cannot become the leader ends, and is started again."""
+        """Return the job store of the next leader, retrying as a restarted JobManager would."""
         while True:
             store = JobStore(self.files, "/ha")
             try:
@@ -70,7 +70,7 @@ class World:
                 return store
 
     def work(self, store: JobStore, running: set[str], ended: set[str]) -> None:
-        """Do something with a job, as a JobManager does."""
+        """Record a random job submission, restart or termination, as a JobManager does."""
         match self.rng.choice(("keep", "keep", "restarted", "ended")):
             case "keep":
                 job_id = f"{next(self.numbers):032x}"
@@ -79,7 +79,7 @@ class World:
                 except NotLeaderError:
                     raise
                 except FlowyarnError:
-                    return  # the client was told so; it may be there all the same
+                    return  # the client sees the error, but the job may have been stored
                 running.add(job_id)
             case "restarted" if running:
                 job_id = self.rng.choice(sorted(running))
@@ -101,7 +101,7 @@ def test_no_job_is_lost_and_a_deposed_leader_changes_nothing(seed: int) -> None:
     for _ in range(5):
         store = world.lead()
         kept = world.jobs()
-        for old in deposed:  # they wake up
+        for old in deposed:  # deposed leaders resume their work
             for _ in range(3):
                 with pytest.raises(NotLeaderError):
                     while True:

@@ -1,4 +1,4 @@
-"""Streams on virtual time: whatever happens, each record is committed once."""
+"""Stream simulation in virtual time: records are committed exactly once despite faults."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Random jobs: graphs of up to four vertices, some without an end; and when they are cancelled."""
+"""Random bounded and unbounded jobs of up to four vertices, with cancellation times."""
 
 from __future__ import annotations
 
@@ -25,20 +25,20 @@ from flowyarn_engine.jobmanager.jobmaster.scheduler import required_slots
 
 PARTITIONERS = (graph_pb.FORWARD, graph_pb.RESCALE, graph_pb.HASH, graph_pb.REBALANCE)
 SINK_KIND = "SinkSpec"
-#: Of operators that are no sources.
+#: The kinds of non-source operators.
 KINDS = (COLLECT_KIND, SINK_KIND, SINK_KIND, "MapSpec")
 
 
 @dataclass(frozen=True)
 class Job:
-    """A job and what will happen to it.
+    """A job and the events that are scheduled for it.
 
     Attributes:
-        endless: its sources never end; it is cancelled some time.
-        strategy_name: "none", "fixed", "rate" or "exponential".
-        restarts_max: how often it may restart at most; None: no limit.
-        checkpoints: how it takes checkpoints; None: not at all.
-        desired_state: when somebody wants a savepoint, or another parallelism.
+        endless: Whether the sources are unbounded. Such a job is always canceled.
+        strategy_name: The restart strategy: "none", "fixed", "rate" or "exponential".
+        restarts_max: The maximum number of restarts, or None for no limit.
+        checkpoints: The checkpoint settings, or None if checkpointing is disabled.
+        desired_state: Savepoint and rescaling requests, each with its time in milliseconds.
     """
 
     id: str
@@ -58,7 +58,7 @@ class Job:
 
     @property
     def is_suspended(self) -> bool:
-        """Its end is that of its cluster, or of its client, and nobody's wish."""
+        """Whether cancellation simulates a cluster or client exit instead of a user request."""
         return self.submit_ms % 4 == 0
 
     def strategy(self, rng: Random) -> RestartStrategy:
@@ -73,7 +73,7 @@ class Job:
 
 
 def random_jobs(rng: Random, heal_ms: int) -> list[Job]:
-    """Between one and four jobs."""
+    """Return between one and four random jobs."""
     return [_job(rng, number, heal_ms) for number in range(rng.randrange(1, 5))]
 
 
@@ -111,7 +111,7 @@ def _job(rng: Random, number: int, heal_ms: int) -> Job:
 
 
 def random_wish(rng: Random, request_id: str) -> Savepoint:
-    """A savepoint, in any of its ways."""
+    """Return a random savepoint request: plain, stop, drain, cancel or rescale."""
     directory = f"/savepoints/{request_id}"
     return rng.choice(
         (
@@ -126,9 +126,11 @@ def random_wish(rng: Random, request_id: str) -> Savepoint:
 
 
 def random_checkpoints(rng: Random, graph: graph_pb.JobGraph) -> JobCheckpointSettings:
-    """Checkpoints now and then, some of which may fail; or one, to start from or to end with.
+    """Return random checkpoint settings for a job.
 
-    Or those that somebody asks for. What sinks commit has nothing to do with these.
+    Checkpoints are periodic, with some failures tolerated, or the job has a single checkpoint to
+    start from or to end with. A job may also take checkpoints only on demand. Sink commits do not
+    depend on on-demand checkpoints.
     """
     interval_ms = rng.choice((100, 100, 500, 500, 2_000, 0))
     collects = any(one.kind == COLLECT_KIND for v in graph.vertices for one in v.operators)
@@ -159,13 +161,13 @@ def random_checkpoints(rng: Random, graph: graph_pb.JobGraph) -> JobCheckpointSe
 
 
 def commits(operator: graph_pb.OperatorDescriptor) -> bool:
-    """Whether what it writes waits for a complete checkpoint, where there are any."""
+    """Return whether the operator's output waits for a completed checkpoint, if enabled."""
     kind = operator.kind
     return kind == COLLECT_KIND or (kind == SINK_KIND and operator.has_coordinator)
 
 
 def random_graph(rng: Random, job_id: str) -> graph_pb.JobGraph:
-    """A JobGraph whose every vertex but the sources has an input."""
+    """Return a random JobGraph in which every non-source vertex has an input."""
     graph = graph_pb.JobGraph(format_version=1, job_id=job_id, name=f"job {job_id[-2:]}")
     count = rng.randrange(1, 5)
     parallelism = rng.randrange(1, 4)

@@ -1,4 +1,4 @@
-"""A real browser for tests: Debian's chromium, driven by selenium."""
+"""A real browser for tests: Debian's Chromium, driven by Selenium."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ from selenium.webdriver.chrome.service import Service
 from selenium.webdriver.common.by import By
 from selenium.webdriver.remote.webelement import WebElement
 
-#: Nothing is looked up outside of this machine.
+#: Chromium flags. They prevent requests to hosts other than this machine.
 FLAGS = (
     "--headless=new --no-sandbox --disable-gpu --disable-quic --no-first-run "
     "--disable-background-networking --disable-component-update --disable-sync "
@@ -28,13 +28,13 @@ T = TypeVar("T")
 
 
 class Browser:
-    """What a person does with a page. Every wait has a deadline."""
+    """A wrapper for user interactions in the browser. Every wait has a deadline."""
 
     def __init__(self, driver: webdriver.Chrome) -> None:
         self.driver = driver
 
     def open(self, url: str) -> None:
-        self.driver.get("about:blank")  # so that another fragment loads the page again
+        self.driver.get("about:blank")  # forces a reload if only the URL fragment differs
         self.driver.get(url)
 
     def resize(self, width: int, height: int = 900) -> None:
@@ -45,19 +45,19 @@ class Browser:
         return self.driver.find_elements(By.CSS_SELECTOR, selector)
 
     def wait(self, condition: Callable[[], T], what: str) -> T:
-        """What the condition gives as soon as it is true."""
+        """Wait until `condition` returns a truthy value, and return that value."""
         deadline = time.monotonic() + DEADLINE_S
         while True:
             try:
                 if value := condition():
                     return value
             except StaleElementReferenceException:
-                pass  # the page was drawn anew between two questions
+                pass  # the page was re-rendered between two WebDriver calls
             assert time.monotonic() < deadline, f"no {what} in:\n{self.text()}"
             time.sleep(0.05)
 
     def find(self, selector: str, text: str = "") -> WebElement:
-        """The first visible element that fits and has that text in it."""
+        """Wait for the first visible element that matches `selector` and contains `text`."""
 
         def found() -> WebElement | None:
             fitting = (one for one in self.all(selector) if text in one.text)
@@ -85,13 +85,13 @@ class Browser:
         return self.driver.execute_script(script)
 
     def complaints(self) -> list[str]:
-        """What the console has said since it was asked last: errors, refusals by the CSP."""
+        """Return the console messages since the last call, such as errors and CSP violations."""
         return [entry["message"] for entry in self.driver.get_log("browser")]
 
 
 @contextmanager
 def chromium() -> Iterator[Browser]:
-    """A browser with a profile of its own; the test is skipped where there is no chromium."""
+    """Start a browser with a temporary profile. Skip the test if Chromium is missing."""
     require("chromium", "chromedriver")
     with tempfile.TemporaryDirectory(prefix="flowyarn-browser-") as profile:
         options = webdriver.ChromeOptions()

@@ -1,4 +1,4 @@
-"""A database in memory that does what `cdc/database.py` asks for, at the worst moments."""
+"""An in-memory implementation of `cdc/database.py` with worst-case timing."""
 
 from __future__ import annotations
 
@@ -27,18 +27,20 @@ TABLE = Table("public", "numbers", ("id", "value"), (0,))
 
 
 def order(key: Key) -> int:
-    """Numbers above are before those below: nobody but the database knows."""
+    """Return a descending sort key, to model a collation that only the database knows."""
     return -int(key[0])
 
 
 @dataclass
 class Server:
-    """What the database holds.
+    """The state of the in-memory database.
 
     Attributes:
-        log: transactions in the order of their commits: what each did.
-        unseen: numbers of those that are in the log, but cannot be seen yet. Their rows are locked.
-        exact: snapshots know what they have seen; else only where the log was.
+        log: The changes of each transaction, in commit order.
+        unseen: The indexes of transactions that are logged but not yet visible. Their rows are
+            locked.
+        exact: Whether a snapshot records which transactions were visible to it. Otherwise, it
+            records only the log position.
     """
 
     rng: Random
@@ -49,7 +51,7 @@ class Server:
     confirmed: int = 0
 
     def change(self) -> None:
-        """Commit a transaction, or have one be seen that was late."""
+        """Commit a random transaction, or make a delayed transaction visible."""
         if self.unseen and self.rng.random() < 0.3:
             self.see(self.rng.choice(sorted(self.unseen)))
             return
@@ -84,7 +86,7 @@ class Server:
                 self.see(len(self.log) - 1)
 
     def see(self, number: int) -> None:
-        """From now on everybody sees what the transaction did."""
+        """Make the changes of a transaction visible to all readers."""
         self.unseen.discard(number)
         for before, after in self.log[number]:
             if before is not None:
@@ -93,7 +95,7 @@ class Server:
                 self.rows[after[0]] = after[1]
 
     def corrections(self) -> tuple[tuple[Any, Any], ...]:
-        """What is in the log, but cannot be seen: by key, from what is seen to what will be."""
+        """Return a (visible row, future row) pair per key with logged but invisible changes."""
         rows = dict(self.rows)
         for number in sorted(self.unseen):
             for before, after in self.log[number]:
@@ -111,7 +113,7 @@ class Server:
 
 @dataclass(frozen=True)
 class MemoryDatabase(Database):
-    """Reads a server by its name: a pickled database finds the same one again."""
+    """A database that looks up its server by name, so unpickled copies share the server."""
 
     servers: ClassVar[dict[str, Server]] = {}
 
@@ -165,7 +167,7 @@ class MemoryDatabase(Database):
 
 
 class MemoryLog(Log):
-    """Gives one to five changes at a time."""
+    """A log reader that returns one to five changes at a time."""
 
     def __init__(self, server: Server, number: int, told: int) -> None:
         self._server = server

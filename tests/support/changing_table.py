@@ -1,4 +1,4 @@
-"""A table of a real database that several clients change, while a job copies and follows it."""
+"""A real database table that several clients modify while a CDC job reads it."""
 
 from __future__ import annotations
 
@@ -13,24 +13,22 @@ from database_server import DatabaseServer
 from flowyarn.connectors.jdbc.database import Database
 from flowyarn.errors import OutputError
 
-#: Each changes rows of its own: they neither wait for each other nor take the same key.
+#: The number of writer threads. They modify disjoint rows, so they never block each other or use
+#: the same key.
 WRITERS = 3
-#: Between two keys that are there at first, so many are free.
+#: The spacing of the initial keys, which leaves unused keys for later inserts.
 GAP = 3
 COLUMNS = "id, g, a, b, s"
 
 
 class ChangingTable:
-    """The table, and those who change it from the moment it is there.
+    """A table with writer threads that start modifying it as soon as it is created.
 
-    Transactions have 1 to 100 changes: rows inserted between others, updated, given another key,
-    deleted. A tenth is rolled back.
+    Each transaction has 1 to 100 changes: inserts between existing rows, updates, key changes and
+    deletes. One transaction in ten is rolled back.
 
-    Args:
-        server: where.
-        rows: how many there are at first.
-        seed: decides what is done.
-        texts: keys are texts, whose order only the server knows.
+    The table is created on `server` with `rows` initial rows, and `seed` determines the changes. If
+    `texts` is true, the keys are strings in a collation that only the server knows.
     """
 
     def __init__(self, server: DatabaseServer, rows: int, seed: int, texts: bool = False) -> None:
@@ -51,16 +49,16 @@ class ChangingTable:
             writer.start()
 
     def key(self, number: int) -> Any:
-        """The key that stands for a number: cases and accents, where keys are texts."""
+        """Return the key for a number. String keys mix letter case and accents."""
         return f"{random.Random(number).choice('aBÄzé_')}{number}" if self.texts else number
 
     @property
     def transactions(self) -> int:
-        """How many were committed."""
+        """The number of committed transactions."""
         return sum(writer.committed for writer in self._writers)
 
     def stop(self) -> list[tuple[Any, ...]]:
-        """Nobody changes it any more; its rows."""
+        """Stop the writers and return the table's rows."""
         self._stopped.set()
         for writer in self._writers:
             writer.join()
@@ -74,7 +72,7 @@ class ChangingTable:
 
 
 class _Writer(threading.Thread):
-    """Changes the rows whose numbers it has."""
+    """A thread that modifies its own subset of the rows."""
 
     def __init__(self, table: ChangingTable, number: int, seed: int) -> None:
         super().__init__(daemon=True)
@@ -92,7 +90,7 @@ class _Writer(threading.Thread):
         return self._table.key(number), rng.randrange(10), rng.randrange(10**6), amount, text
 
     def fill(self) -> None:
-        """Insert the first rows."""
+        """Insert the initial rows."""
         with closing(Database(self._table.server.options(), OutputError).connect()) as connection:
             numbers = self._numbers[::GAP]
             self._insert(connection.cursor(), numbers)
@@ -113,7 +111,7 @@ class _Writer(threading.Thread):
             self.error = error
 
     def _change(self, connection: Any) -> None:
-        """One transaction."""
+        """Run one random transaction."""
         rng, there, cursor = self._rng, set(self._there), connection.cursor()
         for _ in range(rng.choice([1, 1, 3, 30, 100])):
             number, other = rng.choice(self._numbers), rng.choice(self._numbers)

@@ -1,6 +1,7 @@
-"""What the files and the store of checkpoints must do, wherever they are.
+"""Contract tests for checkpoint files and the checkpoint store on any file system.
 
-A test module imports all of it, and has a fixture `place`. checkpoint_failures has more.
+A test module imports everything from this module and defines a `place` fixture. See
+checkpoint_failures for more tests.
 """
 
 from __future__ import annotations
@@ -28,7 +29,7 @@ from flowyarn_engine.checkpoint.store import CheckpointStore, NotLeaderError
 
 @dataclass(frozen=True)
 class Place:
-    """A directory that a test has for itself; it is there, and empty."""
+    """An existing, empty directory that belongs to one test."""
 
     files: Files
     directory: str
@@ -243,7 +244,7 @@ def test_a_renaming_that_was_given_up_comes_too_late(place: Place) -> None:
 
 
 def sharing(checkpoint_id: int, *files: str) -> bytes:
-    """The metadata of a checkpoint that refers to shared files."""
+    """Return serialized checkpoint metadata that references the shared `files`."""
     content = CheckpointMetadata(checkpoint_id=checkpoint_id)
     section = content.operators.add().subtasks.add().sections.add()
     section.shared.extend(files)
@@ -280,7 +281,7 @@ def test_a_deposed_leader_deletes_no_shared_file(place: Place) -> None:
     old.publish(1, sharing(1))
     place.store(epoch=3).take_over()
     new = place.path("job", "shared", "2-a")
-    place.files.create(new, b"")  # of a checkpoint that the new leader takes
+    place.files.create(new, b"")  # belongs to a checkpoint of the new leader
     with pytest.raises(FlowyarnError):
         old.sweep(1)
     assert place.files.exists(new)

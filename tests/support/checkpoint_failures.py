@@ -1,4 +1,7 @@
-"""Each call of the store's fails once, before or after it was carried out; see checkpoint_cases."""
+"""Fault injection tests for the checkpoint store. See also checkpoint_cases.
+
+Each file system call fails once, either before or after it is executed.
+"""
 
 from __future__ import annotations
 
@@ -16,7 +19,7 @@ from flowyarn_engine.checkpoint.savepoint_directory import SavepointDirectory
 
 
 class FailingFiles:
-    """Files of which the nth call fails; with `late`, after it was carried out."""
+    """A `Files` wrapper whose `nth` call fails, after taking effect if `late` is true."""
 
     def __init__(self, files: Files, nth: int, late: bool) -> None:
         self.files = files
@@ -33,7 +36,7 @@ class FailingFiles:
             answer = method(*args)
             if self.left == 0:
                 if answer is not None and hasattr(answer, "close"):
-                    answer.close()  # a file that nobody gets
+                    answer.close()  # the caller never receives this file
                 raise OutputError("the file system answers too late")
             return answer
 
@@ -41,7 +44,7 @@ class FailingFiles:
 
 
 def each_failure(place: Place) -> Iterator[tuple[Place, FailingFiles]]:
-    """A directory, and files whose first, second ... call fails, until none does."""
+    """Yield a new directory and a `FailingFiles` for each call that can fail, in turn."""
     for late in (False, True):
         for nth in itertools.count(1):
             files = FailingFiles(place.files, nth, late)

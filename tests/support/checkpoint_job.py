@@ -1,4 +1,4 @@
-"""A job whose checkpoints are somewhere else than on this machine; see checkpoint_cases."""
+"""Tests of a job that checkpoints to remote storage. See also checkpoint_cases."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ NUMBERS = 50_000
 
 
 class Count(KeyedProcessFunction):
-    """Counts, slowly until it has failed: which it does once, when it is told to."""
+    """A counter that fails once when the file `fail` appears, and runs slowly until then."""
 
     def __init__(self, directory: Path) -> None:
         self.told, self.failed = directory / "fail", directory / "failed"

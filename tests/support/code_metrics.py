@@ -1,4 +1,4 @@
-"""How large the product is, and how it hangs together: the figures in ARCHITECTURE.md."""
+"""Size and coupling metrics of the product code, as reported in ARCHITECTURE.md."""
 
 from __future__ import annotations
 
@@ -12,16 +12,16 @@ from random import Random
 from typing import Final
 
 HOME: Final = Path(__file__).parents[2]
-#: Directories of the product's code, each with where its modules' names begin.
+#: The product's source directories, each mapped to its import root.
 ROOTS: Final = {"flowyarn": HOME, "engine/flowyarn_engine": HOME / "engine"}
-#: Lines above which a file is called long.
+#: A file with more lines than this counts as long.
 LONG: Final = 400
-#: Where statements have statements, handlers or cases.
+#: The AST fields that contain nested statements, exception handlers or match cases.
 BLOCKS: Final = ("body", "orelse", "finalbody", "handlers", "cases")
 
 
 def product_files() -> dict[str, Path]:
-    """The product's Python files by the names of their modules, without generated ones."""
+    """Return the product's Python files by module name, excluding generated files."""
     files = {}
     for directory, base in ROOTS.items():
         for path in sorted((HOME / directory).rglob("*.py")):
@@ -32,7 +32,10 @@ def product_files() -> dict[str, Path]:
 
 
 def imports_of(path: Path, modules: Mapping[str, Path]) -> set[str]:
-    """The modules that a file imports when it runs: those in functions, too, but not for types."""
+    """Return the modules that a file imports at run time.
+
+    Imports inside functions are included. Imports under `TYPE_CHECKING` are not.
+    """
     imported: set[str] = set()
 
     def visit(node: ast.AST) -> None:
@@ -52,7 +55,7 @@ def imports_of(path: Path, modules: Mapping[str, Path]) -> set[str]:
 
 
 def import_circles() -> list[set[str]]:
-    """Modules that import each other in a circle, the largest circle first."""
+    """Return the sets of modules that form import cycles, largest first."""
     files = product_files()
     imports = {name: imports_of(path, files) - {name} for name, path in files.items()}
     while outside := {name for name, imported in imports.items() if not imported}:
@@ -67,7 +70,7 @@ def import_circles() -> list[set[str]]:
 
 
 def _reached(name: str, imports: Mapping[str, set[str]]) -> set[str]:
-    """The modules that a module imports by way of any others; itself only if it is in a circle."""
+    """Return a module's transitive imports, which include itself only in a cycle."""
     reached: set[str] = set()
     waiting = [name]
     while waiting:
@@ -78,7 +81,7 @@ def _reached(name: str, imports: Mapping[str, set[str]]) -> set[str]:
 
 
 def comments() -> Iterator[tuple[str, int, str]]:
-    """Every comment of the product: its file, its line and its text, lines of one joined."""
+    """Yield the file, line and text of each product comment, joining multiline comments."""
     for path in product_files().values():
         text = path.read_text()
         name = str(path.relative_to(HOME))
@@ -103,7 +106,7 @@ def comments() -> Iterator[tuple[str, int, str]]:
 
 
 def main() -> None:
-    """Print the figures, or comments that are drawn at random."""
+    """Print the metrics or a random sample of comments."""
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--comments", type=int, metavar="N", help="print N comments instead")
     parser.add_argument("--seed", type=int, default=0, help="which comments")

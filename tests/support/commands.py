@@ -1,4 +1,4 @@
-"""`flow` as a process of its own, and the programs and files that its tests need."""
+"""Helpers that run `flow` as a subprocess, and programs and files for its tests."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ _GUIDES = Path(__file__).parents[2] / "docs" / "guides"
 
 
 def flow(*arguments: object, code: int = 0, said: str = "") -> str:
-    """What a command prints that is told something; it has to end with that code."""
+    """Run `flow` with `said` as stdin, assert its exit code, and return stdout plus stderr."""
     command = [sys.executable, "-m", "flowyarn.cli.main", *map(str, arguments)]
     done = subprocess.run(command, input=said, capture_output=True, text=True, check=False)
     assert done.returncode == code, done.stdout + done.stderr
@@ -23,12 +23,12 @@ def flow(*arguments: object, code: int = 0, said: str = "") -> str:
 
 
 def program_of(guide: str) -> str:
-    """The first program of a guide."""
+    """Return the first Python code block of a guide."""
     return (_GUIDES / guide).read_text().partition("```python\n")[2].partition("```")[0]
 
 
 def write(directory: Path, name: str, records: Iterable[Any]) -> None:
-    """A file with a record a line, as JSON, that is there at once."""
+    """Atomically write a file with one JSON record per line."""
     directory.mkdir(exist_ok=True)
     hidden = directory / f".{name}"
     hidden.write_text("".join(json.dumps(one) + "\n" for one in records))
@@ -36,12 +36,13 @@ def write(directory: Path, name: str, records: Iterable[Any]) -> None:
 
 
 def committed(sink: Path) -> list[str]:
-    """The lines that a job has committed to a directory."""
+    """Return the lines that a job has committed to a directory."""
     files = [Path(one.path) for one in list_files(str(sink))] if sink.exists() else []
     return [line for file in files for line in file.read_text().splitlines()]
 
 
-#: Sums up what each shop takes in a minute. Its arguments are the directories to read and to write.
+#: A program that sums each shop's revenue per minute. Its arguments are the input and output
+#: directories.
 TAKINGS = """
 import json, sys
 from flowyarn.common import Duration, Encoder, Time, WatermarkStrategy
@@ -72,5 +73,5 @@ env.execute("takings")
 
 
 def sales(start: int, end: int) -> list[dict[str, int]]:
-    """Records for TAKINGS: one a second, in five shops."""
+    """Return input records for `TAKINGS`: one per second, spread over five shops."""
     return [{"shop": n % 5, "amount": n, "at": n * 1000} for n in range(start, end)]

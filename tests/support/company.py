@@ -1,7 +1,8 @@
-"""A company's Hadoop for tests: Kerberos for everything, and perhaps two of each master.
+"""An enterprise-style Hadoop cluster for tests, with Kerberos and optional HA masters.
 
-FLOWYARN_E2E_COMPANY=DIRECTORY takes the cluster that runs there (`scripts/hadoop start --home`),
-lets it run, and takes environments that were packed before from ~/.cache: for who writes a test.
+When you write a test, set FLOWYARN_E2E_COMPANY=DIRECTORY to use the cluster that runs in that
+directory (`scripts/hadoop start --home`). The cluster is left running, and previously packed
+environments are reused from ~/.cache.
 """
 
 from __future__ import annotations
@@ -24,7 +25,7 @@ from run_directory import scratch_directory
 SIZES = ("-jm", "768", "-tm", "512")
 JOB_SIZES = ("-yjm", "768", "-ytm", "512")
 
-# Writes what it counts, and checkpoints meanwhile: HDFS is needed all the time.
+# A program that writes numbers and takes checkpoints, so it needs HDFS continuously.
 COUNTING = """
 import sys, time
 from flowyarn.common import Types
@@ -45,7 +46,7 @@ env.execute("counting")
 
 
 class Company:
-    """The cluster, and a user who has a ticket."""
+    """A Kerberized cluster and a user with a Kerberos ticket."""
 
     def __init__(
         self, home: Path, users: Path, cache: Path, client_prefix: Path | None = None
@@ -57,7 +58,7 @@ class Company:
         (self.alice.work / "counting.py").write_text(COUNTING)
 
     def user(self, name: str) -> User:
-        """Somebody with a ticket, whom their machine calls by another name."""
+        """Return a user with a Kerberos ticket whose local login name differs from `name`."""
         made = User(self.hadoop, name, self._users / name, self.path)
         del made.environ["HADOOP_USER_NAME"]
         said = run_tool("env", "--home", self.home).stdout
@@ -69,17 +70,20 @@ class Company:
 
     @property
     def path(self) -> str:
-        """PATH, with Hadoop's commands."""
+        """A PATH value that includes Hadoop's commands."""
         return f"{self.home}/bin:/usr/bin:/bin"
 
     def serving(self) -> tuple[str, str]:
-        """Which daemons the active ResourceManager and the active NameNode are."""
+        """Return the daemon names of the active ResourceManager and the active NameNode."""
         managers = succeeded(self.admin("yarn", "rmadmin", "-getAllServiceState"))
         name_nodes = succeeded(self.admin("hdfs", "haadmin", "-getAllServiceState"))
         return f"resourcemanager{_active(managers)}", f"namenode{_active(name_nodes)}"
 
     def fail_over(self, resource_manager: str, name_node: str) -> None:
-        """End these two, the hard way; others take over, of ResourceManagers by themselves."""
+        """Kill both daemons and activate the standby NameNode.
+
+        The ResourceManager fails over automatically.
+        """
         status = json.loads(run_tool("status", "--json", "--home", self.home).stdout)
         for daemon in (resource_manager, name_node):
             os.kill(status["daemons"][daemon]["pid"], signal.SIGKILL)
@@ -88,20 +92,20 @@ class Company:
         succeeded(self.admin(*command))
 
     def restore(self) -> None:
-        """Start what was killed; it stands by."""
+        """Restart the killed daemons as standbys."""
         assert (started := run_tool("start", "--home", self.home)).returncode == 0, started.stderr
 
     def new_directory(self) -> str:
-        """The URL of one that nobody has on HDFS yet: this cluster may have run the test before."""
+        """Return a random HDFS URL, because this cluster may have run the test before."""
         return f"hdfs:///user/alice/{secrets.token_hex(4)}"
 
     def written(self, directory: str) -> list[int]:
-        """The numbers that a job has written there so far, sorted."""
+        """Return the sorted numbers that a job has written to `directory` so far."""
         ran = self.alice.run("hdfs", "dfs", "-cat", f"{directory}/*/*")
         return sorted(map(int, ran.stdout.split()))
 
     def admin(self, command: str, *arguments: str) -> subprocess.CompletedProcess[str]:
-        """`hdfs` or `yarn`, as HDFS's superuser, who is an administrator of YARN, too."""
+        """Run `hdfs` or `yarn` as the HDFS superuser, who is also a YARN administrator."""
         keytab = self.home / "kerberos" / "hdfs.keytab"
         admin = {"KRB5CCNAME": f"FILE:{self.home}/run/admin"}
         assert self.alice.run("kinit", "-kt", keytab, "hdfs", environ=admin).returncode == 0
@@ -109,7 +113,7 @@ class Company:
 
 
 def _active(states: str) -> str:
-    """What the active one of a pair has behind its name, by the addresses that Hadoop lists."""
+    """Return the name suffix of the active daemon, from `-getAllServiceState` output."""
     found = re.search(r"^(\S+):\d+\s+active", states, re.MULTILINE)
     assert found is not None, states
     return "2" if found[1] == "127.0.0.2" else ""
@@ -117,7 +121,7 @@ def _active(states: str) -> str:
 
 @contextmanager
 def running_company(*kind: str, client_prefix: Path | None = None) -> Iterator[Company]:
-    """A cluster of its own, with these options of `scripts/hadoop start`."""
+    """Run a dedicated cluster, passing `kind` as options to `scripts/hadoop start`."""
     directory = scratch_directory()
     try:
         if there := os.environ.get("FLOWYARN_E2E_COMPANY"):
@@ -136,7 +140,7 @@ def running_company(*kind: str, client_prefix: Path | None = None) -> Iterator[C
 
 
 def application_of(said: str) -> str:
-    """The id of the application that a command has started."""
+    """Return the YARN application ID in a command's output."""
     found = re.search(r"application_\d+_\d+", said)
     assert found is not None, said
     return found.group()

@@ -1,4 +1,4 @@
-"""A job that copies a changing table of a real database, and what it must come to."""
+"""A CDC job that replicates a changing database table, and checks of its output."""
 
 from __future__ import annotations
 
@@ -27,15 +27,16 @@ JOB_SETTINGS = {
     "restart-strategy.fixed-delay.delay": "100 ms",
 }
 
-#: Between two looks: each is a connection, which costs both sides.
+#: The pause between polls. Each poll opens a connection, which is costly for both client and
+#: server.
 PAUSE_S = 0.1
 
 
 class Copy:
-    """What a job makes of a changing table: a copy and sums in tables, and a self-join in files.
+    """A CDC job that writes a copy and sums to tables, and a self-join to files.
 
-    Tables are written to at least once, files exactly once: all changes of the join's rows, from
-    which those are left that are there.
+    The tables are written at least once and the files exactly once. The files contain the join's
+    full changelog, from which the current rows are reconstructed.
     """
 
     def __init__(
@@ -71,7 +72,7 @@ class Copy:
         server, key = self.table.server, "STRING" if self.table.texts else "BIGINT"
         login = f"'username' = 'flow', 'password' = '{server.password}'"
         columns = f"id {key}, g INT, a BIGINT, b DECIMAL(20, 4), s STRING"
-        for name in ("changing", "followed"):  # each is read by a source of its own
+        for name in ("changing", "followed"):  # each table has its own source
             connector = "'connector' = 'mysql-cdc'"
             if server.kind == "postgresql":
                 connector = f"""'connector' = 'postgres-cdc', 'schema-name' = 'public',
@@ -93,7 +94,7 @@ class Copy:
             WITH ({written}, 'table-name' = '{self._sums}')""")
 
     def wait_for(self, condition: Callable[[], Any]) -> None:
-        """Wait until it holds, as long as the job runs."""
+        """Wait until `condition` is true, and raise the job's error if the job fails."""
 
         def holds() -> Any:
             if self.client.get_job_status().result() is JobStatus.FAILED:
@@ -107,7 +108,7 @@ class Copy:
             raise AssertionError(self.differences(self.table.stop()) or "it is late") from error
 
     def end(self) -> None:
-        """Cancel the job, if it still runs. The server forgets it then."""
+        """Cancel the job unless it failed, and wait until its replication slots are dropped."""
         if self.client.get_job_status().result() is not JobStatus.FAILED:
             self.client.cancel().result()
         server = self.table.server
@@ -119,7 +120,7 @@ class Copy:
         return self.table.server.query(f"SELECT {COLUMNS} FROM {self._copy}")
 
     def joined(self) -> dict[str, int]:
-        """How often each row of the join is there."""
+        """Return the net count of each row in the join's changelog."""
         rows: Counter[str] = Counter()
         for path in self._directory.glob("**/[!.]*"):
             for line in path.read_text().splitlines() if path.is_file() else ():
@@ -127,7 +128,7 @@ class Copy:
         return {row: count for row, count in rows.items() if count}
 
     def differences(self, rows: list[tuple[Any, ...]]) -> str:
-        """What is not as it must be, if these are the table's rows; "" if all is."""
+        """Describe how the output differs from what the table's `rows` imply, or return ""."""
         copied = self.copied()
         if set(copied) != set(rows):
             missing, more = set(rows) - set(copied), set(copied) - set(rows)
@@ -148,7 +149,8 @@ def as_line(row: Row) -> str:
 def kill_a_slot(cluster: StandaloneCluster, rng: random.Random) -> None:
     manager = cluster.task_manager.pid
     while True:
-        # After a kill the job's other slots are replaced, so one may end while it is looked at.
+        # After a kill, the job's other slots are replaced, so a process may exit while it is being
+        # inspected.
         with contextlib.suppress(psutil.NoSuchProcess):
             slots = [one for one in cluster.family() if one.ppid() != manager]
             if slots:
@@ -164,10 +166,11 @@ def copy_while_slots_die(
     kills: int,
     rng: random.Random,
 ) -> None:
-    """Copy a table, killing slots in between, and see that all is equal in the end."""
+    """Replicate a table while killing slots, and assert that the output converges."""
     copy = Copy(cluster, table, directory, parallelism)
     try:
-        # One dies while rows are copied, the next ones while changes are followed.
+        # The first slot is killed during the snapshot phase, the others while the change log is
+        # read.
         rows = rng.randrange(table.rows)
         copy.wait_for(lambda: len(copy.copied()) > rows)
         for _ in range(kills):

@@ -1,4 +1,4 @@
-"""Jobs that write numbers to a table, and what must be in it then."""
+"""Helpers for jobs that write numbers to a database table, and for checking the table."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ PAIR = Types.ROW([Types.LONG(), Types.STRING()])
 def numbers(
     env: StreamExecutionEnvironment, count: int, see: Callable[[int], Any] = lambda number: None
 ) -> DataStream:
-    """Rows `number, text`, from 0 on."""
+    """Return a stream of `count` rows `(number, text)`, starting at 0."""
 
     def pair(number: int) -> tuple[int, str]:
         see(number)
@@ -31,27 +31,27 @@ def numbers(
 
 
 def inserting(server: DatabaseServer, table: str, batch_size: int = 100) -> JdbcSink:
-    """Writes each number once; the table would take it twice."""
+    """Return an exactly-once sink that uses plain inserts, so duplicates would be visible."""
     options = JdbcExecutionOptions.builder().with_max_retries(0).with_batch_size(batch_size)
     sql = f"INSERT INTO {table} VALUES (?, ?)"
     return JdbcSink.exactly_once_sink(sql, PAIR, server.options(), options.build())
 
 
 def updating(server: DatabaseServer, table: str, batch_size: int = 100) -> JdbcSink:
-    """Writes each number at least once, to its own row."""
+    """Return an at-least-once sink that upserts one row per number."""
     options = JdbcExecutionOptions.builder().with_batch_size(batch_size).build()
     sql = server.upsert(table, "number", ["text"])
     return JdbcSink.sink(sql, PAIR, server.options(), options)
 
 
 def pace(number: int) -> None:
-    """So slow that something can happen meanwhile."""
+    """Slow down the stream so that a test can act while the job runs."""
     if number % 10 == 0:
         time.sleep(0.005)
 
 
 def written(server: DatabaseServer, table: str) -> list[int]:
-    """The numbers in a table, in order."""
+    """Return the numbers in a table in ascending order."""
     rows = server.query(f"SELECT number, text FROM {table} ORDER BY number")
     assert all(text == str(number) for number, text in rows)
     return [number for number, _ in rows]

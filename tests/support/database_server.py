@@ -1,4 +1,4 @@
-"""A real MariaDB or PostgreSQL for tests, started by scripts/services in a directory of its own."""
+"""A real MariaDB or PostgreSQL server, run by scripts/services in its own directory."""
 
 from __future__ import annotations
 
@@ -16,11 +16,11 @@ from flowyarn.errors import OutputError
 
 
 class DatabaseServer(Service):
-    """One server.
+    """A database server for tests.
 
     Attributes:
-        kind: mariadb or postgresql, as scripts/services calls them.
-        url: of the database flow, as Java's programs write it.
+        kind: The service name in scripts/services: "mariadb" or "postgresql".
+        url: The JDBC URL of the database `flow`.
     """
 
     def __init__(self, kind: str, directory: Path) -> None:
@@ -34,7 +34,7 @@ class DatabaseServer(Service):
         return builder.with_connection_check_timeout_seconds(timeout_s).build()
 
     def query(self, sql: str) -> list[tuple[Any, ...]]:
-        """Execute a statement, and commit; its rows, if it is one that has them."""
+        """Execute and commit a statement, and return its rows, if any."""
         with closing(Database(self.options(), OutputError).connect()) as connection:
             cursor = connection.cursor()
             cursor.execute(sql)
@@ -43,13 +43,13 @@ class DatabaseServer(Service):
         return rows
 
     def new_table(self, columns: str) -> str:
-        """An empty table with a name of its own."""
+        """Create an empty table and return its unique name."""
         name = f"t{uuid4().hex[:12]}"
         self.query(f"CREATE TABLE {name} ({columns})")
         return name
 
     def upsert(self, table: str, key: str, others: Iterable[str]) -> str:
-        """A statement that inserts a row, or replaces the other columns of the one there is."""
+        """Return a statement that inserts a row or updates the row with the same key."""
         names = [key, *others]
         places = ", ".join("?" * len(names))
         insert = f"INSERT INTO {table} ({', '.join(names)}) VALUES ({places})"
@@ -60,6 +60,6 @@ class DatabaseServer(Service):
         return f"{insert} ON DUPLICATE KEY UPDATE {changes}"
 
     def prepared(self) -> list[tuple[Any, ...]]:
-        """The transactions that somebody has still to end."""
+        """Return the prepared transactions that still await a commit or rollback."""
         postgres = self.kind == "postgresql"
         return self.query("SELECT gid FROM pg_prepared_xacts" if postgres else "XA RECOVER")

@@ -1,4 +1,4 @@
-"""Functions made of forms such as `a + b`, and their results on columns as Python values."""
+"""Helpers that build functions from expressions like `a + b` and convert their results."""
 
 from __future__ import annotations
 
@@ -24,14 +24,14 @@ def functions_of(path: Path, forms: list[str]) -> dict[str, Any]:
 
 
 def bits(value: Any) -> Any:
-    """What tells values apart that are equal: -0.0 and 0.0, 1 and 1.0 and True."""
+    """Return a key that distinguishes equal values such as -0.0 and 0.0, or 1, 1.0 and True."""
     if type(value) is float:
         return "nan" if value != value else struct.pack("d", value)
     return tuple(map(bits, value)) if isinstance(value, tuple) else (type(value), value)
 
 
 def rows_of(value: Any, length: int) -> list[Any]:
-    """The values that a column stands for."""
+    """Convert a vectorized result to a list with one Python value per row."""
     if isinstance(value, tuple):
         return list(zip(*[rows_of(one, length) for one in value], strict=True))
     if isinstance(value, Integers):

@@ -17,12 +17,13 @@ ROWS = "VALUES (1), (2)"
 
 
 class ExternalSystem(NamedTuple):
-    """A system with data in it.
+    """An external system that contains data.
 
     Attributes:
-        setup: The statements that make the system known to a session.
-        changes: DDL statements that would change it.
-        inserts: INSERT statements that would change it. Those that need no DDL come first.
+        setup: The statements that register the system in a session.
+        changes: DDL statements that would change the system.
+        inserts: INSERT statements that would change the system. Statements that need no DDL are
+            listed first.
         contents: Returns everything that the system stores, as its own client reports it.
         python: Python code that adds a sink to the stream `numbers`.
     """

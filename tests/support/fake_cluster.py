@@ -1,7 +1,7 @@
-"""A JobManager's real core with TaskManagers that only answer: no process, no socket, no time.
+"""The real JobManager core with stub TaskManagers, without processes, sockets or waits.
 
-It shows what a job costs the JobManager, whatever its size. All that is sent is serialized, as it
-would be; what comes back is read from bytes.
+It measures the load that a job of any size puts on the JobManager. As in production, outgoing
+messages are serialized and replies are parsed from bytes.
 """
 
 from __future__ import annotations
@@ -40,14 +40,14 @@ CHECKPOINTS = JobCheckpointSettings(
     retention=ExternalizedCheckpointRetention.DELETE_ON_CANCELLATION,
     savepoint="",
 )
-#: Containers of YARN have deep directories.
+#: A realistically long YARN container directory.
 _DIRECTORY = "/data/yarn/local/usercache/user/appcache/application_1700000000000_0001"
 
 
 def line_of(
     vertices: int, parallelism: int, partitioner: str = "HASH", job_id: str = "1" * 32
 ) -> graph_pb.JobGraph:
-    """A job of so many vertices, one behind the other."""
+    """Return a job graph that is a linear chain of `vertices` vertices."""
     job = graph_pb.JobGraph(format_version=1, job_id=job_id, name="job")
     for number in range(vertices):
         operator = graph_pb.OperatorDescriptor(
@@ -73,15 +73,17 @@ def line_of(
 
 
 class FakeCluster:
-    """A JobManager with as many TaskManagers as it is told.
+    """A JobManager with a configurable number of stub TaskManagers.
 
     Args:
-        task_managers, slots: how many there are, and how many slots each has.
+        task_managers: The number of TaskManagers.
+        slots: The number of slots per TaskManager.
 
     Attributes:
-        bytes_sent, messages_sent: to TaskManagers.
-        longest_s: the processor time of the event that took longest, with what followed from it:
-            nobody else was heard meanwhile.
+        bytes_sent: The number of bytes sent to TaskManagers.
+        messages_sent: The number of messages sent to TaskManagers.
+        longest_s: The CPU time in seconds of the slowest event, including its commands. The
+            JobManager handles no other event during that time.
     """
 
     def __init__(self, task_managers: int, slots: int) -> None:
@@ -96,7 +98,7 @@ class FakeCluster:
         self._answers: deque[tuple[int, bytes]] = deque()
         self._processes = 0
         self._checkpoint_id = 0
-        #: What runs in each slot: attempts by id, with their operators.
+        #: The tasks of each slot: attempts and their operator IDs, by attempt ID.
         self._tasks: dict[str, dict[str, tuple[pb.ExecutionAttempt, list[str]]]] = {}
         self._job_of: dict[str, str] = {}
         for number in range(1, task_managers + 1):
@@ -107,27 +109,27 @@ class FakeCluster:
         self.settle()
 
     def submit(self, graph: graph_pb.JobGraph) -> JobMaster:
-        """Submit a job: its slots are on their way when this returns."""
+        """Submit a job. Its slot offers are still in flight when this method returns."""
         self._post(cp.SubmitJob(graph, self._now_ms))
         master = self.plane.dispatcher.job(graph.job_id)
         assert master is not None
         return master
 
     def settle(self) -> None:
-        """Let everything arrive that is on its way, and what comes of it."""
+        """Deliver all in-flight messages, including the messages that they trigger."""
         while self._answers:
             connection, data = self._answers.popleft()
             message = pb.ToJobManager.FromString(data)
             self._post(cp.Received(connection, message, self._now_ms))
 
     def take_checkpoint(self, master: JobMaster) -> None:
-        """The next checkpoint is due; it is complete when this returns."""
+        """Trigger the next periodic checkpoint and run until it completes."""
         self._now_ms += 10_000
         self._post(cp.TimerFired((CHECKPOINT_TIMER, master.job_id), self._now_ms))
         self.settle()
 
     def fail(self, master: JobMaster, attempt: pb.ExecutionAttempt) -> None:
-        """A task fails, and its job restarts; all tasks run again when this returns."""
+        """Fail a task and run until the job has restarted and all tasks are running."""
         subtask = master.executions.current(attempt.id)
         assert subtask is not None, "it runs"
         connection = self.plane.connected(subtask.current.resource_id)
@@ -140,7 +142,7 @@ class FakeCluster:
         self.settle()
 
     def cancel(self, master: JobMaster) -> None:
-        """Cancel a job; it is over when this returns."""
+        """Cancel a job and run until it has terminated."""
         self._post(cp.CancelJob(master.job_id, self._now_ms))
         self.settle()
 
@@ -240,7 +242,7 @@ class FakeCluster:
     def _acknowledged(
         self, allocation_id: str, trigger: pb.TriggerCheckpoint
     ) -> Iterator[pb.ToJobManager]:
-        """Each task has written a file of state."""
+        """Yield a checkpoint acknowledgment for each task, as if it had written a state file."""
         for attempt_id in trigger.attempt_ids:
             snapshot = task_state_pb2.TaskSnapshot()
             for operator_id in self._tasks[allocation_id][attempt_id][1]:

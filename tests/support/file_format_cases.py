@@ -1,7 +1,7 @@
-"""Every format of files, written by a job and read by another: `from file_format_cases import *`.
+"""Round-trip tests for every file format, in which one job writes and another reads.
 
-A module that does so has the fixtures `directory_url` and `compacted_url`: a new directory for each
-test.
+Use `from file_format_cases import *`. The importing module must define the fixtures `directory_url`
+and `compacted_url`, which provide a new directory for each test.
 """
 
 from __future__ import annotations
@@ -64,7 +64,7 @@ FROM_JSON = JsonRowDeserializationSchema.builder().type_info(READING).build()
 
 @dataclass(frozen=True)
 class Case:
-    """How a format is written and read, and what its records are."""
+    """The writer, reader and record type of a file format."""
 
     write: BulkWriterFactory | Encoder
     read: StreamFormat | BulkFormat

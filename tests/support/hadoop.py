@@ -1,6 +1,6 @@
-"""A Hadoop for tests: what runs on it, who uses it, and that nothing is left on it.
+"""Helpers for a Hadoop test cluster: users, applications and leak checks.
 
-The cluster is that of a HADOOP_CONF_DIR, normally one that scripts/hadoop started for the tests.
+The cluster is identified by a HADOOP_CONF_DIR. Normally, scripts/hadoop starts it for the tests.
 """
 
 from __future__ import annotations
@@ -31,13 +31,14 @@ TOOL = Path(__file__).parents[2] / "scripts" / "hadoop"
 #: The number of consecutive ports that a cluster uses.
 PORT_COUNT = 15
 ENDED = ("FINISHED", "FAILED", "KILLED")
-#: Whom tests are unless they say so: what this one runs is on HDFS and on the nodes by then.
+#: The default test user. Sharing it lets tests reuse the environment that is already on HDFS and on
+#: the nodes.
 ACCOUNT = "alice"
 T = TypeVar("T")
 
 
 def run_tool(*arguments: object, **environ: str) -> subprocess.CompletedProcess[str]:
-    """scripts/hadoop, with variables beside those of this process."""
+    """Run scripts/hadoop with additional environment variables."""
     return subprocess.run(
         [str(TOOL), *map(str, arguments)],
         env={**os.environ, **environ},
@@ -66,7 +67,7 @@ def running_cluster(home: Path, *options: str) -> Iterator[None]:
 
 
 def wait_until(condition: Callable[[], T], what: str, timeout: float = DEADLINE_S) -> T:
-    """Poll until the condition holds; what it returned then."""
+    """Poll until `condition` returns a truthy value, and return that value."""
     deadline = time.monotonic() + timeout
     while not (found := condition()):
         assert time.monotonic() < deadline, f"not within {timeout:.0f} s: {what}"
@@ -75,13 +76,14 @@ def wait_until(condition: Callable[[], T], what: str, timeout: float = DEADLINE_
 
 
 class User:
-    """Somebody with an account on the cluster and a machine of their own.
+    """A user with an account on the cluster and a simulated client machine.
 
     Args:
-        hadoop: the cluster.
-        name: the account.
-        directory: their machine: home directory, temporary files, configuration.
-        path: PATH of their commands.
+        hadoop: The cluster.
+        name: The account name.
+        directory: The root of the client machine, which contains the home directory, temporary
+            files and configuration.
+        path: The PATH for the user's commands.
     """
 
     def __init__(self, hadoop: Hadoop, name: str, directory: Path, path: str) -> None:
@@ -107,7 +109,7 @@ class User:
 
     @property
     def work(self) -> Path:
-        """Where their commands run."""
+        """The working directory of the user's commands."""
         return self.directory / "work"
 
     def new_url(self) -> str:
@@ -130,7 +132,7 @@ class User:
         environ: Mapping[str, str | None] | None = None,
         stdin: str = "",
     ) -> subprocess.CompletedProcess[str]:
-        """Run a command to its end. `environ` changes variables (None: takes one away)."""
+        """Run a command to completion. `environ` overrides variables, and None unsets one."""
         return subprocess.run(
             self.command_line(command, *arguments),
             env=self._environ(environ),
@@ -148,7 +150,7 @@ class User:
         environ: Mapping[str, str | None] | None = None,
         stderr: int = subprocess.PIPE,
     ) -> subprocess.Popen[str]:
-        """Start a command; its standard streams are pipes. The caller ends it."""
+        """Start a command with piped standard streams. The caller must terminate it."""
         return subprocess.Popen(
             self.command_line(command, *arguments),
             env=self._environ(environ),
@@ -160,14 +162,14 @@ class User:
         )
 
     def command_line(self, command: str, *arguments: object) -> list[str]:
-        """`flow` and its like come from the cluster's client environment."""
+        """Return the command line, preferring executables in the cluster's client environment."""
         ours = self.hadoop.client_prefix / "bin" / command
         name = str(ours) if ours.exists() else shutil.which(command, path=self.environ["PATH"])
         assert name, f"no {command} on {self.environ['PATH']}"
         return [name, *map(str, arguments)]
 
     def applications(self) -> list[dict[str, Any]]:
-        """Theirs, newest first."""
+        """Return the user's applications, newest first."""
         found = [app for app in self.hadoop.applications() if app["user"] == self.name]
         return sorted(found, key=lambda app: -app["startedTime"])
 
@@ -177,14 +179,15 @@ class User:
 
 
 class Hadoop:
-    """A cluster, seen through its REST interfaces.
+    """A Hadoop cluster, accessed through its REST APIs.
 
     Args:
-        conf_dir: its configuration.
-        bin_dir: where its `yarn` and `hdfs` are.
-        users: below which users get their directories.
-        cache: where all users' clients keep what they packed.
-        client_prefix: The virtual environment of the users' commands. By default, that of pytest.
+        conf_dir: The Hadoop configuration directory.
+        bin_dir: The directory that contains the `yarn` and `hdfs` commands.
+        users: The parent of the users' directories.
+        cache: The directory in which all users' clients cache packed environments.
+        client_prefix: The virtual environment of the users' commands. Defaults to pytest's
+            environment.
     """
 
     def __init__(
@@ -206,9 +209,9 @@ class Hadoop:
         self.resource_manager = f"http://{address}"
 
     def user(self, name: str = ACCOUNT, machine: str = "") -> User:
-        """A user with a home directory on HDFS, at one of the machines that they work at.
+        """Return a user with an HDFS home directory who works on the client machine `machine`.
 
-        Each machine has files of its own, and so finds sessions of its own.
+        Each machine has its own local files and therefore discovers only its own sessions.
         """
         self._names.add(name)
         home = f"/user/{name}"
@@ -221,37 +224,37 @@ class Hadoop:
 
     @property
     def filesystem(self) -> AbstractFileSystem:
-        """HDFS, as its superuser."""
+        """The HDFS file system, accessed as the superuser."""
         from flowyarn.hadoop.hdfs import filesystem
 
         return filesystem(self.default_fs)
 
     def get(self, path: str) -> dict[str, Any]:
-        """An answer of the ResourceManager's REST interface."""
+        """Send a GET request to the ResourceManager's REST API and return the response."""
         return fetch(f"{self.resource_manager}/ws/v1/cluster/{path}")
 
     def applications(self) -> list[dict[str, Any]]:
-        """All that the ResourceManager remembers."""
+        """Return all applications that the ResourceManager retains."""
         return list((self.get("apps").get("apps") or {}).get("app", []))
 
     def ours(self) -> list[dict[str, Any]]:
-        """Those of our users: a cluster may be shared by several runs of tests."""
+        """Return the applications of this object's users, as test runs may share a cluster."""
         return [app for app in self.applications() if app["user"] in self._names]
 
     def application(self, application_id: str) -> dict[str, Any]:
-        """One of them."""
+        """Return the ResourceManager's report for an application."""
         found: dict[str, Any] = self.get(f"apps/{application_id}")["app"]
         return found
 
     def attempts(self, application_id: str) -> list[dict[str, Any]]:
-        """How often it was started."""
+        """Return the attempts of an application."""
         found = self.get(f"apps/{application_id}/appattempts")["appAttempts"]["appAttempt"]
         return list(found)
 
     def wait_for_state(
         self, application_id: str, *states: str, timeout: float = DEADLINE_S
     ) -> dict[str, Any]:
-        """Wait until an application is in one of these states (none: has ended)."""
+        """Wait until an application is in one of `states`, by default any terminal state."""
 
         def reached() -> dict[str, Any] | None:
             app = self.application(application_id)
@@ -262,11 +265,11 @@ class Hadoop:
         return found
 
     def nodes(self) -> list[dict[str, Any]]:
-        """The NodeManagers."""
+        """Return the NodeManagers."""
         return list((self.get("nodes").get("nodes") or {}).get("node", []))
 
     def containers(self, application_id: str = "") -> list[dict[str, Any]]:
-        """Containers that NodeManagers know, of one application or of all."""
+        """Return the containers known to the NodeManagers, optionally for one application."""
         mark = application_id.removeprefix("application")
         found = []
         for node in self.nodes():
@@ -276,7 +279,7 @@ class Hadoop:
         return [container for container in found if mark in container["id"]]
 
     def processes(self, container_or_application_id: str, module: str = "") -> list[psutil.Process]:
-        """Processes of one container, or of all of an application; those that run a module."""
+        """Return the processes of a container or application, optionally filtered by `module`."""
         mark = container_or_application_id.removeprefix("application")
         found = []
         for process in psutil.process_iter():
@@ -289,7 +292,7 @@ class Hadoop:
         return found
 
     def kill(self, application_id: str) -> None:
-        """End an application, whoever it belongs to."""
+        """Kill an application as its owner, and wait until it has ended."""
         user = self.application(application_id)["user"]
         request = urllib.request.Request(
             f"{self.resource_manager}/ws/v1/cluster/apps/{application_id}/state?user.name={user}",
@@ -301,38 +304,39 @@ class Hadoop:
         self.wait_for_state(application_id)
 
     def staging(self, application_id: str) -> list[str]:
-        """Directories on HDFS that an application has, or has left behind."""
+        """Return the existing HDFS staging directories of an application."""
         files = self.filesystem
         homes = files.ls("/user", detail=False)
         directories = (f"{home}/{part}/{application_id}" for home in homes for part in _STAGING)
         return [directory for directory in directories if files.exists(directory)]
 
     def _unexpected_staging(self, application_id: str) -> list[str]:
-        # A killed container cannot tell a kill of its application from the loss of an attempt,
-        # so it leaves the directories for the user's next submission to delete.
+        # A killed container cannot distinguish an application kill from a lost attempt, so it
+        # leaves the directories for the user's next submission to delete.
         is_killed = self.application(application_id)["state"] == "KILLED"
         return [] if is_killed else self.staging(application_id)
 
     def left_of(self, application_id: str) -> list[str]:
-        """Containers, processes, directories and files of an application, in words."""
+        """Describe the remaining containers, processes, directories and files of an application."""
         return [
             *(f"container {container['id']}" for container in self.containers(application_id)),
             *(f"process {_told(process)}" for process in self.processes(application_id)),
             *(f"directory {directory}" for directory in self._unexpected_staging(application_id)),
-            # The nodes' /tmp, where this is a cluster of scripts/hadoop.
+            # The nodes' /tmp directories, if scripts/hadoop started this cluster.
             *map(str, self.conf_dir.parent.glob("data/node*/tmp/flowyarn*")),
         ]
 
     def clean(self, application_ids: Iterable[str], timeout: float = DEADLINE_S) -> list[str]:
-        """End applications and all that is left of them. Returns: what was left, in words.
+        """Kill applications, remove their leftovers, and return descriptions of the leftovers.
 
-        NodeManagers hear of an end with their next heartbeats, so this waits a while (s).
+        NodeManagers learn that an application has ended only with their next heartbeat, so each
+        check waits up to `timeout` seconds.
         """
         return [one for each in application_ids for one in self._clean(each, timeout)]
 
     def _clean(self, application_id: str, timeout: float) -> list[str]:
         left = []
-        # The client of a job ends a moment before the application does.
+        # A job's client exits shortly before the application ends.
         if state := _in_the_end(lambda: self._unended(application_id), timeout):
             left.append(f"{application_id} is {state}")
             self.kill(application_id)
@@ -344,7 +348,7 @@ class Hadoop:
         return left
 
     def _unended(self, application_id: str) -> str | None:
-        """Its state, while it has not ended."""
+        """Return the application's state, or None if it has ended."""
         state: str = self.application(application_id)["state"]
         return None if state in ENDED else state
 
@@ -357,7 +361,7 @@ def _runs(process: psutil.Process, module: str) -> bool:
 
 
 def _in_the_end(left: Callable[[], T], timeout: float) -> T:
-    """What is left after a while (s), which is shorter where nothing is."""
+    """Poll `left` until its result is falsy or `timeout` seconds pass, and return the result."""
     deadline = time.monotonic() + timeout
     while (answer := left()) and time.monotonic() < deadline:
         time.sleep(0.1)
@@ -368,7 +372,7 @@ _STAGING = (".skein", ".flowyarn")
 
 
 def _told(process: psutil.Process) -> str:
-    """What a process is, of which container, whose child."""
+    """Describe a process, including its container and parent."""
     try:
         container = process.environ().get("CONTAINER_ID")
         command, parent = " ".join(process.cmdline()), process.parent()
@@ -378,7 +382,7 @@ def _told(process: psutil.Process) -> str:
 
 
 def fetch(url: str, timeout: float = DEADLINE_S) -> dict[str, Any]:
-    """JSON of a URL."""
+    """Fetch a URL and parse the response as JSON."""
     request = urllib.request.Request(url, headers={"Accept": "application/json"})
     with urllib.request.urlopen(request, timeout=timeout) as response:
         answer: dict[str, Any] = json.load(response)

@@ -1,4 +1,4 @@
-"""A Hive Metastore for tests, and tables in it that pyarrow has written."""
+"""A Hive Metastore for tests, and helpers that create its tables with pyarrow."""
 
 from __future__ import annotations
 
@@ -18,12 +18,12 @@ from flowyarn.connectors.hive.storage import CLASSES
 from flowyarn.hadoop.metastore.client import Metastore, MetastoreSettings
 from flowyarn.hadoop.metastore.types import Column, Database, Partition, SerDe, Storage, Table
 
-#: What text files have for NULL, and between values.
+#: The null marker and field delimiter of Hive text files.
 NULL, SEPARATOR = "\\N", "\x01"
 
 
 class MetastoreServer(Service):
-    """The server, and its client."""
+    """A Hive Metastore server and its client."""
 
     @property
     def conf_dir(self) -> str:
@@ -44,7 +44,7 @@ class MetastoreServer(Service):
         return count(1)
 
     def new_database(self, directory: Path) -> str:
-        """An empty database whose tables lie in a directory."""
+        """Create an empty database that stores its tables in `directory`, and return its name."""
         name = f"d{next(self._numbers)}"
         self.client.create_database(Database(name, "", f"file://{directory}", {}))
         return name
@@ -52,10 +52,10 @@ class MetastoreServer(Service):
 
 @contextmanager
 def running_metastore(has_kerberos: bool, **settings: str) -> Iterator[MetastoreServer]:
-    """A Metastore of a test's own, perhaps with a KDC.
+    """Run a dedicated Metastore for a test, optionally with a KDC.
 
     Args:
-        settings: see scripts/services.d/hive-metastore.sh.
+        settings: See scripts/services.d/hive-metastore.sh.
     """
     with service_directory() as directory, ExitStack() as stops:
         if has_kerberos:  # on a port that is known to be free
@@ -69,7 +69,7 @@ def running_metastore(has_kerberos: bool, **settings: str) -> Iterator[Metastore
 
 
 def storage(form: str, location: str, columns: Sequence[tuple[str, str]], **serde: str) -> Storage:
-    """What describes files of a format: parquet, orc, text."""
+    """Return a storage descriptor for the format "parquet", "orc" or "text"."""
     reads, writes, rows = CLASSES[form]
     parameters = {"serialization.format": "1", **serde}
     return Storage(
@@ -95,7 +95,7 @@ def register(
     parameters: Mapping[str, str] | None = None,
     table_type: str = "EXTERNAL_TABLE",
 ) -> None:
-    """Make a table known."""
+    """Register a table in the Metastore."""
     now = int(time.time())
     client.create_table(
         Table(
@@ -119,14 +119,14 @@ def register(
 def add_partition(
     client: Metastore, database: str, name: str, values: Sequence[str], files: Storage
 ) -> None:
-    """Make a partition known."""
+    """Register a partition in the Metastore."""
     now = int(time.time())
     partition = Partition(list(values), database, name, now, now, files, {})
     client.add_partitions(database, name, [partition])
 
 
 def write(form: str, path: Path, rows: pa.Table) -> None:
-    """Write a file as Hive would have it."""
+    """Write a data file in the format that Hive expects."""
     path.parent.mkdir(parents=True, exist_ok=True)
     if form == "parquet":
         parquet.write_table(rows, path)

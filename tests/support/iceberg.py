@@ -1,4 +1,4 @@
-"""Rows of Iceberg tables for tests, and files with one."""
+"""Helpers that create Iceberg catalogs, tables and single-row data files for tests."""
 
 from __future__ import annotations
 
@@ -32,7 +32,7 @@ TYPE = Types.ROW_NAMED(
 
 
 def catalog_in(directory: Path) -> CatalogLoader:
-    """A catalog in an SQLite file."""
+    """Return a loader for a catalog that is stored in an SQLite file in `directory`."""
     options = {
         "catalog-type": "jdbc",
         "uri": f"jdbc:sqlite:{directory}/catalog.db",
@@ -42,14 +42,14 @@ def catalog_in(directory: Path) -> CatalogLoader:
 
 
 def new_catalog(directory: Path) -> CatalogLoader:
-    """Such a catalog with the database `sales`."""
+    """Create an SQLite catalog with the database `sales`."""
     loader = catalog_in(directory)
     loader.load().create_namespace("sales")
     return loader
 
 
 def place_of(kind: str, directory: Path) -> str:
-    """The options of CREATE TABLE that name a table of a connector: iceberg or delta."""
+    """Return the CREATE TABLE options that locate an "iceberg" or "delta" table."""
     options = {"connector": kind, "table-path": str(directory / "orders")}
     if kind == "iceberg":
         names = {"catalog-name": "lake", "catalog-database": "sales", "catalog-table": "orders"}
@@ -58,13 +58,13 @@ def place_of(kind: str, directory: Path) -> str:
 
 
 def new_table(catalog: CatalogLoader, **properties: str) -> TableLoader:
-    """An empty table with the columns of `SCHEMA`."""
+    """Create an empty table with the columns of `SCHEMA`."""
     catalog.load().create_table("sales.orders", SCHEMA, properties=properties)
     return TableLoader.from_catalog(catalog, "sales.orders")
 
 
 def data_file(loader: TableLoader, sink_id: str, checkpoint_id: int) -> DataFile:
-    """A file with one row, whose id is the checkpoint's."""
+    """Write a data file with one row whose `id` is the checkpoint ID."""
     context: Any = SimpleNamespace(
         sink_id=sink_id,
         attempt_id="0",
@@ -86,10 +86,10 @@ def data_file(loader: TableLoader, sink_id: str, checkpoint_id: int) -> DataFile
 
 
 def commit_at_once(loader: TableLoader, sink_ids: list[str], count: int) -> list[DataFile]:
-    """Let a thread for each sink commit the ids from 1 to `count`, one by one; returns the files.
+    """Commit the IDs 1 to `count` one at a time in one thread per sink, and return the files.
 
-    A sink that is named twice has two committers of the same files, as when an old JobManager lives
-    a little longer.
+    A sink that is listed twice gets two committers for the same files, as when a deposed JobManager
+    keeps running briefly.
     """
     numbers = range(1, count + 1)
     files = {one: [data_file(loader, one, number) for number in numbers] for one in set(sink_ids)}
@@ -105,6 +105,6 @@ def commit_at_once(loader: TableLoader, sink_ids: list[str], count: int) -> list
 
 
 def ids(loader: TableLoader) -> list[int]:
-    """What pyiceberg finds in the column `id`."""
+    """Return the sorted values of the `id` column, as read by pyiceberg."""
     column: list[int] = loader.load().scan().to_arrow()["id"].to_pylist()
     return sorted(column)

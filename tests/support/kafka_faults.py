@@ -1,4 +1,4 @@
-"""A job from Kafka to Kafka whose processes are killed, and what must be in Kafka then."""
+"""Fault injection for a Kafka-to-Kafka job, and checks of its output topic."""
 
 from __future__ import annotations
 
@@ -31,20 +31,22 @@ from flowyarn.datastream.functions import KeyedProcessFunction, RuntimeContext
 from flowyarn.datastream.state import ValueStateDescriptor
 from flowyarn.io.discard import DiscardingSink
 
-#: Records are `key:number`; each key is a partition of the input.
+#: The number of keys. Records have the form `key:number`, and each key has its own input partition.
 KEYS = 3
 
 
 class KeyOf(SimpleStringSchema):
-    """A record's key, as bytes."""
+    """A schema that serializes only the key of a record."""
 
     def serialize(self, element: str) -> bytes:
         return element.partition(":")[0].encode()
 
 
 class Slow:
-    """A value that takes its time to be pickled: so long the checkpoint is not complete, while the
-    sink, which has flushed its transaction, writes on in the next one."""
+    """A value that is slow to pickle, which delays the completion of a checkpoint.
+
+    Meanwhile, the sink has flushed its transaction and continues to write in the next transaction.
+    """
 
     def __reduce__(self) -> tuple[Any, ...]:
         time.sleep(random.uniform(0, 0.2))
@@ -63,7 +65,7 @@ class Remembers(KeyedProcessFunction):
 
 
 def sink(kafka: KafkaServer, topic: str, guarantee: DeliveryGuarantee) -> KafkaSink:
-    """Writes texts `key:...`, with their keys."""
+    """Return a sink that writes `key:...` strings with `key` as the message key."""
     schema = KafkaRecordSerializationSchema.builder().set_topic(topic)
     schema.set_key_serialization_schema(KeyOf())
     schema.set_value_serialization_schema(SimpleStringSchema())
@@ -73,12 +75,12 @@ def sink(kafka: KafkaServer, topic: str, guarantee: DeliveryGuarantee) -> KafkaS
 
 
 def read(kafka: KafkaServer, topic: str, keys: bool = True) -> dict[str, list[int]]:
-    """The committed numbers of each key, in order, up to the end or the first open transaction.
+    """Return each key's committed numbers in order, up to the first open transaction, if any.
 
     Args:
-        kafka: where.
-        topic: what.
-        keys: messages have keys.
+        kafka: The broker.
+        topic: The topic to read.
+        keys: Whether the messages are expected to have keys.
     """
     found: dict[str, list[int]] = defaultdict(list)
     for message in kafka.read(topic):
@@ -88,18 +90,19 @@ def read(kafka: KafkaServer, topic: str, keys: bool = True) -> dict[str, list[in
     return found
 
 
-#: What is killed, in turn. After a pause the TaskManager and the broker are started again.
+#: The processes to kill, in rotation. A killed TaskManager or broker is restarted, the broker after
+#: a pause.
 FAULTS = ("slot", "coordinators", "task manager", "broker")
 
 
 class Trial:
-    """Kills processes of a job that copies a topic, at random moments.
+    """A test run that kills processes at random times while a job copies a topic.
 
     Args:
-        kafka: the broker; it is killed, too.
-        cluster: a standalone one.
-        count: of records of each key.
-        directory: for a file that says that nobody is killed any more.
+        kafka: The broker, which is also killed.
+        cluster: The standalone cluster that runs the job.
+        count: The number of records per key.
+        directory: The directory for the marker file that signals the end of the faults.
     """
 
     def __init__(
@@ -137,12 +140,12 @@ class Trial:
         return stream.map(pace, output_type=Types.STRING())
 
     def run(self, kills: int, chance: random.Random, say: Callable[[str], None] = print) -> None:
-        """Kill so many processes of the submitted job, let it end, and compare."""
+        """Kill `kills` processes, wait for the submitted job to finish, and check its output."""
         for number in range(kills):
             fault = FAULTS[number % len(FAULTS)]
             restarts, completed = self._restarts(), self._completed()
-            # Some die while the job comes back from the last fault, others before the first
-            # checkpoint, most after some.
+            # Some kills happen during recovery from the previous fault, some before the first
+            # checkpoint, and most after a few checkpoints.
             moment = chance.randrange(4)
             if moment:
                 await_condition(self._runs)
@@ -153,7 +156,7 @@ class Trial:
             say(f"{number}: {restarts} restarts, {completed} checkpoints: kills a {fault}")
             self._kill(fault, chance)
             if fault != "broker":
-                with suppress(AssertionError):  # who was killed may have been about to end
+                with suppress(AssertionError):  # the killed process may have been about to exit
                     await_condition(lambda before=restarts: self._restarts() > before)
         self._calm.touch()
         self._client.get_job_execution_result().result(DEADLINE_S)
@@ -196,12 +199,12 @@ class Trial:
             if fault == "coordinators":
                 managers = [self._cluster.job_manager]
             forked = [one for manager in managers for one in _forked_by(manager)]
-            with suppress(psutil.NoSuchProcess, IndexError):  # the job is coming back
+            with suppress(psutil.NoSuchProcess, IndexError):  # the job is restarting
                 chance.choice(forked).kill()
 
 
 def _forked_by(process: subprocess.Popen[bytes]) -> list[psutil.Process]:
-    """The processes of jobs: those that a manager's zygotes have forked."""
+    """Return the job processes that the zygotes of a JobManager or TaskManager have forked."""
     with suppress(psutil.NoSuchProcess):
         family = psutil.Process(process.pid).children(recursive=True)
         return [one for one in family if one.ppid() != process.pid]

@@ -1,4 +1,4 @@
-"""A real Kafka broker for tests, started by scripts/services in a directory of its own."""
+"""A real Kafka broker for tests, run by scripts/services in its own directory."""
 
 from __future__ import annotations
 
@@ -15,10 +15,11 @@ from services import Service
 
 
 class KafkaServer(Service):
-    """A broker, alone or in a `KafkaCluster`.
+    """A Kafka broker, either standalone or part of a `KafkaCluster`.
 
     Attributes:
-        address: of the listener in the clear; in a cluster, those of all brokers.
+        address: The address of the plaintext listener. In a cluster, the comma-separated addresses
+            of all brokers.
     """
 
     def __init__(self, name: str, directory: Path) -> None:
@@ -27,12 +28,12 @@ class KafkaServer(Service):
         self._tls_address = f"127.0.0.1:{self.port + 2}"
         self._certificate = str(self.directory / "data" / "ca.pem")
         self._replicas = 1
-        # Some tests make ACLs.
+        # Some tests create ACLs.
         self._environ["KAFKA_SUPERUSER"] = "User:ANONYMOUS"
 
     @property
     def secure(self) -> dict[str, str]:
-        """Properties of a client for the other listener: TLS, and a password."""
+        """The client properties for the listener that requires TLS and a password."""
         return {
             "bootstrap.servers": self._tls_address,
             "security.protocol": "SASL_SSL",
@@ -43,16 +44,16 @@ class KafkaServer(Service):
         }
 
     def join(self, ports: Sequence[int]) -> None:
-        """Belong to a cluster of brokers with these ports. Before it is started."""
+        """Join the cluster of brokers with these ports. Call this before starting the broker."""
         self._environ["KAFKA_CLUSTER"] = " ".join(map(str, ports))
         self.address = ",".join(f"127.0.0.1:{port}" for port in ports)
         self._replicas = min(len(ports), 3)
 
     def trust(self, realm: Path) -> dict[str, str]:
-        """Let users of a Kerberos realm in, by its directory. Before it is started.
+        """Accept users of the Kerberos realm in directory `realm`. Call this before starting.
 
         Returns:
-            What Flink's programs have as properties of such a user.
+            The Java client properties that a Flink program would use for such a user.
         """
         self._environ["KAFKA_KERBEROS"] = str(realm)
         login = "com.sun.security.auth.module.Krb5LoginModule required useKeyTab=true"
@@ -68,13 +69,15 @@ class KafkaServer(Service):
 
     @cached_property
     def admin(self) -> Any:
-        """(One that nobody holds takes its answers with it.)"""
+        """The admin client. It is cached because garbage collection cancels its pending
+        requests.
+        """
         from confluent_kafka.admin import AdminClient
 
         return AdminClient({"bootstrap.servers": self.address, "log_level": 0})
 
     def new_topic(self, partitions: int = 1, **config: str) -> str:
-        """An empty topic with a name of its own."""
+        """Create an empty topic and return its unique name."""
         from confluent_kafka import KafkaError, KafkaException
         from confluent_kafka.admin import NewTopic
 
@@ -84,17 +87,17 @@ class KafkaServer(Service):
         try:
             self.admin.create_topics([wanted])[name].result(DEADLINE_S)
         except KafkaException as error:
-            # The client drops the first server that it asked when it learns who the others are.
+            # The client drops its bootstrap connection once it discovers the other brokers.
             if error.args[0].code() != KafkaError._DESTROY_BROKER:
                 raise
             return self.new_topic(partitions, **config)
         return name
 
     def write(self, topic: str, values: Iterable[str | None], **fields: Any) -> None:
-        """Messages, in order; `fields` are those of `Producer.produce`."""
+        """Produce messages in order, passing `fields` to `Producer.produce`."""
         from confluent_kafka import Producer
 
-        # Idempotence keeps the order.
+        # Idempotence preserves the message order.
         settings = {"linger.ms": 5, "enable.idempotence": True, "queue.buffering.max.messages": 0}
         producer = Producer({"bootstrap.servers": self.address, **settings})
         for value in values:
@@ -102,7 +105,7 @@ class KafkaServer(Service):
         assert producer.flush(DEADLINE_S) == 0
 
     def read(self, topic: str) -> list[Any]:
-        """The committed messages, each partition's in order; up to the first open transaction."""
+        """Return the committed messages up to the first open transaction, in partition order."""
         from confluent_kafka import Consumer, KafkaError, TopicPartition
 
         settings = {
@@ -127,7 +130,7 @@ class KafkaServer(Service):
         return messages
 
     def committed(self, group: str, topic: str, partitions: int = 1) -> list[int]:
-        """The offsets of a group; -1001 where it has none."""
+        """Return a group's committed offset per partition, or -1001 where it has none."""
         from confluent_kafka import Consumer, TopicPartition
 
         consumer = Consumer({"bootstrap.servers": self.address, "group.id": group})
@@ -138,10 +141,10 @@ class KafkaServer(Service):
 
 
 class KafkaCluster:
-    """Three brokers, each with a copy of everything; two of them have to be there to write.
+    """Three brokers that each replicate all data. Writes require two available brokers.
 
     Attributes:
-        brokers: any of them can be asked for topics and their content.
+        brokers: The brokers. Any of them can be used to access topics and their messages.
     """
 
     def __init__(self, name: str, directory: Path) -> None:
@@ -150,11 +153,11 @@ class KafkaCluster:
             broker.join([one.port for one in self.brokers])
 
     def start(self) -> None:
-        """Start those that do not run. They wait for each other."""
+        """Start the stopped brokers concurrently, because they wait for each other."""
         with ThreadPoolExecutor() as pool:
             list(pool.map(KafkaServer.start, self.brokers))
 
     def stop(self) -> None:
-        """Stop all at once: the last one alone could not say goodbye."""
+        """Stop all brokers concurrently, because the last broker cannot shut down cleanly alone."""
         with ThreadPoolExecutor() as pool:
             list(pool.map(KafkaServer.stop, self.brokers))

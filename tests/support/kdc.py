@@ -1,4 +1,4 @@
-"""A real Kerberos on this machine, without a Hadoop: a KDC with users, on a free port."""
+"""A real local Kerberos KDC with test users, on a free port and without Hadoop."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ __all__ = ["REALM", "Kdc"]
 
 
 class Kdc:
-    """The KDC; users have their name as their password."""
+    """A running KDC. Each user's password is the user name."""
 
     def __init__(self, directory: Path) -> None:
         home = Home(directory / "kdc")
@@ -35,7 +35,7 @@ class Kdc:
         wait_until(lambda: self.log_in("alice", cache) == 0, "the KDC serves", timeout=DEADLINE_S)
 
     def log_in(self, user: str, cache: str, *options: str) -> int:
-        """`kinit`, into a cache of tickets. Returns: its exit code."""
+        """Run `kinit` with the ticket cache `cache`, and return its exit code."""
         return subprocess.run(
             ["kinit", "-c", cache, *options, user],
             env=self.environ,
@@ -45,6 +45,6 @@ class Kdc:
         ).returncode
 
     def stop(self) -> None:
-        """End it."""
+        """Terminate the KDC and wait for it to exit."""
         self._process.terminate()
         self._process.wait()

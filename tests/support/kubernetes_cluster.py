@@ -1,4 +1,4 @@
-"""Clusters on a Kubernetes of this machine; see scripts/kubernetes."""
+"""Helpers for flowyarn clusters on a local Kubernetes. See scripts/kubernetes."""
 
 from __future__ import annotations
 
@@ -13,7 +13,8 @@ from deadline import DEADLINE_S
 
 from flowyarn.kubernetes.pods import is_ready
 
-#: The pods' programs are this machine's; see scripts/kubernetes. Two cores are for many pods.
+#: The pods run this machine's programs (see scripts/kubernetes). CPU requests are small because
+#: many pods share two cores.
 OPTIONS = {
     "kubernetes.container.image.ref": "flowyarn.test/host:1",
     "kubernetes.jobmanager.service-account": "flowyarn",
@@ -26,7 +27,7 @@ OPTIONS = {
 
 
 def kubectl(*arguments: str) -> str:
-    """What kubectl prints."""
+    """Run kubectl, assert that it succeeds, and return its stdout."""
     done = subprocess.run(
         ["kubectl", *arguments], capture_output=True, text=True, check=False, timeout=DEADLINE_S
     )
@@ -36,11 +37,11 @@ def kubectl(*arguments: str) -> str:
 
 @dataclass
 class Kubernetes:
-    """Runs commands of flowyarn against one cluster.
+    """A runner for flowyarn commands that target one cluster.
 
     Attributes:
-        cluster_id: of the cluster.
-        shared: a directory that this machine and all pods see by the same name.
+        cluster_id: The value of `kubernetes.cluster-id`.
+        shared: A directory that has the same path on this machine and in all pods.
     """
 
     cluster_id: str
@@ -49,17 +50,17 @@ class Kubernetes:
     def flow(
         self, *arguments: str, target: str = "session", environ: dict[str, str] | None = None
     ) -> subprocess.CompletedProcess[str]:
-        """`flow COMMAND ...` with the options that name the cluster."""
+        """Run `flow COMMAND ...` with the options that identify the cluster."""
         command, *rest = arguments
         names = ["-t", f"kubernetes-{target}", *self.options()]
         return self.run("flow", command, *names, *rest, environ=environ)
 
     def session(self, **more: str) -> subprocess.CompletedProcess[str]:
-        """`kubernetes-session`; underscores in further options stand for dots."""
+        """Run `kubernetes-session` with additional options, named as for `options`."""
         return self.run("kubernetes-session", *self.options(**more))
 
     def options(self, **more: str) -> list[str]:
-        """-D options of the command line."""
+        """Return the `-D` options. In the keys of `more`, `__` means `-` and `_` means `.`."""
         given = {key.replace("__", "-").replace("_", "."): value for key, value in more.items()}
         template = {"kubernetes.pod-template-file.default": os.environ["FLOW_POD_TEMPLATE"]}
         named = {"kubernetes.cluster-id": self.cluster_id}
@@ -69,7 +70,7 @@ class Kubernetes:
     def run(
         self, name: str, *arguments: str, environ: dict[str, str] | None = None
     ) -> subprocess.CompletedProcess[str]:
-        """A command of this environment."""
+        """Run an executable of the current Python environment."""
         return subprocess.run(
             [str(Path(sys.executable).with_name(name)), *arguments],
             capture_output=True,
@@ -80,7 +81,7 @@ class Kubernetes:
         )
 
     def pods(self, role: str, *, ready: bool = False) -> list[str]:
-        """Names of the pods that are not about to go, or of those that answer."""
+        """Return the names of a role's non-terminating pods, optionally only the ready pods."""
         labels = f"app={self.cluster_id},component={role}"
         found = json.loads(kubectl("get", "pods", "-l", labels, "-o", "json"))["items"]
         return [
@@ -90,10 +91,10 @@ class Kubernetes:
         ]
 
     def left(self) -> str:
-        """What there still is of the cluster, by name."""
+        """Return the names of the cluster's remaining Kubernetes resources."""
         kinds = "deployments,replicasets,secrets,services,pods"
         return kubectl("get", kinds, "-l", f"app={self.cluster_id}", "-o", "name")
 
     def delete(self) -> None:
-        """End the cluster."""
+        """Delete the cluster's deployment."""
         kubectl("delete", "deployment", self.cluster_id, "--ignore-not-found")

@@ -1,7 +1,7 @@
-"""Functions that give new records at first, and later one that they keep and change.
+"""User functions that emit new objects at first and later reuse and mutate one object.
 
-Each step makes of a stream of numbers, with those as their timestamps, a stream of `[number]`. The
-numbers are the same as if each record had been pickled at the moment at which it was given.
+Each function in `STEPS` turns a stream of numbers, which are also the timestamps, into a stream of
+`[number]`. The output must be the same as if each record had been pickled when it was emitted.
 """
 
 from __future__ import annotations
@@ -37,7 +37,7 @@ from flowyarn.datastream.state import (
 )
 from flowyarn.datastream.window import TumblingEventTimeWindows
 
-#: How many records there are, and from which on functions have the habit.
+#: The number of records, and the first record for which functions reuse their object.
 RECORDS = 2_000
 LATE = 1_500
 
@@ -47,7 +47,7 @@ NUMBERS = MapStateDescriptor("numbers", Types.INT(), ANY)
 
 
 class Habit:
-    """Gives `[number]`."""
+    """A callable that returns `[number]`, reusing a single list from `LATE` onward."""
 
     def __init__(self) -> None:
         self.calls = count()
@@ -117,7 +117,7 @@ def generated(numbers: DataStream) -> DataStream:
 
 
 def filtered(numbers: DataStream) -> DataStream:
-    """What passes a filter is kept, and changed when the next record comes."""
+    """Apply a filter that retains a passed record and mutates it on the next call."""
     last = [[0]]
 
     def passes(record: list[int]) -> bool:
@@ -130,7 +130,7 @@ def filtered(numbers: DataStream) -> DataStream:
 
 
 def reduced(numbers: DataStream) -> DataStream:
-    """Pairs (2n, 2n + 1): the first as it is, then what the function gives."""
+    """Reduce pairs (2n, 2n + 1), emitting the first unchanged and then the function's result."""
     give = Habit()
     return numbers.map(lambda n: [n]).key_by(pair).reduce(lambda a, b: give(b[0]))
 
@@ -252,14 +252,14 @@ def window_process(numbers: DataStream) -> DataStream:
 
 def window_reduce(numbers: DataStream) -> DataStream:
     give = Habit()
-    # Pairs, of which the second is left; so each number comes twice.
+    # Emit each number twice so that each key has a pair to reduce. The second record is the result.
     twice = numbers.flat_map(lambda number: [[number], [number]])
     keyed = twice.key_by(lambda record: record[0])
     return keyed.window(windows()).reduce(lambda a, b: give(b[0]))
 
 
 class Last(AggregateFunction):
-    """The last number; accumulators are reused too."""
+    """An aggregate that returns the last number and also reuses its accumulator."""
 
     def __init__(self) -> None:
         self.give = Habit()
@@ -310,7 +310,7 @@ def matched(numbers: DataStream) -> DataStream:
 
 
 class Kept(KeyedProcessFunction):
-    """Puts a record into every kind of state, and gives what is there when a timer fires."""
+    """A function that stores a record in every kind of state and emits it when a timer fires."""
 
     def __init__(self) -> None:
         self.give = Habit()
@@ -335,7 +335,7 @@ class Kept(KeyedProcessFunction):
         self.reducing.add(record)
         self.reducing.add(record)
         self.aggregating.add(record)
-        record[0] = value + 1  # the next record would do so too
+        record[0] = value + 1  # the next record would cause the same mutation
         ctx.timer_service().register_event_time_timer(RECORDS)
 
     def on_timer(self, timestamp: int, ctx: Any) -> Iterator[Any]:

@@ -47,10 +47,10 @@ env.execute(name)
 
 
 class Ledger:
-    """Emits each input number with the running count of its key.
+    """A job that emits each input number with the running count of its key.
 
     Args:
-        user: Who runs the job.
+        user: The user who runs the job.
         command: The `flow` command that starts its cluster.
     """
 

@@ -1,6 +1,7 @@
-"""Values of all types of MySQL and MariaDB, and what they are in Python.
+"""Sample values of all MySQL and MariaDB types, and their Python equivalents.
 
-As a program it records what a server logs of them, for tests that need no server:
+When run as a script, it records a server's binlog events for these values, for tests that run
+without a server:
 
     python tests/support/mysql_values.py PORT PASSWORD FILE [SETTING=VALUE ...]
 """
@@ -25,7 +26,8 @@ _date, _time, _datetime = datetime.date, datetime.time, datetime.datetime
 
 _LONG = "12345678901234567890123456789012345.123456789012345678901234567891"
 
-#: Declaration, then pairs of a value as SQL has it and what it is. Every column is NULL once.
+#: Each column's declaration and its (SQL literal, Python value) pairs. Every non-key column is also
+#: NULL in one row.
 COLUMNS: list[tuple[str, list[tuple[str, Any]]]] = [
     (
         "BIGINT UNSIGNED NOT NULL PRIMARY KEY",
@@ -94,7 +96,7 @@ COLUMNS: list[tuple[str, list[tuple[str, Any]]]] = [
     ("SET('one', 'two', 'three')", [("'three,one'", "one,three"), ("''", "")]),
     ("BOOLEAN", [("TRUE", 1), ("FALSE", 0)]),
 ]
-#: Of MySQL only: MariaDB's JSON is the text that was written.
+#: MySQL only, because MariaDB stores JSON as the original text.
 JSON: tuple[str, list[tuple[str, Any]]] = (
     "JSON",
     [
@@ -115,18 +117,18 @@ JSON: tuple[str, list[tuple[str, Any]]] = (
 
 
 def columns(is_mysql: bool) -> list[tuple[str, list[tuple[str, Any]]]]:
-    """Those that the server has."""
+    """Return the columns that the server supports."""
     return [*COLUMNS, JSON] if is_mysql else COLUMNS
 
 
 def rows(is_mysql: bool) -> list[tuple[Any, ...]]:
-    """What must be read of the table: two rows of values, and one of NULLs."""
+    """Return the expected rows of the table: two rows of values and one row of NULLs."""
     found = [tuple([values[row][1] for _, values in columns(is_mysql)]) for row in range(2)]
     return [*found, (2**64 - 1, *[None] * (len(found[0]) - 1))]
 
 
 def statements(table: str, is_mysql: bool) -> Iterator[str]:
-    """What makes the table."""
+    """Yield the statements that create and populate the table."""
     yield f"DROP TABLE IF EXISTS {table}"
     declared = ", ".join([f"c{n} {one}" for n, (one, _) in enumerate(columns(is_mysql))])
     yield f"CREATE TABLE {table} ({declared}) CHARACTER SET utf8mb4"
@@ -137,7 +139,7 @@ def statements(table: str, is_mysql: bool) -> Iterator[str]:
 
 
 def record(server: Server, path: Path, settings: list[str]) -> None:
-    """Write the events of the table `recorded`, one behind the other, without checksums."""
+    """Write the binlog events of the table `recorded` to `path`, in order, without checksums."""
     with server.session() as connection:
         catalog = Catalog(connection)
         begin = log_end(server, catalog)

@@ -1,12 +1,12 @@
-"""Ports for servers of tests."""
+"""Selection of free ports for test servers."""
 
 from __future__ import annotations
 
 import random
 import socket
 
-# Below the range that the kernel takes ports of outgoing connections from (32768 and above by
-# default): otherwise one of them may take the port between the choice and the server's start.
+# These ports are below the kernel's ephemeral port range (32768 and above by default). Otherwise,
+# an outgoing connection could take the chosen port before the server starts.
 _RANGE = range(12_000, 32_000)
 
 

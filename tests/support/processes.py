@@ -1,4 +1,4 @@
-"""The processes that a test has started, and waiting for what they do."""
+"""Helpers that inspect a test's child processes and wait for conditions."""
 
 from __future__ import annotations
 
@@ -36,8 +36,11 @@ def has_exited(process: psutil.Process) -> bool:
 
 
 def children() -> list[psutil.Process]:
-    """All below this one and its zygotes, but for what stays until pytest ends: a zygote that rests
-    between jobs, and multiprocessing's own."""
+    """Return all descendants of this process and of its zygotes.
+
+    Processes that live until pytest exits are excluded: idle zygotes between jobs, and the helper
+    processes of multiprocessing.
+    """
     below = psutil.Process().children(recursive=True)
     for pid in zygotes():
         below += psutil.Process(pid).children(recursive=True)
@@ -45,12 +48,12 @@ def children() -> list[psutil.Process]:
 
 
 def zygotes() -> list[int]:
-    """Of embedded jobs, by pid."""
+    """Return the PIDs of the live zygotes of embedded jobs."""
     return [one.pid for one in zygote_client.clients if one.alive]
 
 
 def _stays(process: psutil.Process) -> bool:
     try:
         return any("from multiprocessing." in part for part in process.cmdline())
-    except psutil.Error:  # it has just ended, or waits to be reaped
+    except psutil.Error:  # the process has just exited or is a zombie
         return False

@@ -1,10 +1,10 @@
-"""A strict reader of Prometheus' text format: what it takes, Prometheus takes."""
+"""Strict parser for the Prometheus text format. Prometheus accepts any input that it accepts."""
 
 from __future__ import annotations
 
 import re
 
-#: Labels and their values, as they are.
+#: Pairs of label name and unescaped value.
 Labels = tuple[tuple[str, str], ...]
 
 _LABEL = r'([a-zA-Z_][a-zA-Z0-9_]*)="((?:[^"\\\n]|\\["\\n])*)"'
@@ -14,7 +14,7 @@ _ESCAPED = {r"\\": "\\", r"\"": '"', r"\n": "\n"}
 
 
 class Samples(dict[str, dict[Labels, float]]):
-    """The values of each metric by their labels, and its type."""
+    """Sample values by metric name and labels. `types` holds the type of each metric."""
 
     def __init__(self, text: str) -> None:
         super().__init__()
@@ -45,7 +45,7 @@ class Samples(dict[str, dict[Labels, float]]):
         self[current][labels] = float(sample[5])
 
     def of(self, metric: str, **labels: str) -> list[float]:
-        """The values of a metric's series that have these labels, among others."""
+        """Return the values of the metric's series whose labels include `labels`."""
         series = self.get(metric, {})
         return [value for has, value in series.items() if labels.items() <= dict(has).items()]
 

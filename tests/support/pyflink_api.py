@@ -1,9 +1,9 @@
-"""PyFlink's API as text, a line a name: `test_pyflink_api.py` compares flowyarn with it.
+"""Listing of PyFlink's API, one name per line, for comparison in `test_pyflink_api.py`.
 
     python tests/support/pyflink_api.py FLINK/flink-python ... > tests/unit/flowyarn/pyflink_api.txt
 
-reads the sources of one or several versions (they are not in this repository) without importing
-them. Where versions differ in a signature, the first named one counts.
+The script parses the sources of one or more PyFlink versions without importing them. The sources
+are not in this repository. If a signature differs between versions, the version listed first wins.
 """
 
 from __future__ import annotations
@@ -17,7 +17,7 @@ PACKAGES = ("common", "datastream", "metrics", "table")
 
 
 def names(root: Path) -> Iterator[tuple[str, str]]:
-    """Dotted names, as `module:Class.method`, each with its parameters, as `(a, b=None)`."""
+    """Yield each qualified name (`module:Class.method`) with its parameters (`(a, b=None)`)."""
     for package in PACKAGES:
         for file in sorted((root / "pyflink" / package).rglob("*.py")):
             if "tests" in file.parts:
@@ -38,7 +38,7 @@ def _members(owner: ast.Module | ast.ClassDef, prefix: str) -> Iterator[tuple[st
             yield from _members(node, f"{prefix}{node.name}.")
         elif isinstance(node, ast.FunctionDef | ast.AsyncFunctionDef):
             parameters = _parameters(node, isinstance(owner, ast.ClassDef))
-            # Constructors that take Java's objects are PyFlink's own.
+            # Constructors that take Java objects are internal to PyFlink.
             made = node.name == "__init__" and not parameters.startswith(("(j_", "()"))
             if made or not node.name.startswith("_"):
                 yield prefix + node.name, parameters
@@ -60,7 +60,7 @@ def _parameters(function: ast.FunctionDef | ast.AsyncFunctionDef, bound: bool) -
 
 
 def text(found: dict[str, str]) -> Iterator[str]:
-    """Lines: modules at the left, what is in them indented below them."""
+    """Yield the lines of the listing, with members indented below their module or class."""
     last: list[str] = []
     for name, parameters in sorted(found.items(), key=lambda one: one[0].replace(":", ":.")):
         module, _, path = name.partition(":")
@@ -72,7 +72,7 @@ def text(found: dict[str, str]) -> Iterator[str]:
 
 
 def read(lines: list[str]) -> dict[str, str]:
-    """The names and parameters of such a text."""
+    """Parse a listing produced by `text` into a mapping from name to parameters."""
     found: dict[str, str] = {}
     parts: list[str] = []
     for line in lines:

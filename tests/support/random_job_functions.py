@@ -1,4 +1,4 @@
-"""The functions that random jobs call (`random_jobs.py`), as people write them."""
+"""Typical user functions for the random jobs of `random_jobs.py`."""
 
 from __future__ import annotations
 
@@ -31,14 +31,14 @@ Record = tuple[str, int, int]
 RECORD: Final = Types.TUPLE([Types.STRING(), Types.LONG(), Types.LONG()])
 SIDE: Final = OutputTag("side", RECORD)
 FACTORS: Final = MapStateDescriptor("factors", Types.STRING(), Types.LONG())
-#: How far records are behind those before them, at most.
+#: The maximum out-of-orderness of the records.
 DISORDER_MS: Final = 50
-#: Later than all records.
+#: A timestamp later than that of any record.
 THE_END: Final = 1 << 50
 
 
 class Sorted(KeyedProcessFunction):
-    """A key's running total, by time."""
+    """Emits the running total of each key in event-time order."""
 
     def open(self, runtime_context: Any) -> None:
         waiting = MapStateDescriptor("waiting", Types.LONG(), Types.PICKLED_BYTE_ARRAY())
@@ -59,7 +59,9 @@ class Sorted(KeyedProcessFunction):
 
 
 class Delayed(KeyedProcessFunction):
-    """Records, some time later; deletes a timer for each, too."""
+    """Delays records by `by_ms` of event time. Also registers and deletes an extra timer for
+    each.
+    """
 
     def __init__(self, by_ms: int) -> None:
         self.by_ms = by_ms
@@ -83,14 +85,14 @@ class Delayed(KeyedProcessFunction):
 
 
 class Stamped(ProcessFunction):
-    """Records with their timestamps as numbers."""
+    """Replaces the number of each record with its timestamp."""
 
     def process_element(self, value: Record, ctx: Any) -> Iterator[Record]:
         yield value[0], ctx.timestamp(), value[2]
 
 
 class Counted(KeyedProcessFunction):
-    """Numbers a key's records, by one kind of state or another."""
+    """Numbers the records of each key, using list, reducing or aggregating state."""
 
     def __init__(self, kind: str) -> None:
         self.kind = kind
@@ -126,7 +128,7 @@ class Count(AggregateFunction):
 
 
 class Parted(ProcessFunction):
-    """Multiples of 3 go another way."""
+    """Increments values that are multiples of 3 and sends their records to a side output."""
 
     def process_element(self, value: Record, ctx: Any) -> Iterator[Any]:
         if value[2] % 3:
@@ -136,7 +138,7 @@ class Parted(ProcessFunction):
 
 
 class Asked(AsyncFunction):
-    """None, one or two of each record, after a while."""
+    """Emits zero, one or two copies of each record after a short delay."""
 
     async def async_invoke(self, value: Record) -> list[Record]:
         await asyncio.sleep(0.001 * (value[2] % 3))
@@ -144,7 +146,7 @@ class Asked(AsyncFunction):
 
 
 class Paired(KeyedCoProcessFunction):
-    """Each record of one input with each of the other, of a key."""
+    """Pairs each record with every record of the other input that has the same key."""
 
     def open(self, runtime_context: Any) -> None:
         self.left = runtime_context.get_list_state(ListStateDescriptor("left", RECORD))
@@ -164,7 +166,7 @@ class Paired(KeyedCoProcessFunction):
 
 
 class Multiplied(KeyedBroadcastProcessFunction):
-    """Values times their key's factor, when all factors are there."""
+    """Multiplies each value by its key's factor once all factors have been broadcast."""
 
     def open(self, runtime_context: Any) -> None:
         self.waiting = runtime_context.get_list_state(ListStateDescriptor("waiting", RECORD))
@@ -182,7 +184,7 @@ class Multiplied(KeyedBroadcastProcessFunction):
 
 
 class Window(ProcessWindowFunction):
-    """The sum of a window's values, with its start, and their number, with its end."""
+    """Emits the window start with the sum of the values, and the window end with their count."""
 
     def process(self, key: str, context: Any, elements: Iterable[Record]) -> Iterator[Record]:
         values = [one[2] for one in elements]
@@ -191,7 +193,7 @@ class Window(ProcessWindowFunction):
 
 
 class OfWindow(ProcessWindowFunction):
-    """The same of a window whose records are added up: (key, number, sum)."""
+    """Like `Window`, but for a window that is pre-aggregated to (key, count, sum)."""
 
     def process(self, key: str, context: Any, elements: Iterable[Record]) -> Iterator[Record]:
         [(_, count, total)] = elements
@@ -200,7 +202,7 @@ class OfWindow(ProcessWindowFunction):
 
 
 class Total(AggregateFunction):
-    """The number of values and their sum, in a list that changes."""
+    """Counts and sums values in an accumulator that it modifies in place."""
 
     def create_accumulator(self) -> list[int]:
         return [0, 0]

@@ -1,10 +1,14 @@
-"""Random programs beside plain Python: `python tests/support/random_jobs.py --seed 1 --jobs 100`.
+"""Differential testing of random DataStream programs against plain Python.
 
-A program is a line of steps, some of which have lines of their own (joins, unions). Each step
-knows what it does to a stream, and what to a list of records with their times. What comes out
-depends on no order, so it is the same at any parallelism. Jobs run in random configurations. In
-some of them functions fail and processes die; some are stopped with a savepoint, and go on in
-another configuration. What differs from the lists is printed. A seed makes the same jobs again.
+    python tests/support/random_jobs.py --seed 1 --jobs 100
+
+A program is a sequence of transformations, some of which have nested branches (joins, unions). Each
+transformation is implemented both for a stream and for a list of timestamped records. The results
+do not depend on record order, so they are the same at any parallelism.
+
+Jobs run with random configurations. In some jobs, functions fail or processes are killed. Some jobs
+are stopped with a savepoint and resumed with a different configuration. Differences from the
+expected results are printed. The same seed generates the same jobs.
 """
 
 from __future__ import annotations
@@ -66,20 +70,21 @@ from flowyarn.errors import FlowyarnError
 
 #: Records with their timestamps.
 Timed = list[tuple[int, Record]]
-#: What is in a window: (key, its start and end) -> values.
+#: Window contents: (key, (start, end)) -> values.
 Windows = dict[tuple[str, tuple[int, int]], list[int]]
 
 KEYS: Final = ["a", "b", "", "é", "日本", "k" * 50, "\t", "z0"]
-#: Joins can make many records of few: programs that make more than this are not run.
+#: Joins can multiply records, so programs that produce more than this number are skipped.
 RECORDS_MAX: Final = 30_000
 
 
 @dataclass(frozen=True)
 class Step:
-    """What happens to a stream, and the same to a list.
+    """A transformation, implemented both for a stream and for a list.
 
     Attributes:
-        timed: the times of what comes out are known; behind other steps there are no windows.
+        timed: Whether the output timestamps are known. If not, no time-based transformation
+            follows.
     """
 
     text: str
@@ -114,7 +119,7 @@ def by_key(records: Timed) -> dict[str, Timed]:
 
 
 def numbered(records: Timed) -> Timed:
-    """As many records of each key, with numbers from 1 on."""
+    """Return one record per input record, numbered from 1 within each key."""
     return [(0, (key, n + 1, 0)) for key, ones in by_key(records).items() for n in range(len(ones))]
 
 
@@ -129,7 +134,7 @@ def running_totals(records: Timed) -> Timed:
 
 
 def sliding(records: Timed, size: int, slide: int) -> Timed:
-    """The results of windows of that size."""
+    """Return the expected results of sliding windows."""
     found: Windows = defaultdict(list)
     for at, (key, _, value) in records:
         for start in range(at - at % slide, at - size, -slide):
@@ -142,7 +147,7 @@ def sessions(records: Timed, gap: int) -> Timed:
     for key, ones in by_key(records).items():
         start, end, values = 0, -1, list[int]()
         for at, (_, _, value) in sorted(ones):
-            if at > end:  # those that touch are one
+            if at > end:  # adjacent sessions are merged
                 start, values = at, []
             found.pop((key, (start, end)), None)
             end = at + gap
@@ -152,7 +157,7 @@ def sessions(records: Timed, gap: int) -> Timed:
 
 
 def results_of(windows: Windows) -> Timed:
-    """What `Window` and `OfWindow` give."""
+    """Return the expected output of `Window` and `OfWindow`."""
     return [
         (end - 1, one)
         for (key, (start, end)), values in windows.items()
@@ -161,10 +166,11 @@ def results_of(windows: Windows) -> Timed:
 
 
 class Programs:
-    """Makes steps; a seed makes the same ones again.
+    """Generator of random transformations. The same seed generates the same sequence.
 
     Args:
-        batch: for BATCH mode, in which running aggregates give their last results only.
+        batch: Whether to generate for BATCH mode, where rolling aggregates emit only their final
+            result.
     """
 
     def __init__(self, chance: random.Random, batch: bool) -> None:
@@ -173,17 +179,17 @@ class Programs:
         self._batch = batch
 
     def records(self) -> list[Record]:
-        """Those of a source, about in the order of their times."""
+        """Return source records in approximate timestamp order."""
         count = self._pick([0, 1, 10, 200, 200, 1000, 1000, 3000])
         times = [max(0, n * 10 - self._chance.randrange(DISORDER_MS)) for n in range(count)]
         return [(self._pick(KEYS), at, self._chance.randrange(-20, 100)) for at in times]
 
     def steps(self, depth: int, timed: bool = True) -> list[Step]:
-        """A line of steps.
+        """Return a random sequence of transformations.
 
         Args:
-            depth: how often lines may be within lines.
-            timed: the times of the records that come in are known.
+            depth: The maximum nesting depth of branches.
+            timed: Whether the timestamps of the input records are known.
         """
         steps: list[Step] = []
         for _ in range(self._chance.randrange(1, 5)):
@@ -334,7 +340,7 @@ class Programs:
         )
 
     def _windowed(self, text: str, assigner: Any, expect: Callable[[Timed], Timed]) -> Step:
-        lateness, kind = self._pick([0, 100]), self._type()  # nothing is late
+        lateness, kind = self._pick([0, 100]), self._type()  # no record is late
         how, result = self._pick(
             [
                 ("process", lambda w: w.process(Window(), kind)),
@@ -388,7 +394,7 @@ class Programs:
             lambda records: [(at + by_ms, (k, at + by_ms, v)) for at, (k, _, v) in records],
         )
 
-    # ------------------------------------------------------------------------------ several
+    # ---------------------------------------------------------------------------- multiple streams
 
     def _union(self, depth: int, timed: bool) -> Step:
         branch = self.steps(depth - 1, timed)
@@ -400,7 +406,7 @@ class Programs:
         )
 
     def _broadcast(self) -> Step:
-        """Each value times the length of its key, which a broadcast stream tells."""
+        """Multiply each value by the length of its key, taken from a broadcast stream."""
 
         def apply(stream: DataStream) -> DataStream:
             factors = stream.map(lambda r: (r[0], 0, len(r[0])), output_type=RECORD)
@@ -496,7 +502,7 @@ def joined(
 
 
 class Job:
-    """A program, what it must give, and what happens to it on the way."""
+    """A random program with its expected output and its injected failures and restarts."""
 
     def __init__(self, seed: int, directory: str) -> None:
         self._chance = chance = random.Random(seed)
@@ -514,7 +520,7 @@ class Job:
         self._source = chance.choice(["collection", "typed", "rebalanced", "text"])
         self._interval_ms = 0 if self._batch else chance.choice([0, 10, 50])
         self._moves = 0 if self._batch else chance.choice([0, 0, 1, 2])
-        #: Numbers of records at which functions fail, once each, and whether their processes die.
+        #: Record number at which a function fails once -> whether its process is also killed.
         self._failures: dict[int, bool] = {}
         if self._interval_ms and self.records:
             for _ in range(chance.randrange(3)):
@@ -526,7 +532,7 @@ class Job:
         )
 
     def run(self) -> Counter[Record]:
-        """What it gives."""
+        """Run the job and return its output."""
         if not self._moves:
             with self._program().execute_and_collect() as results:
                 return Counter(results)
@@ -548,7 +554,7 @@ class Job:
         )
 
     def _stop(self, client: Any) -> str | None:
-        """The savepoint with which the job was stopped; None if it was through before."""
+        """Stop the job and return the savepoint path, or `None` if the job finished first."""
         after_s = self._chance.random() / 2
         while client.get_job_status().result().name != "FINISHED":
             time.sleep(after_s)
@@ -556,11 +562,11 @@ class Job:
                 savepoint: str = client.stop_with_savepoint(False, self._directory).result()
                 return savepoint
             except FlowyarnError:
-                continue  # it does not run yet, is restarted, or ends
+                continue  # the job is not running yet, is restarting or is finishing
         return None
 
     def _program(self, savepoint: str | None = None) -> DataStream:
-        """The program, in a configuration of its own."""
+        """Build the program with a new random configuration."""
         pick, options = self._chance.choice, Configuration()
         parallelism = pick([1, 1, 2, 2, 3])
         for key, values in {
@@ -600,7 +606,7 @@ class Job:
         )
 
     def _accident(self, dies: bool) -> Callable[[Record], Record]:
-        """Gives records as they are, slowly enough for something to happen."""
+        """Return an identity function that injects the failures and slows the stream down."""
         directory, failures = self._directory, self._failures
 
         def accident(record: Record) -> Record:
@@ -618,7 +624,7 @@ class Job:
 
 
 def differences(seed: int, jobs: int) -> Iterator[str]:
-    """Run jobs; what is wrong with them."""
+    """Run random jobs and yield a description of each failure or wrong result."""
     for one in range(seed, seed + jobs):
         with tempfile.TemporaryDirectory() as directory:
             job = Job(one, directory)

@@ -1,4 +1,4 @@
-"""A stand-in for a JobManager's REST server, for tests of what asks one."""
+"""A fake JobManager REST server for testing REST clients."""
 
 from __future__ import annotations
 
@@ -18,9 +18,10 @@ from flowyarn.system.run_directory import socket_path
 
 
 class FakeCluster:
-    """A real HTTP server that answers what a test tells it to, and remembers what it was asked.
+    """A real HTTP server that returns preset responses and records the requests.
 
-    It is at a port and, as a cluster of this user's, at the socket that goes with it.
+    Like a cluster owned by the current user, it listens on both a TCP port and the corresponding
+    Unix socket.
     """
 
     def __init__(self) -> None:
@@ -80,12 +81,12 @@ class _AtSocket(socketserver.ThreadingMixIn, socketserver.UnixStreamServer):
 
 @contextmanager
 def running_job_manager() -> Iterator[int]:
-    """The pid of a process that looks like a JobManager."""
+    """Start a process that looks like a JobManager, and yield its PID."""
     command = [sys.executable, "-c", "import sys; sys.stdin.read()"]
     child = subprocess.Popen(
         [*command, "flowyarn_engine.entrypoint.job_manager"], stdin=subprocess.PIPE
     )
-    # A process that has just been started has no command line for a moment.
+    # The command line of a new process is briefly empty.
     while not Path(f"/proc/{child.pid}/cmdline").read_bytes():
         pass
     yield child.pid

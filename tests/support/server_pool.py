@@ -55,7 +55,7 @@ def servers_of(item: pytest.Item) -> set[str]:
     A test declares a server by using its fixture, or by a parameter whose value is the fixture's
     name if it calls `request.getfixturevalue`.
     """
-    if item.path.is_relative_to(_UNIT_TESTS):  # they have fakes with the same names
+    if item.path.is_relative_to(_UNIT_TESTS):  # unit tests have fakes with the same names
         return set()
     names = set(getattr(item, "fixturenames", ()))
     if hasattr(item, "callspec"):

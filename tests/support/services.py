@@ -1,4 +1,4 @@
-"""Real servers for tests, started by scripts/services, each in a directory of its own."""
+"""Real servers for tests, each started by `scripts/services` in its own directory."""
 
 from __future__ import annotations
 
@@ -29,9 +29,10 @@ SERVICES = Path(__file__).parents[2] / "scripts" / "services"
 
 @contextmanager
 def service_directory() -> Iterator[Path]:
-    """A new directory for servers, until the end.
+    """Create a directory for servers, and remove it when the `with` block exits.
 
-    Root's servers run with accounts of their own, to whom `tmp_path` and `TMPDIR` are closed.
+    Servers started by root run under their own accounts, which cannot access `tmp_path` or
+    `TMPDIR`.
     """
     directory = scratch_directory()
     directory.chmod(0o711)
@@ -42,14 +43,14 @@ def service_directory() -> Iterator[Path]:
 
 
 class Service:
-    """A server that `scripts/services` knows.
+    """A server managed by `scripts/services`.
 
     Args:
-        name: as `scripts/services` has it.
-        directory: for its data, see `service_directory`.
+        name: The server's name in `scripts/services`.
+        directory: The parent of the server's directory. See `service_directory`.
 
     Attributes:
-        port: its first port.
+        port: The first of the server's ports.
     """
 
     def __init__(self, name: str, directory: Path) -> None:
@@ -76,11 +77,11 @@ class Service:
                 server.stop()
 
     def start(self, *flags: str, **settings: str) -> str:
-        """Start it, and return what the user is told.
+        """Start the server and return the standard output of the script.
 
         Args:
-            flags: of `scripts/services start`.
-            settings: variables of the environment, for this command only.
+            flags: Flags for `scripts/services start`.
+            settings: Environment variables for this command only.
         """
         if self._has_started:  # a restart is part of the test, so it is not retried
             return self._run("start", *flags, **settings).stdout
@@ -92,24 +93,24 @@ class Service:
         self._run("stop")
 
     def kill(self) -> None:
-        """As a crash would: what is running is not told."""
+        """Kill the server with SIGKILL to simulate a crash, and wait for it to exit."""
         self.signal(signal.SIGKILL)
         await_condition(lambda: not _cmdline(self._started))
 
     def signal(self, number: signal.Signals) -> None:
         """Send the server a signal."""
-        own = self.directory / "data" / "server.pid"  # where a launcher stands between
+        own = self.directory / "data" / "server.pid"  # exists if a launcher started the server
         os.kill(int(own.read_text()) if own.exists() else self._started, number)
 
     @property
     def hosts(self) -> set[str]:
-        """The addresses on which it listens."""
+        """The IP addresses on which the server listens."""
         sockets = psutil.Process(self._started).net_connections()
         return {one.laddr.ip for one in sockets if one.status == psutil.CONN_LISTEN}
 
     @cached_property
     def password(self) -> str:
-        """Of the user flow, when it has been started."""
+        """The password of the user `flow`, available once the server has started."""
         return self._run("env").stdout.strip().partition("=")[2]
 
     @property
@@ -135,7 +136,7 @@ class Service:
 
 
 def _cmdline(pid: int) -> bytes:
-    """Empty for a process that has died and was not waited for."""
+    """Return the command line of a process, or empty bytes if it has exited or is a zombie."""
     try:
         return Path(f"/proc/{pid}/cmdline").read_bytes()
     except OSError:
@@ -143,14 +144,14 @@ def _cmdline(pid: int) -> bytes:
 
 
 class SearchServer(Service):
-    """Elasticsearch or OpenSearch."""
+    """An Elasticsearch or OpenSearch server."""
 
     @property
     def address(self) -> str:
         return f"127.0.0.1:{self.port}"
 
     def ask(self, method: str, path: str, body: Any = None) -> Any:
-        """What it answers, as JSON."""
+        """Send a request and return the parsed JSON response."""
         request = urllib.request.Request(
             f"http://{self.address}/{path}",
             None if body is None else json.dumps(body).encode(),
@@ -165,7 +166,7 @@ class SearchServer(Service):
                 raise AssertionError(f"{method} {path}: {error.read().decode()}") from error
 
     def new_index(self, **types: str) -> str:
-        """An empty index with fields of these types."""
+        """Create an empty index with the given field types and return its name."""
         name = f"t{uuid4().hex[:12]}"
         properties = {field: {"type": kind} for field, kind in types.items()}
         shards = {"number_of_shards": 1, "number_of_replicas": 0}
@@ -173,7 +174,7 @@ class SearchServer(Service):
         return name
 
     def documents(self, index: str) -> dict[str, Any]:
-        """The documents of an index by id, at most 10,000."""
+        """Return the documents of an index by ID. The index must have at most 10,000."""
         self.ask("POST", f"{index}/_refresh")
         found = self.ask("GET", f"{index}/_search?size=10000&track_total_hits=true")["hits"]
         assert found["total"]["value"] == len(found["hits"]), "there are more than are read"

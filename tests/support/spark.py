@@ -1,4 +1,4 @@
-"""Apache Spark with Iceberg's and Delta's own libraries: another engine for the same tables."""
+"""Apache Spark with the official Iceberg and Delta libraries, for interoperability tests."""
 
 from __future__ import annotations
 
@@ -19,23 +19,26 @@ _PACKAGES: Final = (
     f"org.apache.spark:spark-hive_2.12:{VERSION}",
     "org.apache.iceberg:iceberg-spark-runtime-3.5_2.12:1.8.1",
     "io.delta:delta-spark_2.12:3.3.0",
-    # Maven would choose one that is too old for the rest of Jackson.
+    # Maven would otherwise pick a version that is too old for the other Jackson modules.
     "com.fasterxml.jackson.core:jackson-core:2.15.2",
 )
-#: What Spark reaches into, of Java's own.
+#: JDK packages whose internals Spark accesses.
 _OPENED: Final = ("java.lang", "java.lang.invoke", "java.net", "java.nio", "java.util")
 _OPENED_SUN: Final = ("sun.nio.ch", "sun.util.calendar")
 
 
 class Spark:
-    """A session. Its catalog `lake` has Iceberg tables; a Delta table is delta.`/its/directory`."""
+    """A Spark session.
+
+    Iceberg tables are in the catalog `lake`. A Delta table is addressed as delta.`/its/directory`.
+    """
 
     def __init__(self, process: subprocess.Popen[str], log: Path) -> None:
         self._process = process
         self._log = log
 
     def sql(self, statement: str) -> list[tuple[Any, ...]]:
-        """The rows of a statement, with values as JSON has them."""
+        """Execute a statement and return its rows, with values decoded from JSON."""
         assert self._process.stdin is not None and self._process.stdout is not None
         print(statement.replace("\n", " "), file=self._process.stdin, flush=True)
         answer = self._process.stdout.readline()
@@ -45,11 +48,11 @@ class Spark:
 
 @contextmanager
 def running_spark(directory: Path, metastore_port: int) -> Iterator[Spark]:
-    """Spark in one process, which Maven fetches the first time (250 MB).
+    """Run Spark in a single process. Maven downloads it on first use (250 MB).
 
     Args:
-        directory: for its log and temporary files.
-        metastore_port: of the Hive Metastore that knows the Iceberg tables.
+        directory: The directory for Spark's log and temporary files.
+        metastore_port: The port of the Hive Metastore that holds the Iceberg tables.
     """
     require_java()
     settings = {
@@ -59,7 +62,7 @@ def running_spark(directory: Path, metastore_port: int) -> Iterator[Spark]:
         "driver.bindAddress": "127.0.0.1",
         "sql.shuffle.partitions": "2",
         "sql.session.timeZone": "UTC",
-        "sql.sources.parallelPartitionDiscovery.parallelism": "2",  # VACUUM would have 10,000 tasks
+        "sql.sources.parallelPartitionDiscovery.parallelism": "2",  # or VACUUM runs 10,000 tasks
         "databricks.delta.snapshotPartitions": "2",
         "sql.extensions": "org.apache.iceberg.spark.extensions.IcebergSparkSessionExtensions,"
         "io.delta.sql.DeltaSparkSessionExtension",
@@ -69,7 +72,8 @@ def running_spark(directory: Path, metastore_port: int) -> Iterator[Spark]:
         "sql.catalog.lake.cache-enabled": "false",
     }
     command = ["java", "-Xmx1500m", "-XX:+UseSerialGC", "-XX:TieredStopAtLevel=1"]
-    # Spark compiles each query, and Java would tell of a full cache between the answers.
+    # Spark compiles each query. If the code cache filled up, the JVM would print warnings between
+    # the results.
     command.append("-XX:ReservedCodeCacheSize=256m")
     command += [f"--add-opens=java.base/{one}=ALL-UNNAMED" for one in (*_OPENED, *_OPENED_SUN)]
     command += [f"-Dspark.{key}={value}" for key, value in settings.items()]
@@ -89,7 +93,7 @@ def running_spark(directory: Path, metastore_port: int) -> Iterator[Spark]:
 
 
 def _jars() -> Path:
-    """The directory that has them."""
+    """Return the directory of Spark's jars, downloading them if necessary."""
     cache = Path(os.environ.get("XDG_CACHE_HOME") or Path.home() / ".cache", "flowyarn")
     cache.mkdir(parents=True, exist_ok=True)
     jars, part = cache / f"spark-{VERSION}", cache / f"spark-{VERSION}.part"

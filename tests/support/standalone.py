@@ -20,13 +20,13 @@ LOG_LINES = 200
 
 
 class StandaloneCluster:
-    """A JobManager and TaskManagers; `task_manager` is the one started last.
+    """A JobManager and its TaskManagers. `task_manager` is the most recently started one.
 
     Args:
-        task_managers: how many.
-        slots: of each.
-        options: further lines of the configuration.
-        prepare: called in each new process, before it becomes a manager.
+        task_managers: The number of TaskManagers.
+        slots: The number of slots per TaskManager.
+        options: Additional lines for the configuration file.
+        prepare: Called in each child process before it executes the JobManager or TaskManager.
     """
 
     def __init__(
@@ -47,7 +47,7 @@ class StandaloneCluster:
             f"taskmanager.numberOfTaskSlots: {slots}\n"
             f"security.internal.secret-file: {self.directory}/secret\n{options}\n"
         )
-        #: What a client needs to find it.
+        #: The options that a client needs to connect to the cluster.
         self.client_options = {"rest.address": "localhost", "rest.port": str(self.rest_port)}
         self.processes: list[subprocess.Popen[bytes]] = []
         try:
@@ -83,7 +83,7 @@ class StandaloneCluster:
         return process
 
     def task_managers(self) -> list[subprocess.Popen[bytes]]:
-        """Those that run."""
+        """Return the TaskManager processes that are still running."""
         others = [one for one in self.processes if one is not self.job_manager]
         return [one for one in others if one.poll() is None]
 
@@ -96,7 +96,7 @@ class StandaloneCluster:
         return env
 
     def family(self) -> list[psutil.Process]:
-        """The processes that the last TaskManager started: a zygote, slots."""
+        """Return the descendants of the most recently started TaskManager: its zygote and slots."""
         return psutil.Process(self.task_manager.pid).children(recursive=True)
 
     def stop(self) -> None:

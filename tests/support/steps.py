@@ -1,4 +1,4 @@
-"""How much work something is, the same on every machine and however busy that is."""
+"""A measure of work that does not depend on the machine or its load."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ from typing import Any
 
 
 def steps(action: Callable[[], Any]) -> int:
-    """How many lines of Python are carried out."""
+    """Return the number of Python lines that `action` executes."""
     count = 0
 
     def trace(frame: FrameType, event: str, argument: Any) -> Any:

@@ -1,7 +1,7 @@
-"""Somebody who has an account on this machine and knows every port, but no secret of a cluster's.
+"""A simulated attacker who has a local account and knows every port, but no cluster secret.
 
-`as_stranger` calls a function as that user, in a forked process of its own. What a stranger tries
-is written here by hand, byte by byte: clients of ours would be too well behaved.
+`as_stranger` calls a function as that user in a forked process. The attacker's requests are built
+byte by byte, because flowyarn's own clients would be too well behaved.
 """
 
 from __future__ import annotations
@@ -23,16 +23,16 @@ from deadline import DEADLINE_S
 
 from flowyarn_engine.network.handshake import DATA_PROTOCOL
 
-#: nobody.
+#: The UID of the `nobody` account.
 UID = 65534
-#: How long an attempt waits for an answer.
+#: The time that each attempt waits for a response.
 RETRY_TIMEOUT_S = 3.0
 
 T = TypeVar("T")
 
 
 def as_stranger(function: Callable[..., T], *arguments: Any) -> T:
-    """What a function gives when another user calls it; to be that user needs root."""
+    """Call a function as an unprivileged user and return its result. Requires root."""
     if os.geteuid() != 0:
         pytest.skip("needs root")
     read_end, write_end = os.pipe()
@@ -46,7 +46,7 @@ def as_stranger(function: Callable[..., T], *arguments: Any) -> T:
             os.setresuid(UID, UID, UID)
             result: Any = function(*arguments)
             code = 0
-        except BaseException:  # whatever it is, the test shall show it
+        except BaseException:  # the test must report any exception
             result = traceback.format_exc()
         finally:
             with os.fdopen(write_end, "wb") as pipe:
@@ -65,13 +65,13 @@ def as_stranger(function: Callable[..., T], *arguments: Any) -> T:
 
 
 def say(address: Any, data: bytes, wait_s: float = RETRY_TIMEOUT_S, *, tls: bool = False) -> bytes:
-    """All that is answered to some bytes, until the other side closes or says no more.
+    """Send bytes and return everything received until the peer closes or a read times out.
 
     Args:
-        address: of a TCP or Unix socket.
-        data: what is said.
-        wait_s: how long each answer may take.
-        tls: encrypt it, believing any certificate and showing none.
+        address: The address of a TCP or Unix socket.
+        data: The bytes to send.
+        wait_s: The timeout of each socket operation.
+        tls: Whether to use TLS, without verifying the server or presenting a client certificate.
     """
     family = socket.AF_UNIX if isinstance(address, str) else socket.AF_INET
     received = b""
@@ -97,20 +97,20 @@ def say(address: Any, data: bytes, wait_s: float = RETRY_TIMEOUT_S, *, tls: bool
 def say_each(
     address: Any, pieces: Iterable[bytes], wait_s: float = RETRY_TIMEOUT_S, *, tls: bool = False
 ) -> list[bytes]:
-    """What is answered to each of them, on connections of their own that are open all at once."""
+    """Send each payload on its own connection, concurrently, and return the responses."""
     with ThreadPoolExecutor(16) as pool:
         return list(pool.map(lambda data: say(address, data, wait_s, tls=tls), pieces))
 
 
 def tls_hello() -> bytes:
-    """The beginning of a TLS 1.2 connection."""
+    """Return a TLS 1.2 ClientHello."""
     body = b"\x03\x03" + os.urandom(32) + b"\x00" + b"\x00\x02\x13\x01" + b"\x01\x00"
     handshake = b"\x01" + len(body).to_bytes(3, "big") + body
     return b"\x16\x03\x01" + len(handshake).to_bytes(2, "big") + handshake
 
 
 def http(method: str, path: str, headers: dict[str, str] | None = None, body: bytes = b"") -> bytes:
-    """An HTTP request that closes its connection."""
+    """Return an HTTP request with `Connection: close`."""
     lines = {"Host": "localhost", "Connection": "close", "Content-Length": str(len(body))}
     lines.update(headers or {})
     text = f"{method} {path} HTTP/1.1\r\n" + "".join(f"{k}: {v}\r\n" for k, v in lines.items())
@@ -118,7 +118,7 @@ def http(method: str, path: str, headers: dict[str, str] | None = None, body: by
 
 
 def grpc_call(path: str, *messages: bytes, metadata: dict[str, str] | None = None) -> bytes:
-    """A gRPC call with its messages, as HTTP/2 frames, without waiting for any answer."""
+    """Return the HTTP/2 frames of a gRPC call, to be sent without waiting for a response."""
     fields = {":method": "POST", ":scheme": "http", ":path": path, ":authority": "localhost"}
     fields |= {"content-type": "application/grpc", "te": "trailers", **(metadata or {})}
     block = b"".join(_field(name.encode(), value.encode()) for name, value in fields.items())
@@ -137,7 +137,7 @@ def _field(name: bytes, value: bytes) -> bytes:
 
 
 def wrong_proof(address: Any) -> bytes:
-    """What a slot answers to one that shakes hands but does not know the secret."""
+    """Attempt the data handshake without the secret and return the slot's response."""
     family = socket.AF_UNIX if isinstance(address, str) else socket.AF_INET
     with socket.socket(family, socket.SOCK_STREAM) as connection:
         connection.settimeout(RETRY_TIMEOUT_S)
@@ -155,7 +155,7 @@ def wrong_proof(address: Any) -> bytes:
 
 
 def garbage() -> list[bytes]:
-    """What no server of ours expects."""
+    """Return payloads that no flowyarn server expects."""
     return [
         b"",
         b"\0" * 10_000,

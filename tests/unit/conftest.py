@@ -1,4 +1,4 @@
-"""What holds for unit tests."""
+"""Fixtures that apply to all unit tests."""
 
 from __future__ import annotations
 
@@ -16,8 +16,10 @@ _ROOM_BYTES = 1 << 30
 
 @pytest.fixture(scope="session", autouse=True)
 def temporary_directory_in_memory(temporary_directory: None) -> Iterator[None]:
-    """Temporary files lie in memory where there is room: RocksDB waits for the disk several times
-    whenever it is opened, which is most of what tests of operators would do.
+    """Store temporary files in memory if there is enough space.
+
+    RocksDB waits for the disk several times whenever it is opened, which would dominate the run
+    time of operator tests.
     """
     if not os.access(MEMORY, os.W_OK) or shutil.disk_usage(MEMORY).free < _ROOM_BYTES:
         yield
@@ -32,7 +34,7 @@ def temporary_directory_in_memory(temporary_directory: None) -> Iterator[None]:
 
 @pytest.fixture(autouse=True)
 def imports_as_before() -> Iterator[None]:
-    """`flow run`, called in this process, has flowyarn stand in for PyFlink: till its test ends."""
+    """Remove the PyFlink import hook that an in-process `flow run` installs during a test."""
     finders = list(sys.meta_path)
     yield
     if sys.meta_path != finders:

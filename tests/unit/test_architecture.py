@@ -1,4 +1,4 @@
-"""What must stay true of the whole: layers, light imports, documents that name what exists."""
+"""Project-wide invariants: layering, lightweight imports and valid paths in documents."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ HOME = Path(__file__).parents[2]
 
 
 def loaded_by(code: str) -> set[str]:
-    """The top-level modules that a fresh interpreter has loaded after running `code`."""
+    """Return the modules that a fresh interpreter has loaded after running `code`."""
     done = subprocess.run(
         [sys.executable, "-c", f"{code}\nimport sys; print(*sys.modules)"],
         capture_output=True,
@@ -83,7 +83,7 @@ def test_a_task_may_import_a_tables_connector_or_format_before_all_else(module: 
 
 
 def test_import_circles_stay_small() -> None:
-    """Imports within functions count: three files that know each other can be read as one."""
+    """Imports inside functions count. A cycle of three files can still be read as a unit."""
     assert max(map(len, import_circles())) <= 3
 
 
@@ -143,7 +143,7 @@ def test_scripts_for_clusters_start_nothing_for_help(name: str) -> None:
 
 
 def test_public_methods_have_a_docstring_or_override_one_that_has() -> None:
-    """Stands in for ruff's D102, by which each override repeats what it overrides."""
+    """Replaces ruff's D102, which would make every override repeat the inherited docstring."""
     bases: dict[str, set[str]] = {}
     documented: dict[str, set[str]] = {}
     silent: list[tuple[str, str]] = []

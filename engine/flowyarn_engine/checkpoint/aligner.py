@@ -1,12 +1,13 @@
-"""When a task cuts: its inputs bring barriers, each at its own time.
+"""Barrier alignment, which decides when a task takes its snapshot.
 
-Events in, commands out; no clock, no I/O. Everything before a checkpoint's barriers belongs to it.
-With exactly-once, an input whose barrier has come is blocked until those of all others have; with
-at-least-once nothing is ever blocked, and records behind a barrier may count twice after a failure.
+The aligner is a state machine that turns events into commands and uses no clock or I/O. A
+checkpoint covers all records before its barriers. In exactly-once mode, a channel that has
+delivered its barrier is blocked until all other channels have delivered theirs. In at-least-once
+mode, no channel is blocked, so records after a barrier may be processed twice after a failure.
 
-A task takes no input from its cut until the barrier has left it, so `Unblock` may follow
-`TakeSnapshot`. Barriers overtake each other nowhere: one of a newer checkpoint says that the older
-was given up.
+A task reads no input between taking its snapshot and forwarding the barrier, so `Unblock` may
+follow `TakeSnapshot`. Barriers never overtake each other, so a barrier of a newer checkpoint
+implies that the older checkpoint was aborted.
 """
 
 from __future__ import annotations
@@ -24,13 +25,13 @@ class BarrierArrived(Struct, frozen=True):
 
 
 class ChannelEnded(Struct, frozen=True):
-    """A channel brings nothing more, no barriers either: its producer is closed."""
+    """The channel's producer has closed, so no more records or barriers will arrive."""
 
     channel: int
 
 
 class Aborted(Struct, frozen=True):
-    """A checkpoint was given up; its barriers may still come."""
+    """A checkpoint was aborted. Its barriers may still arrive."""
 
     checkpoint_id: int
 
@@ -41,19 +42,19 @@ Event = BarrierArrived | ChannelEnded | Aborted
 
 
 class Block(Struct, frozen=True):
-    """Take no more of a channel."""
+    """Stop reading from a channel."""
 
     channel: int
 
 
 class Unblock(Struct, frozen=True):
-    """Take from these channels again."""
+    """Resume reading from these channels."""
 
     channels: tuple[int, ...]
 
 
 class TakeSnapshot(Struct, frozen=True):
-    """All that belongs to the checkpoint was processed: take the state, pass the barrier on."""
+    """Snapshot the state and forward the barrier. All records of the checkpoint are processed."""
 
     checkpoint_id: int
 
@@ -67,28 +68,28 @@ class Decline(Struct, frozen=True):
 
 Command = Block | Unblock | TakeSnapshot | Decline
 
-# ------------------------------------------------------------------------------------ the core
+# ----------------------------------------------------------------------------------- state machine
 
 
 class Aligner:
-    """Decides when a task with input cuts.
+    """Aligns the barriers of a task's input channels and decides when to take a snapshot.
 
     Args:
-        channels: how many input channels there are, of all gates together.
-        exactly_once: whether channels are blocked.
+        channels: The total number of input channels across all gates.
+        exactly_once: Whether to block channels during alignment.
     """
 
     def __init__(self, channels: int, exactly_once: bool = True) -> None:
         self._channels = channels
         self._exactly_once = exactly_once
-        #: The newest known checkpoint, and whether the task still waits for some of its barriers.
+        #: The latest known checkpoint, and whether the task is still waiting for its barriers.
         self._newest = 0
         self._aligning = False
         self._arrived: set[int] = set()
         self._ended: set[int] = set()
 
     def handle(self, event: Event) -> list[Command]:
-        """What follows from an event; the caller carries the commands out in order."""
+        """Process an event and return the commands that the caller must execute in order."""
         match event:
             case BarrierArrived():
                 return self._barrier(event.channel, event.checkpoint_id)
@@ -107,7 +108,7 @@ class Aligner:
             commands = self._release()
             self._newest, self._aligning = checkpoint_id, True
         if checkpoint_id < self._newest or not self._aligning:
-            return commands  # the barrier belongs to a checkpoint that was given up
+            return commands  # the barrier belongs to an aborted checkpoint
         if self._ended:
             return commands + self._decline()
         if len(self._arrived | {channel}) == self._channels:
@@ -122,7 +123,7 @@ class Aligner:
         return [Decline(self._newest, reason), *self._release()]
 
     def _release(self) -> list[Command]:
-        """Wait for no barriers any more."""
+        """End the alignment and unblock any blocked channels."""
         blocked = tuple(sorted(self._arrived)) if self._exactly_once else ()
         self._aligning = False
         self._arrived.clear()

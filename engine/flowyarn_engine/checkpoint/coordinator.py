@@ -1,15 +1,20 @@
-"""A job's checkpoints: when one is taken, who has to answer, and what becomes of it.
+"""The checkpoint coordinator, which triggers, tracks and completes a job's checkpoints.
 
-Events in, commands out; no clock, no I/O. What it promises:
-- one checkpoint at a time: a savepoint, or the next that is due, waits for the one under way;
-- an id is used once; what comes for a checkpoint that was given up changes nothing;
-- coordinators (split enumerators, say) are cut before the first task is, see `_start_snapshots`;
-- `Notify(completed=True)` comes after the store said that the checkpoint is published;
-- while the job runs, only the store says how a publication ends: no timeout does. If the job stops
-  meanwhile, what it is restored from is up to the store, see `CheckpointStore.take_over`;
-- everyone who asked for a savepoint gets one answer.
+The coordinator is a state machine that turns events into commands and uses no clock or I/O. It
+guarantees the following:
 
-The core has a single timer: for the timeout of the checkpoint under way, else for the next one.
+- Only one checkpoint is pending at a time. Savepoints and due checkpoints wait for it.
+- Checkpoint IDs are never reused. Events for an aborted checkpoint are ignored.
+- Operator coordinators, such as split enumerators, take their snapshots before any task does. See
+  `_start_snapshots`.
+- `Notify(completed=True)` is emitted only after the store reports the checkpoint as published.
+- While the job runs, only the store decides the outcome of publishing, which never times out. If
+  the job stops in the meantime, the store decides which checkpoint to restore. See
+  `CheckpointStore.take_over`.
+- Every savepoint request receives exactly one response.
+
+A single timer tracks the timeout of the pending checkpoint or, if none is pending, the start of the
+next checkpoint.
 """
 
 from __future__ import annotations
@@ -48,18 +53,21 @@ from flowyarn_engine.checkpoint.messages import (
 )
 from flowyarn_engine.rpc.commands import StartTimer, StopTimer, TimerKey
 
-#: The first part of the timer's key; the second part is the job.
+#: The first element of the timer key. The second element is the job ID.
 CHECKPOINT_TIMER: Final = "checkpoint"
-#: If the last checkpoint of a job fails, it is tried again after this pause (ms), unless a pause is
+#: Delay in milliseconds before retrying a job's failed final checkpoint, unless a minimum pause is
 #: configured.
 RETRY_MS: Final = 1_000
 
 
 class CheckpointSettings(Struct, frozen=True):
-    """When checkpoints are taken, and how many may fail; times are ms, an interval of 0 is none.
+    """The checkpoint schedule and the number of tolerable failures.
+
+    Times are in milliseconds. An interval of 0 disables periodic checkpoints.
 
     Attributes:
-        on_demand: they are taken only when somebody asks, not even at the end of all input.
+        on_demand: Whether checkpoints are taken only on request. If true, no final checkpoint is
+            taken at the end of input.
     """
 
     interval_ms: int = 0
@@ -69,18 +77,18 @@ class CheckpointSettings(Struct, frozen=True):
     on_demand: bool = False
 
 
-# ------------------------------------------------------------------------------------ the core
+# ----------------------------------------------------------------------------------- state machine
 
 
 class PendingCheckpoint(Struct, eq=False):
-    """The checkpoint under way.
+    """The checkpoint in progress.
 
     Attributes:
-        job: whose tasks and coordinators take part.
-        last: it began after the end of all input.
-        directory_made, coordinators, snapshots: what has come.
-        triggered: the tasks know of it.
-        publishing: all is there; the store has the word.
+        job: The tasks and operator coordinators that take part.
+        last: Whether the checkpoint started after the end of all input.
+        directory_made, coordinators, snapshots: The responses received so far.
+        triggered: Whether the checkpoint has been triggered on the tasks.
+        publishing: Whether all snapshots have arrived and the store is publishing the checkpoint.
     """
 
     checkpoint_id: int
@@ -96,16 +104,16 @@ class PendingCheckpoint(Struct, eq=False):
 
 
 class CheckpointCoordinator:
-    """Decides about the checkpoints of one job.
+    """Coordinates the checkpoints of one job.
 
     Args:
-        job_id: whom the timer is for.
-        settings: when, and how many may fail.
-        first_id: the id to begin with: above all that were ever used (see `retained.next_id`), and
-            above that of a savepoint that the job was started from.
+        job_id: The job ID, used in the timer key.
+        settings: The checkpoint schedule and the number of tolerable failures.
+        first_id: The first checkpoint ID. It must be greater than all previously used IDs (see
+            `retained.next_id`) and the ID of the savepoint that the job started from, if any.
 
     Attributes:
-        pending: the checkpoint under way.
+        pending: The checkpoint in progress, if any.
     """
 
     def __init__(self, job_id: str, settings: CheckpointSettings, first_id: int) -> None:
@@ -113,7 +121,8 @@ class CheckpointCoordinator:
         self._timer: TimerKey = (CHECKPOINT_TIMER, job_id)
         self._settings = settings
         self._next_id = first_id
-        #: The newest complete checkpoint, or the one that the job was restored from.
+        #: The ID of the latest completed checkpoint, or of the checkpoint that the job was restored
+        #: from.
         self._complete_id = 0
         self._job: Started | None = None
         self._input_ended = False
@@ -123,7 +132,7 @@ class CheckpointCoordinator:
         self._commands: list[Command] = []
 
     def handle(self, event: Event) -> list[Command]:
-        """What follows from an event; the caller carries the commands out in order."""
+        """Process an event and return the commands that the caller must execute in order."""
         match event:
             case Started():
                 self._job = event
@@ -153,13 +162,13 @@ class CheckpointCoordinator:
 
     @property
     def drains(self) -> bool:
-        """Whether a savepoint waits for the end of all input."""
+        """Whether a savepoint is waiting for the end of all input."""
         return any(savepoint.drain for savepoint in self._savepoints)
 
-    # ------------------------------------------------------------------ when one begins
+    # ---------------------------------------------------------------------------------- triggering
 
     def _go_on(self, at_ms: int) -> None:
-        """Begin what is due, or let the timer say when it is."""
+        """Start the next savepoint or checkpoint if it is due, or set the timer for it."""
         if self._job is None or self.pending is not None:
             return
         ready = [
@@ -208,7 +217,7 @@ class CheckpointCoordinator:
             self._commands.append(EndSources(self._job.sources))
         self._go_on(event.at_ms)
 
-    # ------------------------------------------------------------------ what comes for it
+    # ----------------------------------------------------------------------------------- responses
 
     def _answered(self, pending: PendingCheckpoint, event: Event) -> None:
         match event:
@@ -228,16 +237,16 @@ class CheckpointCoordinator:
                 self._acknowledged(pending, event)
 
     def _start_snapshots(self, pending: PendingCheckpoint) -> None:
-        """Let the tasks begin when the coordinators have.
+        """Trigger the tasks once the directory exists and all coordinators have taken snapshots.
 
-        What a coordinator sends after its cut bears the checkpoint's id, so a task can hold it back
-        until its own cut. In the other order, a split sent to a task that had cut would be in no
-        state at all.
+        Events that a coordinator sends after its snapshot carry the checkpoint ID, so a task can
+        defer them until after its own snapshot. In the opposite order, a split sent to a task that
+        had already taken its snapshot would be missing from both snapshots.
         """
-        whole = pending.directory_made and len(pending.coordinators) == len(
+        ready = pending.directory_made and len(pending.coordinators) == len(
             pending.job.coordinators
         )
-        if whole and not pending.triggered:
+        if ready and not pending.triggered:
             pending.triggered = True
             trigger = Trigger(
                 pending.checkpoint_id,
@@ -264,7 +273,7 @@ class CheckpointCoordinator:
         )
         self._commands.append(publish)
 
-    # ------------------------------------------------------------------ how it ends
+    # ---------------------------------------------------------------------- completion and failure
 
     def _published(self, pending: PendingCheckpoint, event: Published) -> None:
         self.pending = None
@@ -279,23 +288,23 @@ class CheckpointCoordinator:
         stopped = savepoint is not None and savepoint.stop
         if pending.last or stopped:
             self._commands.append(EndJob(checkpoint_id, savepoint))
-            goes_on = savepoint is not None and savepoint.parallelism
-            self._end("the job restarts" if goes_on else "the job has ended")
+            restarts = savepoint is not None and savepoint.parallelism
+            self._end("the job restarts" if restarts else "the job has ended")
             return
         self._pause(pending, event.at_ms)
 
     def _failed(
         self, pending: PendingCheckpoint, reason: str, at_ms: int, late: tuple[str, ...] = ()
     ) -> None:
-        """A checkpoint is given up; only those that nobody asked for count as failures."""
+        """Abort a failed checkpoint. Savepoints do not count toward the tolerable failures."""
         drains = pending.savepoint is not None and pending.savepoint.drain
-        # Without earlier checkpoints a restart would process all input again.
+        # Without earlier checkpoints, a restart would reprocess all input.
         if drains and self._settings.on_demand:
             reason += "; the job's input has ended, so it ends without a savepoint"
             drains = False
         self._give_up(pending, reason)
         if drains:
-            # The sources have ended for the savepoint: only a restart makes them go on.
+            # The sources were drained for the savepoint, and only a restart can resume them.
             self._commands.append(FailJob(f"the savepoint to end with failed: {reason}", late))
             self._end("the job restarts")
             return
@@ -330,7 +339,9 @@ class CheckpointCoordinator:
         self._end(reason)
 
     def _end(self, reason: str) -> None:
-        """No checkpoint begins any more, until the job has started (again)."""
+        """Stop triggering checkpoints until the next `Started` event, and fail queued
+        savepoints.
+        """
         self._job = None
         self._commands.append(StopTimer(self._timer))
         for savepoint in self._savepoints:
@@ -338,7 +349,7 @@ class CheckpointCoordinator:
         self._savepoints.clear()
 
     def _waited_for(self, pending: PendingCheckpoint) -> str:
-        """Who has not answered in time."""
+        """Return the timeout message, which names the participants that have not responded."""
         missing = waits_for(
             pending.job, pending.directory_made, pending.coordinators, pending.snapshots
         )
@@ -348,12 +359,12 @@ class CheckpointCoordinator:
 def waits_for(
     job: Started, directory_made: bool, coordinators: Collection[str], tasks: Collection[str]
 ) -> str:
-    """Whom a checkpoint waits for, by name; empty if all have done their part.
+    """Describe what a checkpoint is waiting for, or return an empty string if nothing is missing.
 
     Args:
-        job: who takes part.
-        directory_made: the store has made its directory.
-        coordinators, tasks: the ids of those that have answered.
+        job: The tasks and operator coordinators that take part.
+        directory_made: Whether the store has created the checkpoint directory.
+        coordinators, tasks: The IDs of the participants that have responded.
     """
     missing = _missing(job.coordinators, coordinators)
     if missing:

@@ -1,7 +1,6 @@
-"""What jobs that have ended leave of their checkpoints, where nobody has named a directory for
-them.
+"""Size limit for the checkpoints that terminated jobs retain in the default directory.
 
-Who does not know of that directory will not clean up there.
+Users who have not configured a checkpoint directory may not know that they need to clean it up.
 """
 
 from __future__ import annotations
@@ -15,23 +14,25 @@ logger = logging.getLogger(__name__)
 
 
 def limit_leftovers(directory: Path, bytes_max: int, newest: str) -> None:
-    """Remove what was left first, until all that was left takes no more than `bytes_max`.
+    """Delete retained checkpoints, oldest job first, until the rest fit in `bytes_max`.
 
     Args:
-        directory: has a directory for each job. Those that somebody leads (checkpoint/store.py) are
-            not counted, and stay.
-        newest: the job that has just ended: it stays in any case.
+        directory: The parent of the job directories. A job directory with a leader (see
+            checkpoint/store.py) or a savepoint is neither counted nor deleted.
+        newest: The directory name of the job that has just terminated. It is never deleted.
     """
-    left = []
+    leftovers = []
     for job in os.scandir(directory):
         has_foreign_files = any(Path(job.path).glob("savepoint-*"))
-        is_left = any(Path(job.path).glob("chk-*")) and not any(Path(job.path).glob("leader-*"))
-        if job.is_dir(follow_symlinks=False) and is_left and not has_foreign_files:
+        is_retained = any(Path(job.path).glob("chk-*")) and not any(Path(job.path).glob("leader-*"))
+        if job.is_dir(follow_symlinks=False) and is_retained and not has_foreign_files:
             files = [file.lstat() for file in Path(job.path).rglob("*") if not file.is_dir()]
-            left_at = max((file.st_mtime for file in files), default=0.0)
-            left.append((job.name == newest, left_at, sum(file.st_size for file in files), job))
-    total = sum(size for _, _, size, _ in left)
-    for is_newest, _, size, job in sorted(left, key=lambda one: one[:2]):
+            modified_at = max((file.st_mtime for file in files), default=0.0)
+            leftovers.append(
+                (job.name == newest, modified_at, sum(file.st_size for file in files), job)
+            )
+    total = sum(size for _, _, size, _ in leftovers)
+    for is_newest, _, size, job in sorted(leftovers, key=lambda entry: entry[:2]):
         if total <= bytes_max or is_newest:
             return
         total -= size

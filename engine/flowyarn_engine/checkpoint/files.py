@@ -1,6 +1,6 @@
-"""What checkpoints need of a file system: the one place of this package that does I/O.
+"""The file system interface through which this package performs its I/O.
 
-Nothing here makes a directory that is missing, but where it is asked to: see store.py for why.
+Missing directories are created only on explicit request. See store.py for the reason.
 """
 
 from __future__ import annotations
@@ -20,62 +20,63 @@ from flowyarn.io.filesystems import is_local, local_path, reading, writing
 from flowyarn_engine.checkpoint.hdfs_files import HdfsFiles
 from flowyarn_engine.checkpoint.object_files import ObjectFiles
 
-#: The number of files that are copied at the same time: HDFS takes half a second for each, however
-#: small it is.
+#: The number of files copied concurrently. HDFS takes half a second per file, however small the
+#: file is.
 COPIES_MAX: Final = 8
-#: Files are copied in portions of this size.
+#: The chunk size for copying files.
 _COPIED_BYTES: Final = 4 << 20
 #: The permissions of a directory that only its owner can open.
 PRIVATE: Final = 0o700
 
 
 class Files(Protocol):
-    """What checkpoints need of a file system; all but `make_directories` want the parent to exist.
+    """The file system operations that checkpoints need.
 
-    A new file or directory takes its permissions from its parent directory.
+    All methods except `make_directories` require the parent directory to exist. A new file or
+    directory takes its permissions from its parent directory.
 
-    All methods raise FlowyarnError if something goes wrong, or may have.
+    All methods raise `FlowyarnError` if the operation fails or its outcome is unknown.
     """
 
     def make_directory(self, path: str) -> None:
-        """Make a directory where nothing is yet."""
+        """Create a directory. The path must not exist."""
 
     def make_directories(self, path: str, mode: int | None = None) -> None:
         """Create a directory and its missing parents. `mode` applies only if it is new."""
 
     def create(self, path: str, data: bytes) -> None:
-        """Write a file where nothing is yet; it is on disk when this returns."""
+        """Write a new file, which is durable when this method returns. The path must not exist."""
 
     def rename(self, source: str, target: str) -> None:
-        """Give a file or directory another path, where nothing is yet; atomically."""
+        """Atomically rename a file or directory. The target must not exist."""
 
     def move_away(self, path: str, target: str) -> None:
-        """Rename what is to be removed; remove it where renaming would copy it."""
+        """Rename a path before its deletion, or delete it now if renaming would copy it."""
 
     def remove(self, path: str) -> None:
-        """Remove a file, or a directory with all that it holds; nothing there is fine."""
+        """Delete a file, or a directory recursively. Ignore a missing path."""
 
     def exists(self, path: str) -> bool:
-        """Whether there is something at that path."""
+        """Return whether the path exists."""
 
     def names(self, path: str) -> list[str]:
-        """What is in a directory, by name; a directory that is missing has nothing in it."""
+        """Return the entry names of a directory, or an empty list if it does not exist."""
 
     def read(self, path: str) -> bytes:
-        """All of a file."""
+        """Return the contents of a file."""
 
     def open_new(self, path: str) -> BinaryIO:
-        """A file where nothing is yet, to be written; closing it puts it on disk, whole."""
+        """Open a new file for writing. The path must not exist, and closing makes it durable."""
 
     def open(self, path: str) -> BinaryIO:
-        """A file to be read, and sought in."""
+        """Open a seekable file for reading."""
 
 
 class LocalFiles:
-    """The disk of this machine, or what is mounted there."""
+    """The local file system, including mounted file systems."""
 
     def make_directory(self, path: str) -> None:
-        """Make a directory where nothing is yet."""
+        """Create a directory. The path must not exist."""
         with writing(path):
             _make_directory(local_path(path), _parent_mode(local_path(path)))
 
@@ -90,16 +91,16 @@ class LocalFiles:
             os.makedirs(local, exist_ok=True)
 
     def create(self, path: str, data: bytes) -> None:
-        """Write a file where nothing is yet; it is on disk when this returns."""
+        """Write a new file and sync it to disk. The path must not exist."""
         with writing(path), open(local_path(path), "xb", opener=_open_like_parent) as file:
             file.write(data)
             file.flush()
             os.fsync(file.fileno())
 
     def rename(self, source: str, target: str) -> None:
-        """Give a file or directory another path, where nothing is yet; atomically.
+        """Atomically rename a file or directory. The target must not exist.
 
-        The operating system would replace a file, so this one looks first.
+        The target is checked first because the operating system would overwrite a file.
         """
         with writing(target):
             if os.path.lexists(local_path(target)):
@@ -107,16 +108,16 @@ class LocalFiles:
             os.rename(local_path(source), local_path(target))
             directory = os.open(os.path.dirname(local_path(target)), os.O_RDONLY)
             try:
-                os.fsync(directory)  # without this the name is lost if the machine stops now
+                os.fsync(directory)  # otherwise a machine crash could lose the new name
             finally:
                 os.close(directory)
 
     def move_away(self, path: str, target: str) -> None:
-        """Rename what is to be removed."""
+        """Rename a path before its deletion."""
         self.rename(path, target)
 
     def remove(self, path: str) -> None:
-        """Remove a file, or a directory with all that it holds; nothing there is fine."""
+        """Delete a file, or a directory recursively. Ignore a missing path."""
         with writing(path):
             local = local_path(path)
             if os.path.isdir(local):
@@ -125,7 +126,7 @@ class LocalFiles:
                 os.unlink(local)
 
     def exists(self, path: str) -> bool:
-        """Whether there is something at that path."""
+        """Return whether the path exists."""
         with reading(path):
             try:
                 os.stat(local_path(path))
@@ -134,7 +135,7 @@ class LocalFiles:
             return True
 
     def names(self, path: str) -> list[str]:
-        """What is in a directory, by name; a directory that is missing has nothing in it."""
+        """Return the entry names of a directory, or an empty list if it does not exist."""
         with reading(path):
             try:
                 return sorted(os.listdir(local_path(path)))
@@ -142,17 +143,17 @@ class LocalFiles:
                 return []
 
     def read(self, path: str) -> bytes:
-        """All of a file."""
+        """Return the contents of a file."""
         with reading(path), open(local_path(path), "rb") as file:
             return file.read()
 
     def open_new(self, path: str) -> BinaryIO:
-        """A file where nothing is yet, to be written; closing it puts it on disk, whole."""
+        """Open a new file for writing. The path must not exist, and closing syncs it to disk."""
         with writing(path):
             return _SyncedFile(local_path(path))
 
     def open(self, path: str) -> BinaryIO:
-        """A file to be read, and sought in."""
+        """Open a seekable file for reading."""
         with reading(path):
             return open(local_path(path), "rb")
 
@@ -177,13 +178,13 @@ def _open_like_parent(path: str, flags: int) -> int:
 
 
 class _SyncedFile(io.FileIO):
-    """A new file that is on disk when it is closed."""
+    """A new file that is synced to disk on close."""
 
     def __init__(self, path: str) -> None:
         super().__init__(path, "xb", opener=_open_like_parent)
 
     def close(self) -> None:
-        """Wait for the disk."""
+        """Sync the file to disk and close it."""
         if not self.closed:
             os.fsync(self.fileno())
         super().close()
@@ -196,14 +197,14 @@ def copy_files(
     copies_max: int = COPIES_MAX,
     stopped: Callable[[], bool] = lambda: False,
 ) -> None:
-    """Copy files that never change; on one disk they are linked.
+    """Copy immutable files, using hard links where possible.
 
     Args:
-        source: where they are.
-        target: where nothing is yet.
-        paths: of each file, there and here.
-        copies_max: files that are copied at the same time.
-        stopped: whether the others are not wanted any more.
+        source: The file system to read from.
+        target: The file system to write to.
+        paths: Pairs of source and target path. The target paths must not exist.
+        copies_max: The maximum number of concurrent copies.
+        stopped: A callable that returns true to skip the remaining files.
     """
 
     def copy(path: tuple[str, str]) -> None:
@@ -212,7 +213,7 @@ def copy_files(
 
     with ThreadPoolExecutor(copies_max, "flowyarn-copy") as threads:
         for _ in threads.map(copy, paths):
-            pass  # raises the exception that a copy has raised, if any
+            pass  # iterating re-raises the exception of a failed copy
 
 
 def _copy(source: Files, path: str, target: Files, copy: str) -> None:
@@ -220,7 +221,7 @@ def _copy(source: Files, path: str, target: Files, copy: str) -> None:
         try:
             os.link(local_path(path), local_path(copy))
         except OSError:
-            pass  # hard links do not reach another disk, and some file systems have none
+            pass  # hard links cannot cross devices, and some file systems do not support them
         else:
             with suppress(PermissionError):  # RocksDB creates its files with the umask
                 os.chmod(local_path(copy), _parent_mode(local_path(copy)) & 0o644)
@@ -230,7 +231,7 @@ def _copy(source: Files, path: str, target: Files, copy: str) -> None:
 
 
 def _can_link(source: Files, path: str, target: Files, copy: str) -> bool:
-    """Return whether a hard link can stand for a copy. Links share their permissions."""
+    """Return whether a hard link can replace a copy. Links share their permissions."""
     if not (isinstance(source, LocalFiles) and isinstance(target, LocalFiles)):
         return False
     with writing(copy):
@@ -241,11 +242,11 @@ def _can_link(source: Files, path: str, target: Files, copy: str) -> bool:
 
 
 def files_of(path: str) -> Files:
-    """The file system that a path or URL belongs to.
+    """Return the file system for a path or URL.
 
     Raises:
-        ConfigurationError: nothing that is installed knows the scheme, or Hadoop's configuration
-            does not say where that HDFS is.
+        ConfigurationError: If no installed library supports the scheme, or the Hadoop configuration
+            does not specify the HDFS address.
     """
     if is_local(path):
         return LocalFiles()

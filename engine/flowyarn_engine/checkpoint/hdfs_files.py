@@ -1,4 +1,4 @@
-"""Checkpoints on HDFS. The NameNode refuses what `Files` says must be refused."""
+"""Checkpoint files on HDFS. The NameNode enforces the preconditions of `Files`."""
 
 from __future__ import annotations
 
@@ -10,22 +10,22 @@ from flowyarn_engine.checkpoint import remote
 
 
 class HdfsFiles:
-    """HDFS by `hdfs:` and `viewfs:` URLs.
+    """The file system for `hdfs:` and `viewfs:` URLs.
 
-    Each call takes the client of its process, so that an object of this class survives a fork.
+    Each call looks up the client of the current process, so instances remain usable after a fork.
 
     Args:
-        timeout: seconds that a call may take.
+        timeout: The timeout per call, in seconds.
     """
 
     def __init__(self, timeout: float = remote.TIMEOUT) -> None:
         self._timeout = timeout
 
     def make_directory(self, path: str) -> None:
-        """Make a directory where nothing is yet.
+        """Create a directory. The path must not exist.
 
-        The NameNode is content with a directory that exists, so this one looks first. Whoever makes
-        the same one at the same moment is not noticed.
+        The path is checked first because the NameNode accepts an existing directory. Concurrent
+        creation of the same directory is not detected.
         """
         if self.exists(path):
             raise hdfs.HdfsExistsError(f"{path} exists already on HDFS")
@@ -43,25 +43,25 @@ class HdfsFiles:
         return int(self._ask("get_file_info", _parent(path)).permission) & 0o775
 
     def create(self, path: str, data: bytes) -> None:
-        """Write a file where nothing is yet; its replicas are complete when this returns."""
+        """Write a new file and wait for its replicas to complete. The path must not exist."""
         with self.open_new(path) as file:
             file.write(data)
 
     def rename(self, source: str, target: str) -> None:
-        """Give a file or directory another path, where nothing is yet; atomically."""
+        """Atomically rename a file or directory. The target must not exist."""
         client, paths = hdfs.filesystem(target).client, (_plain(source), _plain(target))
         self._answer(target, lambda: client.rename(*paths, False))
 
     def move_away(self, path: str, target: str) -> None:
-        """Rename what is to be removed."""
+        """Rename a path before its deletion."""
         self.rename(path, target)
 
     def remove(self, path: str) -> None:
-        """Remove a file, or a directory with all that it holds; nothing there is fine."""
+        """Delete a file, or a directory recursively. Ignore a missing path."""
         self._ask("delete", path, True)
 
     def exists(self, path: str) -> bool:
-        """Whether there is something at that path."""
+        """Return whether the path exists."""
         try:
             self._ask("get_file_info", path)
         except hdfs.HdfsNotFoundError:
@@ -69,7 +69,7 @@ class HdfsFiles:
         return True
 
     def names(self, path: str) -> list[str]:
-        """What is in a directory, by name; a directory that is missing has nothing in it."""
+        """Return the entry names of a directory, or an empty list if it does not exist."""
         client = hdfs.filesystem(path).client
         try:
             statuses = remote.answer(
@@ -79,15 +79,15 @@ class HdfsFiles:
             )
         except hdfs.HdfsNotFoundError:
             return []
-        return sorted(one.path.rpartition("/")[2] for one in statuses)
+        return sorted(status.path.rpartition("/")[2] for status in statuses)
 
     def read(self, path: str) -> bytes:
-        """All of a file."""
+        """Return the contents of a file."""
         with self.open(path) as file:
             return file.read()
 
     def open_new(self, path: str) -> BinaryIO:
-        """A file where nothing is yet, to be written; closing it completes its replicas."""
+        """Open a new file for writing. The path must not exist; closing completes the replicas."""
         from hdfs_native import WriteOptions
 
         mode = self._parent_mode(path) & 0o644
@@ -95,7 +95,7 @@ class HdfsFiles:
         return remote.writer(path, self._ask("create", path, options), self._timeout)
 
     def open(self, path: str) -> BinaryIO:
-        """A file to be read, and sought in."""
+        """Open a seekable file for reading."""
         return remote.reader(path, self._ask("read", path), self._timeout)
 
     def _ask(self, method: str, path: str, *arguments: Any) -> Any:
@@ -104,8 +104,8 @@ class HdfsFiles:
         def ask() -> Any:
             return call(_plain(path), *arguments)
 
-        # Other calls are repeated if the answer is lost. `create` is not: the second try would find
-        # the first one's file and take it for somebody else's.
+        # Calls are retried if the response is lost, except for `create`. Its retry would mistake
+        # the file of the first attempt for another client's file.
         work = ask if method == "create" else lambda: hdfs.twice(ask)
         return self._answer(path, work)
 
@@ -118,6 +118,6 @@ def _parent(path: str) -> str:
 
 
 def _plain(path: str) -> str:
-    """The path without scheme and host."""
+    """Return the path without its scheme and host."""
     plain: str = hdfs.filesystem(path)._strip_protocol(path)
     return plain

@@ -1,7 +1,7 @@
-"""What became of a job's checkpoints, for people: the newest ones, counts, what is waited for now.
+"""A job's checkpoint history for monitoring: recent checkpoints, counts and progress.
 
-It watches the core (`coordinator.py`) and decides nothing. No clock, no I/O: times are those of the
-events, in milliseconds.
+The history only observes the checkpoint coordinator (`coordinator.py`). It reads no clock and
+performs no I/O. All times are event timestamps in milliseconds.
 """
 
 from __future__ import annotations
@@ -29,14 +29,14 @@ from flowyarn_engine.checkpoint.messages import (
 )
 from flowyarn_engine.rpc.control_pb2 import CheckpointStatistics
 
-#: Sizes and durations of this many complete checkpoints are kept for the summary (percentiles).
+#: The number of completed checkpoints whose sizes and durations are used for the percentiles.
 SUMMARIZED_MAX: Final = 1_000
-#: The history keeps this many restores.
+#: The maximum number of restores in the history.
 RESTORES_MAX: Final = 16
 
 
 class CheckpointStatus(Enum):
-    """Where a checkpoint stands, in Flink's words."""
+    """The status of a checkpoint, named as in Flink."""
 
     IN_PROGRESS = "IN_PROGRESS"
     COMPLETED = "COMPLETED"
@@ -44,24 +44,24 @@ class CheckpointStatus(Enum):
 
 
 class TaskPart(Struct, frozen=True):
-    """A task's part in a checkpoint: when it was acknowledged, and what it took."""
+    """The acknowledgement time and the statistics of one task in a checkpoint."""
 
     acknowledged_ms: int
     statistics: CheckpointStatistics
 
 
 class CheckpointRecord(Struct, eq=False):
-    """A checkpoint. It changes while it is in progress.
+    """The history entry of a checkpoint, updated while the checkpoint is in progress.
 
     Attributes:
-        job: the tasks and coordinators that take part.
-        savepoint: who has a copy of it, if somebody wanted one.
-        directory_made, coordinators, parts: what has come; parts by attempt id.
-        state_bytes: of all tasks that have acknowledged it.
-        stored_bytes: what of that earlier checkpoints had not stored.
-        ended_ms: when it was complete or given up; -1 while it is in progress.
-        failure: why it was given up.
-        discarded: a newer one has taken its place, and its files are deleted.
+        job: The participating tasks and coordinators.
+        savepoint: The savepoint request, if a copy of the checkpoint was requested.
+        directory_made, coordinators, parts: The responses so far. `parts` is keyed by attempt ID.
+        state_bytes: The state size of all tasks that have acknowledged the checkpoint.
+        stored_bytes: The part of `state_bytes` that earlier checkpoints had not stored.
+        ended_ms: The time when the checkpoint completed or was aborted, or -1 while in progress.
+        failure: The reason why the checkpoint was aborted.
+        discarded: Whether a newer checkpoint has subsumed this one and its files are deleted.
     """
 
     checkpoint_id: int
@@ -80,16 +80,16 @@ class CheckpointRecord(Struct, eq=False):
 
     @property
     def duration_ms(self) -> int:
-        """From its start until it was complete or given up; -1 while it is in progress."""
+        """The time that the checkpoint took to complete or abort, or -1 while in progress."""
         return self.ended_ms - self.started_ms if self.ended_ms >= 0 else -1
 
     def waits_for(self) -> str:
-        """Whom it waits for now, by name."""
+        """Return a description of what the checkpoint is currently waiting for."""
         missing = waits_for(self.job, self.directory_made, self.coordinators, self.parts)
         return missing or "its metadata to be written"
 
     def answered(self, event: DirectoryCreated | CoordinatorSnapshot | Acknowledged) -> None:
-        """Take note of an answer; those of strangers, and repeated ones, change nothing."""
+        """Record a response. Duplicate acknowledgements and those of unknown tasks are ignored."""
         match event:
             case DirectoryCreated():
                 self.directory_made = True
@@ -105,12 +105,12 @@ class CheckpointRecord(Struct, eq=False):
 
 
 def stored_bytes(statistics: CheckpointStatistics) -> int:
-    """What a task has stored, without what the job's checkpoints had already."""
+    """Return the bytes that a task stored, excluding those reused from earlier checkpoints."""
     return statistics.state_bytes - statistics.reused_bytes
 
 
 class Restored(Struct, frozen=True):
-    """The job went on from a checkpoint, or began with one."""
+    """A restore of the job from a checkpoint, at startup or during recovery."""
 
     checkpoint_id: int
     at_ms: int
@@ -119,20 +119,20 @@ class Restored(Struct, frozen=True):
 
 
 class CheckpointHistory:
-    """The checkpoints of one job.
+    """The checkpoint history of one job.
 
     Args:
-        shown: how many checkpoints are remembered one by one (`web.checkpoints.history`).
-        retained: how many complete ones are kept in the store.
+        shown: The number of individual checkpoints to remember (`web.checkpoints.history`).
+        retained: The number of completed checkpoints that the store retains.
 
     Attributes:
-        in_progress: the checkpoint under way.
-        checkpoints: the newest ones, the one under way too, the newest last.
-        completed, failed, restored_count: how many there were.
-        last_completed, last_savepoint, last_failed: the newest of each kind; a savepoint is a
-            checkpoint too.
-        restores: the newest, the newest last.
-        spread: (bytes stored, bytes of state, duration in ms) of the newest complete checkpoints.
+        in_progress: The pending checkpoint.
+        checkpoints: The most recent checkpoints, including the pending one, oldest first.
+        completed, failed, restored_count: The total counts.
+        last_completed, last_savepoint, last_failed: The latest checkpoint of each kind. A savepoint
+            also counts as a checkpoint.
+        restores: The most recent restores, oldest first.
+        spread: (stored bytes, state bytes, duration in ms) of the latest completed checkpoints.
     """
 
     def __init__(self, shown: int = 10, retained: int = 1) -> None:
@@ -149,12 +149,12 @@ class CheckpointHistory:
         self._now_ms = 0
 
     def has_complete(self, directory: str) -> bool:
-        """Whether the job has a complete checkpoint in its directory."""
-        own = (restore.path.rpartition("/")[0] == directory for restore in self.restores)
-        return self.last_completed is not None or any(own)
+        """Return whether the job has a completed checkpoint in its own directory."""
+        in_directory = (restore.path.rpartition("/")[0] == directory for restore in self.restores)
+        return self.last_completed is not None or any(in_directory)
 
     def observe(self, event: Event, commands: Iterable[Command]) -> None:
-        """Take note of an event that the core has handled, and of the commands that it gave."""
+        """Record an event that the coordinator has handled and the resulting commands."""
         match event:
             case DirectoryCreated() | CoordinatorSnapshot() | Acknowledged():
                 record = self.in_progress
@@ -176,13 +176,16 @@ class CheckpointHistory:
                     self._swept()
 
     def restored(self, checkpoint_id: int, at_ms: int, path: str, is_savepoint: bool) -> None:
-        """Take note that the job goes on from a checkpoint."""
+        """Record that the job was restored from a checkpoint."""
         self.restored_count += 1
         self.restores.append(Restored(checkpoint_id, at_ms, path, is_savepoint))
         self._complete_after_all(checkpoint_id)
 
     def _complete_after_all(self, checkpoint_id: int) -> None:
-        """The job stopped while a checkpoint was being published: only the store knew the end."""
+        """Mark a checkpoint as completed that was recorded as failed.
+
+        If the job stops while a checkpoint is being published, only the store knows the outcome.
+        """
         for record in self.checkpoints:
             if record.checkpoint_id == checkpoint_id and record.status is CheckpointStatus.FAILED:
                 self.failed -= 1
@@ -220,7 +223,9 @@ class CheckpointHistory:
             self.last_savepoint = record
 
     def _swept(self) -> None:
-        """All complete checkpoints but the newest are deleted; savepoints are their owner's."""
+        """Mark completed checkpoints that are no longer retained as discarded, except
+        savepoints.
+        """
         complete = [
             checkpoint
             for checkpoint in self.checkpoints

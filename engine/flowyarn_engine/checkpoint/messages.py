@@ -1,4 +1,4 @@
-"""What the checkpoint coordinator hears, and what it has done; see coordinator.py."""
+"""The input events and output commands of the checkpoint coordinator (coordinator.py)."""
 
 from __future__ import annotations
 
@@ -13,16 +13,16 @@ from flowyarn_engine.rpc.control_pb2 import CheckpointStatistics
 
 
 class Savepoint(Struct, frozen=True):
-    """A checkpoint that somebody asked for.
+    """A request for a savepoint or a manually triggered checkpoint.
 
     Attributes:
-        request_id: names the request in the answer.
-        directory: where a copy of it is written that is his; "": he wants none.
-        stop: the job ends with it: tasks hold still behind the cut.
-        drain: the sources end first, and it waits until all input was processed.
-        cancel: a job that ends with it is cancelled then.
-        parallelism: the job does not end with it, but goes on with this one; 0: nobody said so.
-        reason: why it is to have that.
+        request_id: The ID that identifies the request in the response.
+        directory: The directory for a user-owned copy of the checkpoint, or "" for no copy.
+        stop: Whether the job stops with the savepoint. Tasks pause after their snapshot.
+        drain: Whether the sources end first, and the savepoint waits until all input is processed.
+        cancel: Whether a job that stops with the savepoint is then canceled.
+        parallelism: If not 0, the job resumes with this parallelism instead of terminating.
+        reason: The reason for the change of parallelism.
     """
 
     request_id: str
@@ -35,7 +35,7 @@ class Savepoint(Struct, frozen=True):
 
 
 class TaskAcknowledgement(Struct, frozen=True):
-    """What a task sends of its part: `Acknowledged.snapshot`, wherever tasks are real."""
+    """The payload of a task's acknowledgement, used as `Acknowledged.snapshot` by real tasks."""
 
     snapshot: TaskSnapshot
     statistics: CheckpointStatistics
@@ -45,14 +45,14 @@ class TaskAcknowledgement(Struct, frozen=True):
 
 
 class Started(Struct, frozen=True):
-    """All tasks of the job run, for the first time or again.
+    """All tasks of the job are running, initially or after a restart.
 
     Attributes:
-        tasks: the names of the tasks, by attempt id, in the order of the graph.
-        sources: the attempts without input, which are told to begin a checkpoint.
-        coordinators: the names of the operators that have a coordinator with state, by operator id.
-        parallelism: how many of the tasks each vertex has, in the order of the graph.
-        restored_id: the checkpoint of this job that they began with; 0: none.
+        tasks: The task names by attempt ID, in graph order.
+        sources: The attempts without inputs, on which checkpoints are triggered.
+        coordinators: The names of the operators with a stateful coordinator, by operator ID.
+        parallelism: The number of tasks of each vertex, in graph order.
+        restored_id: The checkpoint of this job that the tasks were restored from, or 0 for none.
     """
 
     tasks: Mapping[str, str]
@@ -64,45 +64,45 @@ class Started(Struct, frozen=True):
 
 
 class Stopped(Struct, frozen=True):
-    """Tasks of the job have failed, or are to end: no more checkpoints until it has `Started`."""
+    """Tasks have failed or are being stopped. Checkpointing pauses until the next `Started`."""
 
     reason: str
     at_ms: int
 
 
 class TimerFired(Struct, frozen=True):
-    """The timer ran out."""
+    """The timer has fired."""
 
     at_ms: int
 
 
 class SavepointRequested(Struct, frozen=True):
-    """Somebody wants a savepoint."""
+    """A savepoint was requested."""
 
     savepoint: Savepoint
     at_ms: int
 
 
 class CheckpointRequested(Struct, frozen=True):
-    """The job is held up until the next checkpoint is complete."""
+    """The job is blocked until the next checkpoint completes."""
 
     at_ms: int
 
 
 class InputEnded(Struct, frozen=True):
-    """All tasks have processed all input, and wait for the job's last checkpoint."""
+    """All tasks have processed all input and are waiting for the final checkpoint."""
 
     at_ms: int
 
 
 class DirectoryCreated(Struct, frozen=True):
-    """The store has the checkpoint's directory: the id is taken."""
+    """The store has created the checkpoint's directory, which reserves the checkpoint ID."""
 
     checkpoint_id: int
 
 
 class CoordinatorSnapshot(Struct, frozen=True):
-    """A coordinator gave its state, and stamps what it sends from now on."""
+    """An operator coordinator has snapshotted its state and stamps all its later events."""
 
     checkpoint_id: int
     operator_id: str
@@ -110,7 +110,7 @@ class CoordinatorSnapshot(Struct, frozen=True):
 
 
 class Acknowledged(Struct, frozen=True):
-    """A task's state is written; what it consists of is nothing to this core."""
+    """A task has written its state. The snapshot is opaque to the checkpoint coordinator."""
 
     checkpoint_id: int
     attempt_id: str
@@ -119,7 +119,7 @@ class Acknowledged(Struct, frozen=True):
 
 
 class Declined(Struct, frozen=True):
-    """A task, a coordinator or the store cannot do its part; `reason` says who and why."""
+    """A task, a coordinator or the store declined. `reason` names it and the cause."""
 
     checkpoint_id: int
     reason: str
@@ -127,16 +127,14 @@ class Declined(Struct, frozen=True):
 
 
 class Published(Struct, frozen=True):
-    """The checkpoint is complete, in the savepoint's directory too, and stays so whatever
-    happens.
-    """
+    """The checkpoint is irrevocably complete, including its copy in the savepoint directory."""
 
     checkpoint_id: int
     at_ms: int
 
 
 class NotPublished(Struct, frozen=True):
-    """It is certain that the checkpoint is not, and will not be, complete."""
+    """The checkpoint is not complete and is guaranteed never to complete."""
 
     checkpoint_id: int
     reason: str
@@ -162,8 +160,9 @@ Event = (
 
 
 class MakeDirectory(Struct, frozen=True):
-    """Make the checkpoint's directory, and the savepoint's; `DirectoryCreated` or `Declined`
-    answers.
+    """Create the checkpoint directory and, if requested, the savepoint directory.
+
+    The response is `DirectoryCreated` or `Declined`.
     """
 
     checkpoint_id: int
@@ -171,24 +170,24 @@ class MakeDirectory(Struct, frozen=True):
 
 
 class EndSources(Struct, frozen=True):
-    """Let the tasks without input end as if there were no more."""
+    """End the source tasks as if their input were exhausted."""
 
     attempt_ids: tuple[str, ...]
 
 
 class SnapshotCoordinators(Struct, frozen=True):
-    """Ask coordinators for their state; `CoordinatorSnapshot` or `Declined` answers, for each."""
+    """Snapshot operator coordinators. Each responds with `CoordinatorSnapshot` or `Declined`."""
 
     checkpoint_id: int
     operator_ids: tuple[str, ...]
 
 
 class Trigger(Struct, frozen=True):
-    """Let the tasks without input cut, and send barriers.
+    """Make the source tasks take a snapshot and emit barriers.
 
     Attributes:
-        base_id: the newest complete checkpoint: it stays until this one is over, so that tasks may
-            refer to what it shares.
+        base_id: The latest completed checkpoint. It is retained until this checkpoint ends, so that
+            tasks can refer to its shared files.
     """
 
     checkpoint_id: int
@@ -199,7 +198,7 @@ class Trigger(Struct, frozen=True):
 
 
 class Publish(Struct, frozen=True):
-    """Write the metadata and publish it; `Published` or `NotPublished` answers, however late."""
+    """Write and publish the metadata. `Published` or `NotPublished` eventually follows."""
 
     checkpoint_id: int
     timestamp_ms: int
@@ -209,10 +208,10 @@ class Publish(Struct, frozen=True):
 
 
 class Notify(Struct, frozen=True):
-    """Tell all tasks and coordinators that a checkpoint is complete, or was given up.
+    """Notify all tasks and coordinators that a checkpoint has completed or was aborted.
 
     Attributes:
-        reason: why it was given up.
+        reason: The reason why the checkpoint was aborted.
     """
 
     checkpoint_id: int
@@ -221,17 +220,17 @@ class Notify(Struct, frozen=True):
 
 
 class Sweep(Struct, frozen=True):
-    """Delete what this checkpoint has made superfluous, see `retained.superseded`."""
+    """Delete the checkpoints that this checkpoint subsumes. See `retained.superseded`."""
 
     checkpoint_id: int
 
 
 class SavepointEnded(Struct, frozen=True):
-    """Answer who asked for a savepoint. If it failed, discard its directory.
+    """Respond to a savepoint request, and discard the directory of a failed savepoint.
 
     Attributes:
-        failure: "": it is complete.
-        checkpoint_id: of a complete one.
+        failure: The reason for the failure, or "" if the savepoint completed.
+        checkpoint_id: The ID of the completed savepoint.
     """
 
     savepoint: Savepoint
@@ -240,10 +239,10 @@ class SavepointEnded(Struct, frozen=True):
 
 
 class EndJob(Struct, frozen=True):
-    """All that the job did is in this checkpoint: its tasks may be closed.
+    """Close the job's tasks, because this checkpoint covers all of the job's work.
 
     Attributes:
-        savepoint: who asked for that, if somebody did.
+        savepoint: The request that stops the job, if any.
     """
 
     checkpoint_id: int
@@ -251,10 +250,10 @@ class EndJob(Struct, frozen=True):
 
 
 class FailJob(Struct, frozen=True):
-    """More checkpoints failed than is tolerable.
+    """Fail the job because more checkpoints have failed than are tolerated.
 
     Attributes:
-        late: the attempts that had not answered when the time of the last one was up.
+        late: The attempts that had not acknowledged the last checkpoint when it timed out.
     """
 
     reason: str

@@ -1,7 +1,7 @@
-"""Writes and reads `_metadata`: a header, then a protobuf CheckpointMetadata.
+"""The `_metadata` file format: a header followed by a protobuf `CheckpointMetadata`.
 
-The header is the same for ever: magic, version of the format, CRC-32 of what follows. The version
-changes only when an older flowyarn would read something wrong: fields it does not know are skipped.
+The header layout never changes: magic bytes, format version, and the CRC-32 of the body. Readers
+skip unknown fields, so the version changes only if an older flowyarn would misread the file.
 """
 
 from __future__ import annotations
@@ -29,11 +29,11 @@ _HEADER: Final = struct.Struct("<8sII")
 
 
 class DamagedCheckpointError(StateError):
-    """What was written is not what is read: another checkpoint may do."""
+    """A checkpoint is corrupt. Another checkpoint may still be usable."""
 
 
 def write(metadata: pb.CheckpointMetadata) -> bytes:
-    """The content of `_metadata`; who wrote it is filled in."""
+    """Set the flowyarn and Python versions in `metadata`, and return it as `_metadata` bytes."""
     metadata.flowyarn_version = __version__
     metadata.python_version = platform.python_version()
     for section in _sections(metadata):
@@ -44,11 +44,11 @@ def write(metadata: pb.CheckpointMetadata) -> bytes:
 
 
 def read(data: bytes, path: str) -> pb.CheckpointMetadata:
-    """What a `_metadata` says; `path` names it in errors.
+    """Parse the contents of a `_metadata` file. `path` is used in error messages.
 
     Raises:
-        DamagedCheckpointError: it is not whole, or no such file at all.
-        StateError: Its format version is not supported.
+        DamagedCheckpointError: If the data is truncated, corrupt or not checkpoint metadata.
+        StateError: If the format version is not supported.
     """
     if len(data) < _HEADER.size or not data.startswith(_MAGIC):
         raise DamagedCheckpointError(
@@ -97,6 +97,6 @@ def _files(section: pb.StateSection) -> tuple[str, ...]:
 
 
 def _is_inside(file: str) -> bool:
-    """Whether a path stays in the directory that it is relative to: so that this can be moved."""
+    """Return whether a path stays inside the checkpoint, so that the checkpoint can be moved."""
     path = PurePosixPath(file)
     return not path.is_absolute() and ".." not in path.parts and ":" not in file

@@ -1,4 +1,4 @@
-"""Checkpoints in object stores: S3 and whatever else fsspec knows."""
+"""Checkpoint files in S3 and other object stores that fsspec supports."""
 
 from __future__ import annotations
 
@@ -11,46 +11,46 @@ from flowyarn.hadoop import hdfs
 from flowyarn.io.filesystems import join
 from flowyarn_engine.checkpoint import remote
 
-#: Object stores have no directories. This empty file stands for an empty one, and `names` leaves it
-#: out.
+#: Object stores have no directories. This empty marker file represents an empty directory, and
+#: `names` omits it.
 _MARK: Final = ".directory"
 
 T = TypeVar("T")
 
 
 class ObjectFiles:
-    """A file system of fsspec's in which a file's path needs no directories.
+    """An fsspec file system without real directories.
 
-    A file is there as a whole or not at all. So a checkpoint is, too: renaming its metadata is one
-    request that writes the target, and one that deletes the source.
+    Files are written atomically, so checkpoints are also published atomically. Renaming the
+    metadata takes one request that writes the target and one that deletes the source.
 
-    *Not promised:* that one of two JobManagers is refused. Whether a directory is missing or a name
-    taken is looked up before the request that depends on it. So one JobManager only may lead a job;
-    and a renaming that was given up may, if it is under way just then, come after
-    `CheckpointStore.settle` has looked.
+    Fencing is *not guaranteed*. The checks for a missing directory or an existing name are separate
+    from the request that depends on them. Therefore, only one JobManager may lead a job. Also, a
+    rename that timed out but is still in flight can take effect after `CheckpointStore.settle` has
+    checked for it.
 
     Args:
-        timeout: seconds that a call may take.
+        timeout: The timeout per call, in seconds.
     """
 
     def __init__(self, timeout: float = remote.TIMEOUT) -> None:
         self._timeout = timeout
 
     def make_directory(self, path: str) -> None:
-        """Make a directory where nothing is yet."""
+        """Create a directory. The path must not exist."""
         self.create(join(path, _MARK), b"", new=path)
 
     def make_directories(self, path: str, mode: int | None = None) -> None:
-        """Make a directory; those above it need nothing but that one."""
+        """Create a directory, and implicitly its parents. `mode` is ignored."""
         self._ask(join(path, _MARK), lambda files, mark: files.pipe_file(mark, b""))
 
     def create(self, path: str, data: bytes, new: str = "") -> None:
-        """Write a file by one request. Nothing may be there yet, or at the path `new`."""
+        """Write a file in one request. The path `new`, by default `path`, must not exist."""
         self._check_new(new or path)
         self._ask(path, lambda files, plain: files.pipe_file(plain, data))
 
     def rename(self, source: str, target: str) -> None:
-        """Give a file or directory another path, where nothing is yet; a directory file by file."""
+        """Rename a file, or a directory file by file. The target must not exist."""
         self._check_new(target)
 
         def move(files: Any, old: str) -> None:
@@ -58,21 +58,21 @@ class ObjectFiles:
             files_below = files.find(old)
             if not files_below:
                 raise FileNotFoundError(source)
-            for file in files_below:  # `mv` of fsspec would take a path with brackets for a pattern
+            for file in files_below:  # fsspec's `mv` treats a path with brackets as a glob
                 files.cp_file(file, new + file[len(old) :])
                 files.rm_file(file)
 
         self._ask(source, move)
 
     def move_away(self, path: str, target: str) -> None:
-        """Remove a file or directory; renaming it first would copy all that it holds."""
+        """Delete a file or directory directly, because renaming would copy its contents."""
         self.remove(path)
 
     def remove(self, path: str) -> None:
-        """Remove a file, or a directory with all that it holds; nothing there is fine."""
+        """Delete a file, or a directory recursively. Ignore a missing path."""
 
         def remove(files: Any, plain: str) -> None:
-            if has_magic(plain):  # `rm` of fsspec would take a path with brackets for a pattern
+            if has_magic(plain):  # fsspec's `rm` treats a path with brackets as a glob
                 for file in files.find(plain):
                     files.rm_file(file)
                 return
@@ -84,11 +84,11 @@ class ObjectFiles:
         self._ask(path, remove)
 
     def exists(self, path: str) -> bool:
-        """Whether there is something at that path."""
+        """Return whether the path exists."""
         return self._ask(path, lambda files, plain: bool(files.exists(plain)))
 
     def names(self, path: str) -> list[str]:
-        """What is in a directory, by name; a directory that is missing has nothing in it."""
+        """Return the entry names of a directory, or an empty list if it does not exist."""
         return sorted(set(self._listed(path)) - {_MARK})
 
     def _listed(self, path: str) -> list[str]:
@@ -97,30 +97,30 @@ class ObjectFiles:
                 entries = files.ls(plain, detail=False)
             except FileNotFoundError:
                 return []
-            return [one.rstrip("/").rpartition("/")[2] for one in entries]
+            return [entry.rstrip("/").rpartition("/")[2] for entry in entries]
 
         return self._ask(path, listed)
 
     def _check_new(self, path: str) -> None:
         directory, _, name = path.rpartition("/")
-        inside = self._listed(directory)
-        if not inside:
+        entries = self._listed(directory)
+        if not entries:
             raise ClusterError(f"{directory} does not exist", detail=f"{path} was to be written")
-        if name in inside:
+        if name in entries:
             raise ClusterError(f"{path} exists already")
 
     def read(self, path: str) -> bytes:
-        """All of a file."""
+        """Return the contents of a file."""
         return self._ask(path, lambda files, plain: bytes(files.cat_file(plain)))
 
     def open_new(self, path: str) -> BinaryIO:
-        """A file where nothing is yet, to be written; it is there when it is closed."""
+        """Open a new file for writing. The path must not exist, and the file appears on close."""
         self._check_new(path)
         file = self._ask(path, lambda files, plain: files.open(plain, "wb"))
         return remote.writer(path, file, self._timeout)
 
     def open(self, path: str) -> BinaryIO:
-        """A file to be read, and sought in."""
+        """Open a seekable file for reading."""
         file = self._ask(path, lambda files, plain: files.open(plain, "rb"))
         return remote.reader(path, file, self._timeout)
 
@@ -128,7 +128,7 @@ class ObjectFiles:
         files = hdfs.filesystem(path)
 
         def asked() -> T:
-            # Other processes write there, too, so cached listings are useless.
+            # Other processes also write to the store, so cached listings may be stale.
             files.invalidate_cache()
             return call(files, files._strip_protocol(path))
 

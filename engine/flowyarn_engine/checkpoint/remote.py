@@ -1,4 +1,4 @@
-"""Calls to file systems on other machines. Their libraries may wait for ever; nothing here does."""
+"""Timeouts for calls to remote file systems, whose client libraries can block indefinitely."""
 
 from __future__ import annotations
 
@@ -10,8 +10,8 @@ from typing import Any, BinaryIO, Final, TypeVar, cast
 from flowyarn.errors import ClusterError, ClusterUnreachableError, FlowyarnError
 from flowyarn.hadoop import hdfs
 
-#: How long one call may take (s). A NameNode that collects garbage needs half a minute at times,
-#: and the client also waits while one fails over to another.
+#: The timeout per call, in seconds. A NameNode can pause for half a minute during garbage
+#: collection, and the client also waits during a NameNode failover.
 TIMEOUT: Final = 60.0 + hdfs.retry_timeout_s()
 _BUFFER_BYTES: Final = 1024 * 1024
 
@@ -19,14 +19,14 @@ T = TypeVar("T")
 
 
 def answer(path: str, call: Callable[[], T], timeout: float = TIMEOUT) -> T:
-    """What a call to the file system of `path` returns.
+    """Run a call to the file system of `path` with a timeout, and return its result.
 
-    The call has a thread of its own. If there is no answer in time the thread is left behind: what
-    was asked for may still be carried out, and later calls do not wait for it.
+    The call runs in its own thread, which is abandoned on a timeout. The request may still be
+    executed afterward, and later calls do not wait for it.
 
     Raises:
-        ClusterUnreachableError: no answer in time.
-        FlowyarnError: the call failed.
+        ClusterUnreachableError: If the call times out.
+        FlowyarnError: If the call fails.
     """
     returned: list[T] = []
     raised: list[Exception] = []
@@ -34,7 +34,7 @@ def answer(path: str, call: Callable[[], T], timeout: float = TIMEOUT) -> T:
     def run() -> None:
         try:
             returned.append(call())
-        # The implementations of fsspec raise all kinds of exceptions.
+        # fsspec implementations raise arbitrary exception types.
         except Exception as error:
             raised.append(error)
 
@@ -64,17 +64,17 @@ def _translated(error: Exception, path: str) -> FlowyarnError:
 
 
 def reader(path: str, file: Any, timeout: float = TIMEOUT) -> BinaryIO:
-    """A file that was opened for reading, with a time limit for each call."""
+    """Wrap a file opened for reading with a buffer and a timeout per call."""
     return io.BufferedReader(_RemoteFile(path, file, timeout, writes=False), _BUFFER_BYTES)
 
 
 def writer(path: str, file: Any, timeout: float = TIMEOUT) -> BinaryIO:
-    """A file that was opened for writing, with a time limit for each call; closing completes it."""
+    """Wrap a file opened for writing with a buffer and a timeout per call. Close to finish it."""
     return io.BufferedWriter(_RemoteFile(path, file, timeout, writes=True), _BUFFER_BYTES)
 
 
 class _RemoteFile(io.RawIOBase):
-    """What is below a buffer. After a call that failed all others fail the same way, at once."""
+    """The raw stream under a buffer. After a failed call, later calls raise the same error."""
 
     def __init__(self, path: str, file: Any, timeout: float, writes: bool) -> None:
         self._path = path
@@ -107,8 +107,8 @@ class _RemoteFile(io.RawIOBase):
         return len(data)
 
     def write(self, data: Any) -> int:
-        # The data is copied: a call that timed out goes on in its thread, while the caller fills
-        # the buffer again.
+        # Copy the data, because a call that timed out continues in its thread while the caller
+        # reuses the buffer.
         self._ask("write", bytes(data))
         return len(data)
 
@@ -127,8 +127,8 @@ class _RemoteFile(io.RawIOBase):
             return answer(self._path, lambda: getattr(file, method)(*arguments), self._timeout)
         except FlowyarnError as error:
             self._failure = error
-            # Libraries close a file when the last reference to it goes, and that may hang, too. All
-            # references here are dropped, so that it happens in the thread that already hangs.
+            # Libraries close a file when its last reference is dropped, which can also hang. Drop
+            # all references here, so that the file is closed in the thread that is already hanging.
             self._file = file = None
             raise
 

@@ -1,4 +1,4 @@
-"""What each task of a job begins with, given a checkpoint; and whether that fits the job at all."""
+"""Validation of a checkpoint against a job graph, and the initial state of each task."""
 
 from __future__ import annotations
 
@@ -14,42 +14,43 @@ from flowyarn_engine.graph.job_graph_pb2 import JobGraph, JobVertex, OperatorDes
 
 
 class Restore:
-    """A checkpoint's state, dealt out to the subtasks of a job.
+    """The assignment of a checkpoint's state to the subtasks of a job.
 
     Args:
-        metadata: the checkpoint.
-        directory: where it is.
-        graph: the job; where it leaves the max parallelism open, it gets that of the state.
+        metadata: The checkpoint's metadata.
+        directory: The checkpoint's directory.
+        graph: The job graph. Vertices without an explicit max parallelism are updated to the max
+            parallelism of their keyed state.
 
     Attributes:
-        operators: those of the checkpoint whose state the job takes, by id.
+        operators: The operators in the checkpoint whose state the job restores, by ID.
 
     Raises:
-        StateError: some of the state would be lost, or cannot be dealt out.
+        StateError: If some state would be lost or cannot be redistributed.
     """
 
     def __init__(self, metadata: CheckpointMetadata, directory: str, graph: JobGraph) -> None:
         self._checkpoint_id = metadata.checkpoint_id
         self._directory = directory
         self._placements: dict[str, list[TaskStateAssignment]] = {}
-        known = self.operators = _taken(metadata, graph)
+        matched = self.operators = _taken(metadata, graph)
         for vertex in graph.vertices:
             for descriptor in vertex.operators:
-                operator = known.get(descriptor.id)
+                operator = matched.get(descriptor.id)
                 if operator is not None:
                     _fit_key_groups(operator, descriptor, vertex)
                     self._placements[descriptor.id] = place(operator, vertex.parallelism)
-        #: Whether any parallelism has changed: then a task may get input from producers that were
-        #: not its own before.
+        #: Whether any parallelism has changed. If so, a task may receive input from producers that
+        #: it was not connected to before.
         self._rescaled = any(
-            one.id in known and known[one.id].parallelism != vertex.parallelism
+            chained.id in matched and matched[chained.id].parallelism != vertex.parallelism
             for vertex in graph.vertices
-            for one in vertex.operators
+            for chained in vertex.operators
         )
         self._all_ended = self._vertices_all_ended(graph)
 
     def _vertices_all_ended(self, graph: JobGraph) -> set[str]:
-        """The vertices of which all tasks had ended, and those of all before them."""
+        """Return the vertices whose tasks, and all tasks upstream of them, had finished."""
         ended: set[str] = set()
         for vertex in graph.vertices:  # the graph lists producers before their consumers
             producers = {edge.source for edge in graph.edges if edge.target == vertex.id}
@@ -66,7 +67,7 @@ class Restore:
         )
 
     def of(self, vertex: JobVertex, subtask_index: int) -> TaskRestore | None:
-        """What a subtask begins with; None: nothing of it is in the checkpoint."""
+        """Return the initial state of a subtask, or None if the checkpoint has none for it."""
         placements = {
             operator.id: self._placements[operator.id][subtask_index]
             for operator in vertex.operators
@@ -79,9 +80,9 @@ class Restore:
             not self._rescaled or vertex.id in self._all_ended
         )
         watermarks = [placement.watermark for placement in placements.values()]
-        known = [watermark for watermark in watermarks if watermark is not None]
-        if len(known) == len(watermarks):
-            restore.watermark = min(known)
+        known_watermarks = [watermark for watermark in watermarks if watermark is not None]
+        if len(known_watermarks) == len(watermarks):
+            restore.watermark = min(known_watermarks)
         for operator_id, placement in placements.items():
             operator = restore.operators.add(operator_id=operator_id)
             for share in placement.shares:
@@ -93,24 +94,31 @@ class Restore:
 
 
 def _taken(metadata: CheckpointMetadata, graph: JobGraph) -> dict[str, OperatorMetadata]:
-    """The operators that the job has too: of the same id and kind.
+    """Return the operators of the checkpoint that match the job's operators by ID and kind.
 
-    Without a uid the id is a place in the graph, and in another program something else is there.
-    (State that was written as a table is that of any kind of operator.)
-    State that no operator takes is lost: only whoever starts the job may want that.
+    Without a uid, the ID derives from the position in the graph, where another program may have a
+    different kind of operator. State that was written as a table matches any kind. Unmatched state
+    would be lost, so it is an error unless the user allows non-restored state.
     """
-    operators = {one.id: one for vertex in graph.vertices for one in vertex.operators}
-    known = {
-        one.id: one
-        for one in metadata.operators
-        if one.id in operators and one.kind in ("", operators[one.id].kind)
+    operators = {
+        candidate.id: candidate for vertex in graph.vertices for candidate in vertex.operators
     }
-    left = [one for one in metadata.operators if one.id not in known and _has_state(one)]
-    if not left or graph.allow_non_restored_state:
-        return known
-    new = [operator.name for operator in operators.values() if operator.id not in known]
+    matched = {
+        candidate.id: candidate
+        for candidate in metadata.operators
+        if candidate.id in operators and candidate.kind in ("", operators[candidate.id].kind)
+    }
+    unmatched = [
+        candidate
+        for candidate in metadata.operators
+        if candidate.id not in matched and _has_state(candidate)
+    ]
+    if not unmatched or graph.allow_non_restored_state:
+        return matched
+    new = [operator.name for operator in operators.values() if operator.id not in matched]
     raise StateError(
-        f"the checkpoint has state of {_names([one.uid or one.name for one in left])}, "
+        "the checkpoint has state of "
+        f"{_names([candidate.uid or candidate.name for candidate in unmatched])}, "
         "which the program has not",
         detail=f"the program has, and the checkpoint has not: {_names(new)}" if new else "",
         hint="give operators a `uid` to find them again; `flow run -n` starts without that state",

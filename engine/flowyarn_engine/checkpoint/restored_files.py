@@ -1,4 +1,4 @@
-"""Shared files of a checkpoint, on their way to whoever goes on with them."""
+"""Download of a checkpoint's shared files for the task that restores them."""
 
 from __future__ import annotations
 
@@ -11,18 +11,18 @@ from flowyarn_engine.checkpoint.shared import directory_beside, name_of
 
 
 def check_files(checkpoint: str, paths: Iterable[str]) -> None:
-    """See that files are there, after one of them could not be read.
+    """Check that files exist, after reading one of them has failed.
 
-    A file that is missing stays so, and the job is not to try again. A file system that cannot be
-    reached may come back.
+    A missing file is a permanent failure, so the job must not retry. An unreachable file system may
+    recover.
 
     Args:
-        checkpoint: the directory of the checkpoint that has them.
-        paths: theirs.
+        checkpoint: The directory of the checkpoint that refers to the files.
+        paths: The paths of the files.
 
     Raises:
-        StateError: a file is missing.
-        FlowyarnError: the file system does not tell.
+        StateError: If a file is missing.
+        FlowyarnError: If the file system cannot be queried.
     """
     for path in paths:
         if not files_of(path).exists(path):
@@ -34,11 +34,11 @@ def check_files(checkpoint: str, paths: Iterable[str]) -> None:
 
 
 class RestoredFiles:
-    """What belongs to a piece of state, as `state.snapshot.PieceFiles` wants it.
+    """The shared files of a piece of state. Implements `state.snapshot.PieceFiles`.
 
     Args:
-        directory: the checkpoint's.
-        files: those that its metadata names.
+        directory: The checkpoint's directory.
+        files: The shared files listed in the metadata.
     """
 
     def __init__(self, directory: str, files: Iterable[str]) -> None:
@@ -48,14 +48,14 @@ class RestoredFiles:
 
     @property
     def names(self) -> Collection[str]:
-        """What they are called."""
+        """The original names of the files."""
         return self._files.keys()
 
     def fetch(self, paths: Mapping[str, str]) -> None:
-        """Bring files to local paths; on one disk they are linked.
+        """Copy files to local paths, using hard links where possible.
 
         Raises:
-            FlowyarnError: a file cannot be read or written.
+            FlowyarnError: If a file cannot be read or written.
         """
         pairs = [(join(self._directory, self._files[name]), path) for name, path in paths.items()]
         try:

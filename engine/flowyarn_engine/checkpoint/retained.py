@@ -1,17 +1,19 @@
-"""Which of a job's checkpoints are kept, which go, and which one is restored.
+"""Checkpoint retention: rules for the checkpoints to retain, delete and restore.
 
-Pure, over what the store lists: nobody else keeps a list that could differ from it.
+These are pure functions of the store's listing, so no second list can become inconsistent with it.
 
-How a job ends, and what becomes of its last checkpoint:
+A job's terminal status determines what happens to its last checkpoint:
 
-    FINISHED    it has processed all its input                                             goes
-    CANCELED    a person wanted it to end: `flow cancel`, the page, REST, Ctrl-C           goes (1)
-    FAILED      no restart helps, or is allowed                                            stays (1)
-    SUSPENDED   what it lived in has ended: its cluster (SIGTERM, a reboot, a service      stays (2)
-                manager), its program (SIGTERM, SIGHUP, a parent's death), its client
+    FINISHED    all input was processed                                        deleted
+    CANCELED    canceled by a user (`flow cancel`, web UI, REST, Ctrl-C)       deleted (1)
+    FAILED      a restart would not help or is not allowed                     retained (1)
+    SUSPENDED   its cluster (SIGTERM, reboot, service manager), program        retained (2)
+                (SIGTERM, SIGHUP, parent process exit) or client terminated
 
-(1) if no option says otherwise. (2) A cluster that remembers its jobs goes on with them when it is
-there again. Sinks show first what is in that checkpoint, whatever becomes of it.
+(1) Unless configured otherwise. (2) A cluster that persists its jobs resumes them after it
+restarts.
+
+Sinks first commit the results in that checkpoint, whether or not it is retained.
 """
 
 from __future__ import annotations
@@ -26,11 +28,11 @@ from flowyarn.errors import StateError
 
 
 class StoredCheckpoint(Struct, frozen=True, order=True):
-    """A checkpoint's directory.
+    """The status of a checkpoint directory.
 
     Attributes:
-        complete: it was published. Else it is under way, or was given up.
-        committed: all that it was to commit is committed.
+        complete: Whether the checkpoint was published. If not, it is in progress or was aborted.
+        committed: Whether all results of the checkpoint are committed.
     """
 
     checkpoint_id: int
@@ -39,47 +41,47 @@ class StoredCheckpoint(Struct, frozen=True, order=True):
 
 
 def next_id(stored: Iterable[StoredCheckpoint]) -> int:
-    """The first id that was never used.
+    """Return the next unused checkpoint ID.
 
-    Directories are made before any task hears of their id, and the newest is never deleted while
-    the job lives: so the highest id ever used is always there to be seen.
+    A directory is created before any task learns its ID, and the newest directory is never deleted
+    while the job runs. The listing therefore always contains the highest ID ever used.
     """
-    return max((one.checkpoint_id for one in stored), default=0) + 1
+    return max((checkpoint.checkpoint_id for checkpoint in stored), default=0) + 1
 
 
 def superseded(
     stored: Collection[StoredCheckpoint], newest: int, retained: int = 1
 ) -> tuple[int, ...]:
-    """What is superfluous now that a checkpoint is published, the oldest first.
+    """Return the IDs of the checkpoints to delete after `newest` is published, oldest first.
 
-    That is all complete ones but so many, and what is left of those that were given up.
+    These are the older aborted checkpoints and all but the last `retained` completed checkpoints.
     """
-    complete = sorted(one.checkpoint_id for one in stored if one.complete)
+    complete = sorted(checkpoint.checkpoint_id for checkpoint in stored if checkpoint.complete)
     if newest not in complete:
         return ()
-    kept = complete[-retained:]
-    older = (one.checkpoint_id for one in stored if one.checkpoint_id < newest)
-    return tuple(sorted(one for one in older if one not in kept))
+    retained_ids = complete[-retained:]
+    older = (checkpoint.checkpoint_id for checkpoint in stored if checkpoint.checkpoint_id < newest)
+    return tuple(sorted(checkpoint for checkpoint in older if checkpoint not in retained_ids))
 
 
 def holds_results(stored: Iterable[StoredCheckpoint]) -> bool:
-    """Whether the newest complete checkpoint may have results that nobody has committed."""
-    newest = max((one for one in stored if one.complete), default=None)
+    """Return whether the latest completed checkpoint may contain uncommitted results."""
+    newest = max((checkpoint for checkpoint in stored if checkpoint.complete), default=None)
     return newest is not None and not newest.committed
 
 
 def to_restore(stored: Iterable[StoredCheckpoint], unreadable: Collection[int] = ()) -> int | None:
-    """The checkpoint that a job goes on from; None if it has none and begins anew.
+    """Return the ID of the checkpoint to restore, or None if the job starts without one.
 
     Args:
-        stored: what there is.
-        unreadable: those of them that turned out to be damaged.
+        stored: The checkpoints in the store.
+        unreadable: The IDs of the checkpoints that are known to be damaged.
 
     Raises:
-        StateError: going on without a damaged checkpoint would repeat what was committed, or lose
-            all state; a person has to decide.
+        StateError: If skipping a damaged checkpoint would duplicate committed results or lose all
+            state. The user must decide how to proceed.
     """
-    complete = sorted((one for one in stored if one.complete), reverse=True)
+    complete = sorted((entry for entry in stored if entry.complete), reverse=True)
     for checkpoint in complete:
         if checkpoint.checkpoint_id not in unreadable:
             return checkpoint.checkpoint_id
@@ -92,14 +94,14 @@ def to_restore(stored: Iterable[StoredCheckpoint], unreadable: Collection[int] =
     if complete:
         raise StateError(
             "none of the job's checkpoints can be read",
-            detail=f"damaged are {', '.join(str(one.checkpoint_id) for one in complete)}",
+            detail=f"damaged are {', '.join(str(entry.checkpoint_id) for entry in complete)}",
             hint="start the job anew, with `flow run -s` from a savepoint if there is one",
         )
     return None
 
 
 def kept_at_end(status: JobStatus, retention: ExternalizedCheckpointRetention) -> bool:
-    """Whether the last checkpoint outlives a job that has ended so."""
+    """Return whether the last checkpoint is retained when a job terminates with `status`."""
     if status is JobStatus.CANCELED:
         return retention is ExternalizedCheckpointRetention.RETAIN_ON_CANCELLATION
     if status is JobStatus.FAILED:
@@ -108,5 +110,5 @@ def kept_at_end(status: JobStatus, retention: ExternalizedCheckpointRetention) -
 
 
 def goes_on_from(directory: str) -> str:
-    """What a person is told whose job has ended, and whose last checkpoint stays."""
+    """Return the hint for resuming a terminated job from its retained checkpoint."""
     return f"its last checkpoint stays: `flow run -s {directory} ...` goes on from it"

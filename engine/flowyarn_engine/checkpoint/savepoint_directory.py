@@ -1,8 +1,8 @@
-"""The directory of a savepoint: a copy of a checkpoint's files, which is the user's alone.
+"""Savepoint directories, which are user-owned copies of a checkpoint's files.
 
-    <where the user wants it>/savepoint-<job>-<random>/_metadata, *.state, _committed
+    <target directory>/savepoint-<job>-<random>/_metadata, *.state, _committed
 
-Nothing in it refers to anything outside, so it can be moved. The job neither needs nor deletes it.
+A savepoint is self-contained and can be moved. The job neither depends on it nor deletes it.
 """
 
 from __future__ import annotations
@@ -24,17 +24,17 @@ from flowyarn_engine.checkpoint.store import (
     mark_committed,
 )
 
-#: The prefix of the names of savepoints' directories.
+#: The name prefix of savepoint directories.
 SAVEPOINT: Final = "savepoint-"
 
 
 class SavepointDirectory:
-    """One savepoint, where it is kept.
+    """The directory of one savepoint.
 
     Args:
-        files: the file system.
-        path: the savepoint's directory.
-        copies_max: files that are copied at the same time.
+        files: The file system.
+        path: The path of the directory.
+        copies_max: The maximum number of concurrent file copies.
     """
 
     def __init__(self, files: Files, path: str, copies_max: int = COPIES_MAX) -> None:
@@ -49,13 +49,13 @@ class SavepointDirectory:
     def write(
         self, source: Files, checkpoint: str, content: bytes, names: Iterable[str] | None = None
     ) -> None:
-        """Copy a checkpoint's state, then make the savepoint complete.
+        """Copy a checkpoint's state files, then write the metadata to complete the savepoint.
 
         Args:
-            source: the file system of the checkpoint.
-            checkpoint: its directory, in which no file changes any more.
-            content: what the savepoint's `_metadata` is to say.
-            names: the files to copy; None: all.
+            source: The file system of the checkpoint.
+            checkpoint: The checkpoint's directory, whose files must no longer change.
+            content: The contents of the savepoint's `_metadata`.
+            names: The files to copy, or None for all files.
         """
         names = source.names(checkpoint) if names is None else names
         paths = [(join(checkpoint, name), join(self.path, name)) for name in names]
@@ -65,18 +65,18 @@ class SavepointDirectory:
         self._files.rename(partial, join(self.path, METADATA))
 
     def mark_committed(self) -> None:
-        """Note that all is committed that the savepoint holds."""
+        """Record that all results of the savepoint are committed."""
         mark_committed(self._files, self.path)
 
     def discard(self) -> None:
-        """Delete what is there of a savepoint that failed."""
+        """Delete the directory of a failed savepoint."""
         self._files.remove(self.path)
 
     def dispose(self) -> None:
-        """Delete the savepoint. Other files in its directory are left alone.
+        """Delete the savepoint, leaving any unrelated files in its directory.
 
         Raises:
-            StateError: the directory is not that of a savepoint: nothing was deleted.
+            StateError: If the directory is not a savepoint. Nothing is deleted in that case.
         """
         file = join(self.path, METADATA)
         if not self._files.exists(file):
@@ -89,35 +89,41 @@ class SavepointDirectory:
                 hint="delete the directory by hand if no job needs it any more",
             )
         names = self._files.names(self.path)
-        own = {name for name in names if name.endswith(".state") and name[:-6].isalnum()}
-        own |= {METADATA, COMMITTED, *files_in(content)}
-        if own.issuperset(names):
+        savepoint_files = {
+            name for name in names if name.endswith(".state") and name[:-6].isalnum()
+        }
+        savepoint_files |= {METADATA, COMMITTED, *files_in(content)}
+        if savepoint_files.issuperset(names):
             self._files.remove(self.path)
             return
-        for name in own.intersection(names):
+        for name in savepoint_files.intersection(names):
             self._files.remove(join(self.path, name))
 
 
 def find_savepoint(path: str) -> tuple[str, CheckpointMetadata]:
-    """A savepoint or checkpoint by its directory, by the `_metadata` in it, or a job's newest.
+    """Locate a savepoint or checkpoint and read its metadata.
+
+    Args:
+        path: A savepoint or checkpoint directory, its `_metadata` file, or a job's directory. A
+            job's directory selects the latest completed checkpoint.
 
     Returns:
-        its directory, and what it says.
+        The directory and the parsed metadata.
 
     Raises:
-        FlowyarnError: there is none, or it cannot be read.
+        FlowyarnError: If no savepoint or checkpoint is found, or it cannot be read.
     """
     directory = path.rstrip("/").removesuffix("/" + METADATA)
     file = join(directory, METADATA)
     files = files_of(directory)
-    inside = files.names(directory)
-    if METADATA in inside:
+    entries = files.names(directory)
+    if METADATA in entries:
         content = metadata.read(files.read(file), file)
-        missing = sorted(files_in(content) - set(inside))
+        missing = sorted(files_in(content) - set(entries))
         shared = needed_by(content)
         if shared:
-            there = files.names(directory_beside(absolute(directory)))
-            missing += [f"../{SHARED}/{one}" for one in sorted(shared.difference(there))]
+            existing = files.names(directory_beside(absolute(directory)))
+            missing += [f"../{SHARED}/{entry}" for entry in sorted(shared.difference(existing))]
         if missing:
             raise StateError(
                 f"{directory} is not whole",
@@ -128,20 +134,22 @@ def find_savepoint(path: str) -> tuple[str, CheckpointMetadata]:
                 else "copy all that is in the directory",
             )
         return directory, content
-    complete = [one for one in CheckpointStore(files, directory, epoch=0).stored() if one.complete]
+    complete = [
+        entry for entry in CheckpointStore(files, directory, epoch=0).stored() if entry.complete
+    ]
     if complete:
         return find_savepoint(join(directory, f"{CHECKPOINT}{complete[-1].checkpoint_id}"))
-    others = [one for one in inside if one.startswith(SAVEPOINT)]
+    savepoints = [entry for entry in entries if entry.startswith(SAVEPOINT)]
     raise StateError(
         f"{path} is no checkpoint or savepoint",
         detail=f"there is no {file}",
-        hint=f"there are savepoints in it: {', '.join(others[-3:])}"
-        if others
+        hint=f"there are savepoints in it: {', '.join(savepoints[-3:])}"
+        if savepoints
         else "it is given by its directory, .../chk-17 say, or by a job's: then it is the newest",
     )
 
 
 def files_in(content: CheckpointMetadata) -> set[str]:
-    """The files of a checkpoint's own directory that its state is in."""
+    """Return the names of the state files in the checkpoint's own directory."""
     subtasks = (subtask for operator in content.operators for subtask in operator.subtasks)
     return {section.file for subtask in subtasks for section in subtask.sections if section.file}

@@ -1,4 +1,4 @@
-"""A section of a state file as the metadata of checkpoints has it, and back."""
+"""Conversion between state file sections and their checkpoint metadata messages."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ _BY_NUMBER: Final = {number: name for name, number in _BY_NAME.items()}
 
 
 def to_message(section: Section) -> pb.StateSection:
-    """What the section is; where its bytes are is left to the caller."""
+    """Convert a section to a message. The caller fills in the location of its data."""
     state = section.state
     first, last = state.key_groups
     return pb.StateSection(
@@ -37,7 +37,7 @@ def to_message(section: Section) -> pb.StateSection:
 
 
 def from_message(message: pb.StateSection, operator_id: str) -> Section:
-    """The section of an operator, at its place in its file or in what is `inline`."""
+    """Convert a message to a section, whose offset refers to its file or its `inline` data."""
     state = StateInfo(
         message.name,
         _BY_NUMBER[message.distribution],

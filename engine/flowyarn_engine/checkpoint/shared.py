@@ -1,11 +1,11 @@
-"""Which files of state a job's checkpoints share, and which of them may go.
+"""Tracking of the state files that a job's incremental checkpoints share.
 
-A file that never changes is stored once, by the first checkpoint that has it, and later ones refer
-to it. It lies beside their directories, and is named after who has stored it:
+An immutable file is stored once, by the first checkpoint that contains it, and later checkpoints
+refer to it. Its name identifies the checkpoint and the subtask that stored it:
 
-    <directory of the job>/shared/<checkpoint>.<subtask>-<name>
+    <job directory>/shared/<checkpoint>.<subtask>-<name>
 
-Pure: tasks and the store carry out what is decided here.
+This module performs no I/O. The tasks and the store write and delete the files.
 """
 
 from __future__ import annotations
@@ -20,31 +20,31 @@ SHARED: Final = "shared"
 
 
 def directory_beside(checkpoint: str) -> str:
-    """The directory of the files that a checkpoint shares.
+    """Return the directory of a checkpoint's shared files.
 
     Args:
-        checkpoint: its own directory; not relative to the working directory.
+        checkpoint: The absolute path or URL of the checkpoint's directory.
     """
     return f"{checkpoint.rstrip('/').rpartition('/')[0]}/{SHARED}"
 
 
 def needed_by(content: CheckpointMetadata) -> set[str]:
-    """The shared files that a checkpoint refers to."""
+    """Return the shared files that a checkpoint refers to."""
     subtasks = (subtask for operator in content.operators for subtask in operator.subtasks)
     return {file for subtask in subtasks for section in subtask.sections for file in section.shared}
 
 
 def name_of(file: str) -> str:
-    """What a shared file is called where it comes from: that is its name alone for ever."""
+    """Return the original name of a shared file. Original names are never reused."""
     return file.partition("-")[2]
 
 
 class TakenFiles(NamedTuple):
-    """What a task's files are called where they are shared, by their names.
+    """The names of a task's files in the shared directory, keyed by original name.
 
     Attributes:
-        files: all of them.
-        new: those that are to be stored.
+        files: All files of the task.
+        new: The files that still have to be stored.
     """
 
     files: dict[str, str]
@@ -52,15 +52,17 @@ class TakenFiles(NamedTuple):
 
 
 class StoredFiles:
-    """What is stored of one task's files, by checkpoint.
+    """The shared files that one task has stored, by checkpoint.
 
-    A checkpoint refers to files of the one that its barrier names, and of no other: that one is
-    complete, and is kept until this one is over. What the task hears of others may be too late.
+    A checkpoint reuses files only from the base checkpoint named in its barrier. The base is
+    complete and is retained until the new checkpoint ends. Notifications about other checkpoints
+    may reach the task too late.
 
     Args:
-        subtask: the task's index: several may go on from one file, and store it at the same time.
-        restored_id: the checkpoint of this job that the task began with; 0: none.
-        files: the shared ones that the task had there.
+        subtask: The subtask index. It is part of the file names because several subtasks may
+            restore the same file and store it concurrently.
+        restored_id: The checkpoint of this job that the task was restored from, or 0 for none.
+        files: The task's shared files in that checkpoint.
     """
 
     def __init__(self, subtask: int, restored_id: int = 0, files: Iterable[str] = ()) -> None:
@@ -68,17 +70,21 @@ class StoredFiles:
         self._stored = {restored_id: {name_of(file): file for file in files}}
 
     def take(self, checkpoint_id: int, base_id: int, names: Iterable[str]) -> TakenFiles:
-        """Where the files of a checkpoint are, and which of them it has to store.
+        """Register a checkpoint's files, and return their shared names and the files to store.
 
         Args:
-            checkpoint_id: whose files they are.
-            base_id: the checkpoint that its barrier names.
-            names: theirs alone for ever.
+            checkpoint_id: The checkpoint that the files belong to.
+            base_id: The base checkpoint named in the barrier.
+            names: The original file names, which must never be reused for other files.
         """
         base = self._stored.get(base_id, {})
         names = set(names)
         new = {name: f"{checkpoint_id}.{self._subtask}-{name}" for name in names - base.keys()}
         files = new | {name: base[name] for name in names & base.keys()}
-        self._stored = {one: known for one, known in self._stored.items() if one >= base_id}
+        self._stored = {
+            stored_id: stored_files
+            for stored_id, stored_files in self._stored.items()
+            if stored_id >= base_id
+        }
         self._stored.setdefault(checkpoint_id, {}).update(files)
         return TakenFiles(files, new)

@@ -1,6 +1,6 @@
-"""Who gets which state: from the subtasks that a checkpoint holds to those of the restored job.
+"""Redistribution of an operator's checkpointed state to the subtasks of the restored job.
 
-Pure, for one operator. With the parallelism unchanged everyone gets back what was his.
+The functions are pure. If the parallelism is unchanged, each subtask receives its previous state.
 """
 
 from __future__ import annotations
@@ -24,11 +24,11 @@ from flowyarn_engine.keys.groups import subtask_for_key_group
 
 
 class SectionAssignment(Struct, frozen=True):
-    """What a subtask reads of a section.
+    """The part of a section that a subtask reads.
 
     Attributes:
-        key_groups: of keyed state: those that are the subtask's; a reader skips all others.
-        items: of list state: the entries that are the subtask's, counted from 0.
+        key_groups: For keyed state, the subtask's key groups. The reader skips all others.
+        items: For list state, the zero-based indexes of the subtask's entries.
     """
 
     section: StateSection
@@ -37,11 +37,11 @@ class SectionAssignment(Struct, frozen=True):
 
 
 class TaskStateAssignment(Struct, frozen=True):
-    """What a subtask begins with.
+    """The initial state of a subtask.
 
     Attributes:
-        watermark: how far event time had come in all that it takes over; None if that is not known.
-        ended: it has nothing left to do.
+        watermark: The watermark that all of the assigned state had reached, or None if unknown.
+        ended: Whether the subtask has no work left.
     """
 
     shares: tuple[SectionAssignment, ...]
@@ -50,25 +50,27 @@ class TaskStateAssignment(Struct, frozen=True):
 
 
 def place(operator: OperatorMetadata, parallelism: int) -> list[TaskStateAssignment]:
-    """What each of so many subtasks gets, by index.
+    """Return the state assignment of each of the `parallelism` subtasks, by subtask index.
 
     Raises:
-        StateError: a newer flowyarn wrote a kind of state that is not known here.
+        StateError: If the state has an unknown distribution, written by a newer flowyarn.
     """
     shares: list[list[SectionAssignment]] = [[] for _ in range(parallelism)]
     for sections in _by_state(operator):
         for index, share in _shares(operator, sections, parallelism):
             shares[index].append(share)
     placements = []
-    for index, own in enumerate(shares):
-        before = _predecessors(operator, index, parallelism)
-        ended = all(operator.subtasks[one].ended for one in before)
-        placements.append(TaskStateAssignment(tuple(own), _watermark(operator, before), ended))
+    for index, assignments in enumerate(shares):
+        predecessors = _predecessors(operator, index, parallelism)
+        ended = all(operator.subtasks[predecessor].ended for predecessor in predecessors)
+        placements.append(
+            TaskStateAssignment(tuple(assignments), _watermark(operator, predecessors), ended)
+        )
     return placements
 
 
 def _by_state(operator: OperatorMetadata) -> Iterator[list[tuple[int, StateSection]]]:
-    """The sections of each state with the subtasks that wrote them, in their order."""
+    """Yield the (subtask index, section) pairs of each state, in subtask order."""
     pairs = [
         (index, section)
         for index, subtask in enumerate(operator.subtasks)
@@ -80,7 +82,7 @@ def _by_state(operator: OperatorMetadata) -> Iterator[list[tuple[int, StateSecti
 
 
 def _identity(pair: tuple[int, StateSection]) -> tuple[int, bool, str, bool, int]:
-    """What tells an operator's states apart; databases come first, whose rows others change."""
+    """Return a state's sort key. Databases sort first because other sections change their rows."""
     section = pair[1]
     return (
         section.distribution,
@@ -121,28 +123,30 @@ def _by_key_group(
 ) -> Iterator[tuple[int, SectionAssignment]]:
     for _, section in sections:
         groups = range(section.first_key_group, section.last_key_group + 1)
-        for index, own in _divided(groups, max_parallelism, parallelism):
-            yield index, SectionAssignment(section, key_groups=own)
+        for index, assigned_groups in _divided(groups, max_parallelism, parallelism):
+            yield index, SectionAssignment(section, key_groups=assigned_groups)
 
 
 def _dealt_out(
     sections: list[StateSection], parallelism: int
 ) -> Iterator[tuple[int, SectionAssignment]]:
-    """Entries in order, as many for each subtask as for the next, or one more."""
+    """Split list entries into contiguous ranges per subtask that differ in size by at most 1."""
     total = sum(section.entries for section in sections)
-    before = 0
+    offset = 0
     for section in sections:
-        numbers = range(before, before + section.entries)
-        for index, own in _divided(numbers, total, parallelism):
+        numbers = range(offset, offset + section.entries)
+        for index, assigned in _divided(numbers, total, parallelism):
             yield (
                 index,
-                SectionAssignment(section, items=range(own.start - before, own.stop - before)),
+                SectionAssignment(
+                    section, items=range(assigned.start - offset, assigned.stop - offset)
+                ),
             )
-        before = numbers.stop
+        offset = numbers.stop
 
 
 def _divided(numbers: range, total: int, parallelism: int) -> Iterator[tuple[int, range]]:
-    """Who gets which of these numbers, if all below `total` are divided as key groups are."""
+    """Yield each subtask's part of `numbers`, dividing `range(total)` like key groups."""
     while numbers:
         index = subtask_for_key_group(numbers.start, total, parallelism)
         end = min(-(-(index + 1) * total // parallelism), numbers.stop)
@@ -151,17 +155,20 @@ def _divided(numbers: range, total: int, parallelism: int) -> Iterator[tuple[int
 
 
 def _predecessors(operator: OperatorMetadata, index: int, parallelism: int) -> Sequence[int]:
-    """The old subtasks that a new one may have got something of."""
+    """Return the old subtasks from which a new subtask may receive state."""
     if parallelism == operator.parallelism:
         return (index,)
     return range(operator.parallelism)
 
 
 def _watermark(operator: OperatorMetadata, subtasks: Sequence[int]) -> int | None:
-    """The least of those subtasks: what was late stays late, what was not does not become it."""
-    known = [operator.subtasks[subtask] for subtask in subtasks]
-    if not all(subtask.HasField("watermark") for subtask in known):
+    """Return the minimum watermark of the subtasks, or None if it is unknown or final.
+
+    Records that were late for all subtasks remain late, and no other records become late.
+    """
+    snapshots = [operator.subtasks[subtask] for subtask in subtasks]
+    if not all(subtask.HasField("watermark") for subtask in snapshots):
         return None
-    watermark = min(subtask.watermark for subtask in known)
-    # A source that had ended may have new input.
+    watermark = min(subtask.watermark for subtask in snapshots)
+    # A source that had finished may have new input.
     return None if watermark == MAX_WATERMARK else watermark

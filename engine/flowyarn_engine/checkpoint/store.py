@@ -1,19 +1,19 @@
-"""Where a job's checkpoints are kept, and who may publish and delete them.
+"""The checkpoint store of a job, with fencing against former leaders.
 
-    <directory of the job>/leader-<epoch>/     one a job: whoever has it may publish and delete
-                        chk-<n>/_metadata   complete, or not there
-                        chk-<n>/_committed  all that it was to commit is committed
-                        shared/             files of several checkpoints, see shared.py
-                        failed-calls/       left at the job's end, see
-                        jobmanager/storage/failed_call_store.py
+    <job directory>/leader-<epoch>/     one per job; its owner may publish and delete
+                    chk-<n>/_metadata   exists only if the checkpoint is complete
+                    chk-<n>/_committed  all results of the checkpoint are committed
+                    shared/             files of several checkpoints, see shared.py
+                    failed-calls/       written when the job terminates, see
+                                        jobmanager/storage/failed_call_store.py
 
-The leader's directory is made once, at the job's submission, and passed on by renaming it. Whatever
-appears in the job's directory is renamed out of it, whatever goes is renamed into it: the file
-system refuses both to a leader that was deposed, however late it wakes up. So nothing here may make
-a directory that is missing.
+The leader directory is created once, at job submission, and a new leader takes it over by renaming
+it. Entries are added to the job directory by renaming them out of the leader directory, and removed
+by renaming them into it. The file system therefore rejects both operations from a former leader,
+however late they arrive. For this to work, the store must never recreate a missing directory.
 
-An error, or silence, says nothing about the outcome: the request may still be carried out, see
-`settle`. Calls of one store come one at a time, and take as long as the file system does.
+After an error or a timeout, the outcome is unknown because the request may still be executed (see
+`settle`). Calls to one store are made sequentially and block on the file system.
 """
 
 from __future__ import annotations
@@ -29,27 +29,27 @@ from flowyarn_engine.checkpoint.files import PRIVATE, Files
 from flowyarn_engine.checkpoint.retained import StoredCheckpoint, superseded
 from flowyarn_engine.checkpoint.shared import SHARED, needed_by
 
-#: The name of the file that makes a checkpoint complete.
+#: The name of the file that marks a checkpoint as complete.
 METADATA: Final = "_metadata"
-#: The name of an empty file that says that all results of the checkpoint are committed.
+#: The name of the empty file that marks all results of a checkpoint as committed.
 COMMITTED: Final = "_committed"
-#: The prefix of the names of checkpoints' directories.
+#: The name prefix of checkpoint directories.
 CHECKPOINT: Final = "chk-"
 _LEADER: Final = "leader-"
 _OWN_ENTRY: Final = re.compile(rf"({CHECKPOINT}|{_LEADER})\d+|{SHARED}|failed-calls")
 
 
 class NotLeaderError(ClusterError):
-    """Another JobManager leads the job, or the job has ended."""
+    """Another JobManager is the job's leader, or the job has terminated."""
 
 
 class CheckpointStore:
-    """The checkpoints of one job, as its leader sees them.
+    """The leader's view of the checkpoints of one job.
 
     Args:
-        files: the file system.
-        directory: the job's own, below `execution.checkpointing.dir`.
-        epoch: the leader's; a later leader has a higher one.
+        files: The file system.
+        directory: The job's directory under `execution.checkpointing.dir`.
+        epoch: The leader's epoch. Later leaders have higher epochs.
     """
 
     def __init__(self, files: Files, directory: str, epoch: int) -> None:
@@ -59,12 +59,12 @@ class CheckpointStore:
         self._leader = join(directory, f"{_LEADER}{epoch}")
         self._shared = join(directory, SHARED)
 
-    # ------------------------------------------------------------------ who leads
+    # ---------------------------------------------------------------------------------- leadership
 
     def submit(self, mode: int = PRIVATE) -> None:
-        """Make the directories of a new job; it may be called again if it failed.
+        """Create the directories of a new job. Safe to retry after a failure.
 
-        Only the job's first leader does this, before anybody else knows of the job.
+        Only the job's first leader calls this method, before any other process knows of the job.
 
         Args:
             mode: The permissions of the directories.
@@ -73,13 +73,13 @@ class CheckpointStore:
             self._files.make_directories(path, mode)
 
     def take_over(self) -> None:
-        """Become, or prove to be, the job's leader, and take back what is being published.
+        """Acquire or confirm leadership, and abort any publication in progress.
 
-        Whoever restores a job calls this first: then what is complete stays so, and nothing else
-        can become it. It may be called again if it failed.
+        Call this method before restoring a job. Afterward, completed checkpoints remain complete,
+        and no pending checkpoint can complete. It is safe to retry after a failure.
 
         Raises:
-            NotLeaderError: another JobManager leads, or the job has ended.
+            NotLeaderError: If another JobManager is the leader, or the job has terminated.
         """
         epochs = self._numbered(_LEADER)
         if not epochs:
@@ -98,7 +98,7 @@ class CheckpointStore:
         self._empty()
 
     def _numbered(self, prefix: str) -> list[int]:
-        """The numbers of what is called so in the job's directory, in order."""
+        """Return the sorted numbers of the `<prefix><number>` entries in the job's directory."""
         names = self._files.names(self._directory)
         numbers = [name.removeprefix(prefix) for name in names if name.startswith(prefix)]
         return sorted(int(number) for number in numbers if number.isdecimal())
@@ -107,29 +107,29 @@ class CheckpointStore:
         for name in self._files.names(self._leader):
             self._files.remove(join(self._leader, name))
 
-    # ------------------------------------------------------------------ a checkpoint's way
+    # ------------------------------------------------------------------------ checkpoint lifecycle
 
     def path(self, checkpoint_id: int) -> str:
-        """The directory of a checkpoint; tasks write their state there."""
+        """Return the directory of a checkpoint, to which tasks write their state."""
         return join(self._directory, f"{CHECKPOINT}{checkpoint_id}")
 
     def make_directory(self, checkpoint_id: int) -> None:
-        """Make a checkpoint's directory, which takes its id."""
+        """Create a checkpoint's directory, which reserves its ID."""
         prepared = join(self._leader, f"{CHECKPOINT}{checkpoint_id}")
         self._files.make_directory(prepared)
         self._files.rename(prepared, self.path(checkpoint_id))
 
     def publish(self, checkpoint_id: int, metadata: bytes) -> None:
-        """Make a checkpoint complete. After an error, `settle` says whether it is."""
+        """Complete a checkpoint. After an error, call `settle` to determine the outcome."""
         source = self._source(checkpoint_id)
         self._files.create(source, metadata)
         self._files.rename(source, join(self.path(checkpoint_id), METADATA))
 
     def settle(self, checkpoint_id: int) -> bool:
-        """Whether a checkpoint is complete whose publication failed: from now on that is certain.
+        """Return whether a checkpoint completed despite a publication error. The result is final.
 
-        The source is taken away before the target is looked for: else a renaming that was given up
-        could still be carried out after the look. Repeat this until it answers.
+        The source file is deleted before the target is checked. Otherwise, a rename that timed out
+        could still take effect after the check. Retry this method until it succeeds.
         """
         self._files.remove(self._source(checkpoint_id))
         return self._files.exists(join(self.path(checkpoint_id), METADATA))
@@ -138,39 +138,39 @@ class CheckpointStore:
         return join(self._leader, f"{self._epoch}-{checkpoint_id}")
 
     def mark_committed(self, checkpoint_id: int) -> None:
-        """Note that all is committed that a checkpoint holds."""
+        """Record that all results of a checkpoint are committed."""
         mark_committed(self._files, self.path(checkpoint_id))
 
-    # ------------------------------------------------------------------ what there is
+    # ------------------------------------------------------------------------- listing and cleanup
 
     def stored(self) -> list[StoredCheckpoint]:
-        """All checkpoints that there are directories of, the oldest first."""
+        """Return all checkpoints that have a directory, oldest first."""
         checkpoints = []
         for checkpoint_id in self._numbered(CHECKPOINT):
-            inside = self._files.names(self.path(checkpoint_id))
-            complete, committed = METADATA in inside, COMMITTED in inside
+            entries = self._files.names(self.path(checkpoint_id))
+            complete, committed = METADATA in entries, COMMITTED in entries
             checkpoints.append(StoredCheckpoint(checkpoint_id, complete, committed))
         return checkpoints
 
     def read(self, checkpoint_id: int) -> bytes:
-        """The metadata of a complete checkpoint."""
+        """Return the metadata of a completed checkpoint."""
         return self._files.read(join(self.path(checkpoint_id), METADATA))
 
     def sweep(self, newest: int, retained: int = 1) -> None:
-        """Delete what a published checkpoint has made superfluous.
+        """Delete the checkpoints and shared files that a published checkpoint has made obsolete.
 
-        What cannot be deleted now goes with the next sweep.
+        Files that cannot be deleted now are deleted by the next sweep.
         """
         stored = self.stored()
         old = superseded(stored, newest, retained)
-        self._delete(f"{CHECKPOINT}{one}" for one in old)
-        complete = {one.checkpoint_id for one in stored if one.complete}
+        self._delete(f"{CHECKPOINT}{checkpoint}" for checkpoint in old)
+        complete = {checkpoint.checkpoint_id for checkpoint in stored if checkpoint.complete}
         self._delete_unneeded(complete.difference(old))
 
     def _delete_unneeded(self, kept: Iterable[int]) -> None:
-        """Delete the shared files that none of the checkpoints refers to which are kept.
+        """Delete the shared files that no retained checkpoint refers to.
 
-        No other is being taken: the next one's directory is made when this is done.
+        No checkpoint is in progress, because the next directory is created only after this call.
         """
         files = self._files.names(self._shared)
         if not files:
@@ -182,56 +182,63 @@ class CheckpointStore:
         self._delete(join(SHARED, file) for file in files if file not in needed)
 
     def retain(self, retained: int = 1) -> None:
-        """The job is over: leave its last complete checkpoints, and nobody who leads it.
+        """Delete all but the last completed checkpoints of a terminated job, and end leadership.
 
-        Without any, all is removed. It may be called again if it failed.
+        If no checkpoint has completed, the job's directory is removed. Safe to retry after a
+        failure.
         """
         if not self._numbered(_LEADER):
             return
         self.take_over()
         stored = self.stored()
-        complete = [one.checkpoint_id for one in stored if one.complete]
+        complete = [checkpoint.checkpoint_id for checkpoint in stored if checkpoint.complete]
         if not complete:
             self.remove_job()
             return
-        kept = complete[-retained:]
-        others = (one.checkpoint_id for one in stored if one.checkpoint_id not in kept)
+        retained_ids = complete[-retained:]
+        others = (
+            checkpoint.checkpoint_id
+            for checkpoint in stored
+            if checkpoint.checkpoint_id not in retained_ids
+        )
         self._delete(f"{CHECKPOINT}{other}" for other in others)
-        self._delete_unneeded(kept)
+        self._delete_unneeded(retained_ids)
         if not self._files.names(self._shared):
             self._files.remove(self._shared)
         self._files.remove(self._leader)
 
     def remove_job(self) -> None:
-        """Delete all checkpoints, and the job's directory; it may be called again if it failed.
+        """Delete all checkpoints and the job's directory. Safe to retry after a failure.
 
         Raises:
-            NotLeaderError: another JobManager leads; it will do this.
+            NotLeaderError: If another JobManager is the leader. That JobManager will clean up.
         """
         # If the leader's directory is gone, an earlier call has already done this part.
         if self._numbered(_LEADER):
             self.take_over()
-            self._delete(f"{CHECKPOINT}{one.checkpoint_id}" for one in self.stored())
+            self._delete(f"{CHECKPOINT}{checkpoint.checkpoint_id}" for checkpoint in self.stored())
             self._files.remove(self._leader)
         # The user may have put a savepoint or other files into the job's directory.
         names = self._files.names(self._directory)
-        own = [name for name in names if _OWN_ENTRY.fullmatch(name)]
+        store_entries = [name for name in names if _OWN_ENTRY.fullmatch(name)]
         for path in (
-            [self._directory] if own == names else [join(self._directory, name) for name in own]
+            [self._directory]
+            if store_entries == names
+            else [join(self._directory, name) for name in store_entries]
         ):
             self._files.remove(path)
 
     def _delete(self, names: Iterable[str]) -> None:
-        """Delete what is in the job's directory under these names."""
+        """Delete the named entries of the job's directory."""
         self._empty()
         for name in names:
-            aside = join(self._leader, name.rpartition("/")[2])
-            self._files.move_away(join(self._directory, name), aside)
+            trash_path = join(self._leader, name.rpartition("/")[2])
+            self._files.move_away(join(self._directory, name), trash_path)
         self._empty()
 
 
 def mark_committed(files: Files, directory: str) -> None:
-    """Note that all is committed; what is deleted already needs no mark."""
-    mark = join(directory, COMMITTED)
-    if files.exists(directory) and not files.exists(mark):
-        files.create(mark, b"")
+    """Write the `_committed` marker, unless it exists or the directory has been deleted."""
+    marker = join(directory, COMMITTED)
+    if files.exists(directory) and not files.exists(marker):
+        files.create(marker, b"")

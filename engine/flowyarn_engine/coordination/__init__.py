@@ -1,1 +1,1 @@
-"""Operator coordinators: what exists once a job, beside its tasks, and where it runs."""
+"""Operator coordinators, which run once per job alongside its tasks, and their runtime."""

@@ -1,22 +1,22 @@
-"""The coordinator contract: the part of an operator that exists once a job, not once a subtask.
+"""The interface of operator coordinators, which run once per job instead of once per subtask.
 
-A coordinator runs in the job's coordinator process (embedded: on a thread of the program's own),
-never in the JobManager: it may run user code (split enumerators, committers). All calls come from
-one thread. Events reach one attempt of a subtask, in order, or not at all; after `subtask_failed`
-nothing of that attempt's arrives any more.
+A coordinator may run user code (split enumerators, committers), so it never runs in the JobManager.
+It runs in the job's coordinator process or, in embedded mode, on a thread of the user's program.
+All calls are made from one thread. Events are delivered to one attempt of a subtask in order, or
+not at all. After `subtask_failed`, no more events from that attempt arrive.
 
-A coordinator's life. What is marked with * happens only in jobs with checkpoints:
+The lifecycle is as follows. Calls marked with * occur only in jobs with checkpointing:
 
     start(restored)
     recover(committables, committed)                          * before any task of the job starts
     subtask_ready, handle_event, subtask_failed
     snapshot(id)                                              * before that checkpoint's barrier
-    notify_checkpoint(id, completed), commit(committables)    * when it is complete
-    end(finished)                             no task runs any more, and none will
-    close()                                   always, also after a failure
+    notify_checkpoint(id, completed), commit(committables)    * when the checkpoint completes
+    end(finished)                             after all tasks have stopped permanently
+    close()                                   always, even after a failure
 
-`start`, `recover`, `commit` and `end` may leave work to other threads: `when_settled` tells of its
-end.
+`start`, `recover`, `commit` and `end` may delegate work to other threads. `when_settled` reports
+the completion of that work.
 """
 
 from __future__ import annotations
@@ -29,13 +29,14 @@ from flowyarn.datastream.operator_specs import OperatorBlob
 
 
 class CoordinatorContext(Protocol):
-    """What the engine offers a coordinator.
+    """The services that the engine provides to a coordinator.
 
     Attributes:
-        batch: RuntimeExecutionMode.BATCH.
-        run: begins the ids of this run's attempts (`rpc/attempts.py`).
-        shared: what the coordinators of a job share; each uses names of its own kind.
-        keeps_checkpoints: known at the end: the last checkpoint outlives the job.
+        batch: Whether the job runs in `RuntimeExecutionMode.BATCH`.
+        run: The prefix of the attempt IDs of this run (see `rpc/attempts.py`).
+        shared: Objects shared by the job's coordinators. Each kind of coordinator uses its own
+            keys.
+        keeps_checkpoints: Whether the last checkpoint outlives the job. Known only at termination.
     """
 
     job_id: str
@@ -48,20 +49,20 @@ class CoordinatorContext(Protocol):
     keeps_checkpoints: bool
 
     def send_event(self, subtask_index: int, payload: bytes) -> None:
-        """Send an event to the running attempt of a subtask; dropped if there is none."""
+        """Send an event to the running attempt of a subtask, or drop it if there is none."""
         ...
 
     def fail_job(self, error: BaseException) -> None:
-        """Fail the whole job for this reason."""
+        """Fail the whole job with this error."""
         ...
 
     def call_later(self, delay_ms: int, action: object) -> None:
-        """Call `action()` on the coordinator's thread after `delay_ms`; from any thread."""
+        """Call `action()` on the coordinator's thread after `delay_ms`. Thread-safe."""
         ...
 
 
 class OperatorCoordinator(ABC):
-    """Base of all coordinators; made by `runner.create`."""
+    """The base class of operator coordinators. `runner.create` creates the instances."""
 
     def __init__(self, blob: OperatorBlob, context: CoordinatorContext) -> None:
         self.blob = blob
@@ -69,58 +70,59 @@ class OperatorCoordinator(ABC):
 
     @property
     def outlives_subtasks(self) -> bool:
-        """Whether some subtasks may begin anew, from a checkpoint, while the coordinator goes on.
+        """Whether subtasks can restart from a checkpoint while the coordinator keeps running.
 
-        They are sent again what they have got since; what they say again does no harm. Asked when
-        it has started.
+        Events sent to those subtasks since the checkpoint are replayed, and the coordinator must
+        tolerate duplicate events from them. The property is read after the coordinator has started.
         """
         return False
 
     @abstractmethod
     def start(self, restored: bytes | None) -> None:
-        """Begin, from a checkpointed state or fresh."""
+        """Start from the checkpointed state, or without state if `restored` is None."""
 
     def recover(self, committables: Sequence[bytes], committed: bool) -> None:  # noqa: B027
-        """Bring to an end what earlier attempts of the job began outside of it.
+        """Resolve the external side effects that earlier attempts of the job left pending.
 
         Args:
-            committables: what the restored checkpoint has of the operator's subtasks; none where
-                the job begins anew.
-            committed: all of them are, and all that is in the coordinator's own state.
+            committables: The committables of the operator's subtasks in the restored checkpoint.
+                Empty if the job starts without a checkpoint.
+            committed: Whether these committables and those in the coordinator's own state are all
+                committed already.
         """
 
     @abstractmethod
     def handle_event(self, subtask_index: int, payload: bytes) -> None:
-        """An event from a running subtask."""
+        """Handle an event from a running subtask."""
 
     def subtask_ready(self, subtask_index: int, attempt_number: int) -> None:  # noqa: B027
-        """A subtask runs and can be sent events."""
+        """Handle the start of a subtask, which can now receive events."""
 
     def subtask_failed(self, subtask_index: int, attempt_number: int) -> None:  # noqa: B027
-        """A subtask is gone: the job ends or restarts; see `outlives_subtasks`."""
+        """Handle the loss of a subtask when the job ends or restarts. See `outlives_subtasks`."""
 
     def snapshot(self, checkpoint_id: int) -> bytes | None:
-        """The coordinator's state, before the barrier of that checkpoint is sent."""
+        """Return the coordinator's state. Called before the checkpoint's barrier is sent."""
         return None
 
     def notify_checkpoint(self, checkpoint_id: int, completed: bool) -> None:  # noqa: B027
-        """A checkpoint is complete, or was aborted."""
+        """Handle the notification that a checkpoint has completed or was aborted."""
 
     def commit(self, committables: Sequence[bytes], savepoint: bool = False) -> None:
-        """Commit what the subtasks had prepared for a checkpoint, which is complete.
+        """Commit the results that the subtasks prepared for a completed checkpoint.
 
         Args:
-            committables: all of it.
-            savepoint: the checkpoint may outlive the job.
+            committables: The committables of all subtasks.
+            savepoint: Whether the checkpoint may outlive the job.
         """
         assert not committables, f"{type(self).__name__} commits nothing"
 
     def end(self, finished: bool) -> None:  # noqa: B027
-        """All tasks have ended: with all their input processed if `finished`, else cancelled."""
+        """Handle the end of all tasks. They processed all input if `finished`, or were canceled."""
 
     def when_settled(self, then: Callable[[], None]) -> None:
-        """Call `then`, on the coordinator's thread, when all is done that was asked for so far."""
+        """Call `then` on the coordinator's thread once all work requested so far is done."""
         then()
 
     def close(self) -> None:  # noqa: B027
-        """The job is over."""
+        """Release resources after the job has terminated."""

@@ -1,7 +1,8 @@
-"""The coordinator hosts of all jobs: started, spoken to, and ended, as the control plane says.
+"""Lifecycle of the coordinator hosts of all jobs, driven by the control plane.
 
-A host is a process of the job's own, or a thread (embedded): coordinators are user code, and the
-JobManager runs none. It speaks the slot's language: ToSlot in, FromSlot out.
+Coordinators are user code, which the JobManager does not run itself. A host therefore runs in a
+separate process, or on a thread in an embedded cluster. Hosts use the slot protocol: they receive
+`ToSlot` messages and send `FromSlot` messages.
 """
 
 from __future__ import annotations
@@ -15,55 +16,63 @@ from flowyarn_engine.rpc.commands import StartTimer, StopTimer, TimerKey, failur
 from flowyarn_engine.rpc.link import BlobSource
 from flowyarn_engine.rpc.timers import Timers
 
-#: How long a host may take for its last commits before the job fails (ms). Committers may be slow,
-#: but a job whose records are all processed must not hang for ever.
+#: Timeout for a host's final commits, after which the job fails (ms). Committers may be slow, but a
+#: job that has processed all its records must not hang indefinitely.
 DRAIN_TIMEOUT_MS: Final = 600_000
-#: How long the coordinators of a cancelled job may go on committing (ms): the person who cancelled
-#: is waiting. Results that are left then stay in the checkpoint.
+#: How long the coordinators of a canceled job may continue to commit (ms). The timeout is short
+#: because the user is waiting. Uncommitted results remain in the checkpoint.
 CANCEL_TIMEOUT_MS: Final = 10_000
-#: Reasons of a Shutdown that lets the host finish its work first. DRAIN: the job has finished. The
-#: others: the job will not finish, and its last checkpoint is removed, or stays.
+#: `Shutdown` reasons that let the host complete its work first. DRAIN means that the job has
+#: finished. Otherwise the job will not finish, and its last checkpoint is deleted (CANCEL) or
+#: retained (SUSPEND).
 DRAIN: Final = "drain"
 CANCEL: Final = "cancel"
 SUSPEND: Final = "suspend"
 
 
 class CoordinatorHost(Protocol):
-    """One job's coordinators. All methods are called on the JobManager's loop; none blocks."""
+    """The coordinators of one job.
+
+    All methods are called on the JobManager's event loop and must not block.
+    """
 
     def send(self, message: pb.ToSlot) -> None:
-        """Deliver a message, in order; queued until the host has started, dropped after its end."""
+        """Deliver a message in order.
+
+        Messages are queued until the host has started and are dropped after it has stopped.
+        """
         ...
 
     def stop(self, drain: bool) -> None:
-        """End the host.
+        """Stop the host.
 
         Args:
-            drain: first handle what was sent and close every coordinator; otherwise at once
-                (`on_end` need not be called then). May be called with False after True: draining
-                took too long, or the job failed.
+            drain: If true, first process all pending messages and close every coordinator. If
+                false, stop immediately, possibly without calling `on_end`. A call with false may
+                follow a call with true if draining times out or the job fails.
         """
         ...
 
 
-#: Takes the messages of a host; called on the JobManager's loop.
+#: Receives a host's messages. Called on the JobManager's event loop.
 OnMessage = Callable[[pb.FromSlot], None]
-#: Called when a host has ended: with None after a drain, or with the reason of its failure.
+#: Called when a host has stopped, with None after a drain or with the cause of its failure.
 OnEnd = Callable[[pb.Failure | None], None]
-#: Starts a host for a job and returns at once, while the host is still starting. The StartSlot is
-#: the one that slots get, without directories, since a host makes its own.
+#: Starts a host for a job without waiting for the startup to complete. The `StartSlot` is the same
+#: as for slots but has no directories, because a host creates its own.
 CoordinatorFactory = Callable[[pb.StartSlot, BlobSource, OnMessage, OnEnd], CoordinatorHost]
 
 
 class CoordinatorHosts:
-    """Holds the hosts, by job. Everything belongs to one asyncio loop.
+    """The coordinator hosts by job ID. Confined to one asyncio event loop.
 
     Args:
-        factory: starts a host; None: a job that needs one fails.
-        blobs: gives the jobs' blobs.
-        on_event: takes what coordinators send to subtasks.
-        on_end: told once of each host that ended by itself, or was drained: its job, and why.
-        on_message: takes what hosts say about checkpoints, with the job: `coordinators_ready`,
+        factory: Starts a host. If None, jobs that need a host fail.
+        blobs: The source of the jobs' blobs.
+        on_event: Receives the events that coordinators send to subtasks.
+        on_end: Called once for each host that stops by itself or is drained, with the job ID and
+            the failure, if any.
+        on_message: Receives the job ID and a host's checkpoint messages: `coordinators_ready`,
             `coordinator_snapshot`, `checkpoint_declined` and `committed`.
     """
 
@@ -81,23 +90,23 @@ class CoordinatorHosts:
         self._on_end = on_end
         self._on_message = on_message
         self._hosts: dict[str, CoordinatorHost] = {}
-        #: Job id -> its latest start. Messages of earlier starts are ignored, since the job has
-        #: restarted.
+        #: Job ID -> a token for its latest start. Used to ignore messages from before a job
+        #: restart.
         self._starts: dict[str, object] = {}
         self._draining = Timers(self._timed_out)
         self._closed = False
 
     def start(self, start: pb.StartSlot, coordinators: pb.StartCoordinators) -> None:
-        """Start a job's host and, within it, its coordinators."""
+        """Start a job's host and the coordinators in it."""
         job_id = start.job.job_id
-        this = self._starts[job_id] = object()
+        start_token = self._starts[job_id] = object()
 
         def received(message: pb.FromSlot) -> None:
-            if self._starts.get(job_id) is this:
+            if self._starts.get(job_id) is start_token:
                 self._received(job_id, message)
 
         def ended(reason: pb.Failure | None) -> None:
-            if self._starts.get(job_id) is this:
+            if self._starts.get(job_id) is start_token:
                 self._ended(job_id, reason)
 
         if self._factory is None:
@@ -113,13 +122,13 @@ class CoordinatorHosts:
         host.send(pb.ToSlot(start_coordinators=coordinators))
 
     def send(self, job_id: str, message: pb.ToSlot) -> None:
-        """Deliver a message to a job's host; dropped where it has ended."""
+        """Deliver a message to a job's host, or drop it if the host has stopped."""
         host = self._hosts.get(job_id)
         if host is not None:
             host.send(message)
 
     def stop(self, job_id: str) -> None:
-        """End a job's host at once."""
+        """Stop a job's host immediately."""
         host = self._hosts.get(job_id)
         if host is not None:
             host.stop(drain=False)
@@ -128,20 +137,21 @@ class CoordinatorHosts:
     def draining(
         self, job_id: str, cancelled: bool, keeps_checkpoints: bool = False
     ) -> Callable[[], None]:
-        """What ends a job's host after its work; it does nothing once there is another one.
+        """Return a callback that drains the job's current host and then stops it.
 
-        That of a job which does not finish ends when all that is published is committed, but soon.
-        `on_end` tells the end, also where there is no host.
+        The callback does nothing if the host has been replaced. If the job does not finish, the
+        host stops once all published results are committed, or after a short timeout. `on_end` is
+        called even if the job has no host.
 
         Args:
-            job_id: the job.
-            cancelled: it does not finish.
-            keeps_checkpoints: its last checkpoint outlives it.
+            job_id: The ID of the job.
+            cancelled: Whether the job stops without finishing.
+            keeps_checkpoints: Whether the last checkpoint is retained after the job ends.
         """
-        this = self._starts.get(job_id)
+        start_token = self._starts.get(job_id)
 
         def drain() -> None:
-            if self._closed or self._starts.get(job_id) is not this:
+            if self._closed or self._starts.get(job_id) is not start_token:
                 return
             host = self._hosts.get(job_id)
             if host is None:
@@ -157,7 +167,7 @@ class CoordinatorHosts:
         return drain
 
     def close(self) -> None:
-        """End every host; what they still say is not heard."""
+        """Stop all hosts and ignore any further messages from them."""
         self._closed = True
         self._draining.close()
         for host in self._hosts.values():
@@ -178,7 +188,7 @@ class CoordinatorHosts:
                 self._on_message(job_id, message)
 
     def _ended(self, job_id: str, reason: pb.Failure | None) -> None:
-        """A host is gone, or is to go because one of its coordinators failed."""
+        """Handle a host that has stopped, or that must stop because a coordinator failed."""
         if self._closed:
             return
         host = self._forget(job_id)
@@ -193,10 +203,10 @@ class CoordinatorHosts:
         return self._hosts.pop(job_id, None)
 
     def _timed_out(self, key: TimerKey) -> None:
-        why, job_id = key
+        reason, job_id = key
         limit_ms, detail = {
             DRAIN: (DRAIN_TIMEOUT_MS, "all its tasks had finished"),
             CANCEL: (CANCEL_TIMEOUT_MS, "results of its last checkpoint are not committed yet"),
-        }[why]
-        text = f"the job's coordinators did not end within {limit_ms // 1000} s"
-        self._ended(job_id, failure("CoordinatorError", text, detail=detail))
+        }[reason]
+        message = f"the job's coordinators did not end within {limit_ms // 1000} s"
+        self._ended(job_id, failure("CoordinatorError", message, detail=detail))

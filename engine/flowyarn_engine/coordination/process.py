@@ -1,9 +1,9 @@
-"""Coordinators in processes, as the JobManager sees it: it opens no blob.
+"""The JobManager's side of coordinator processes. No blobs are deserialized here.
 
-Jobs of the same environment share a process: the modules that they bring are the same, and each
-process more takes 30 MiB of the JobManager's container. The coordinators of a job that commits have
-one of their own. Where such a job restarts, nobody must go on committing for it, and only a process
-can be ended whatever it is at.
+Jobs with the same Python environment share a process, because they ship the same modules and each
+additional process takes 30 MiB of the JobManager's container. A job that commits gets a dedicated
+process. Its old coordinators must stop committing when the job restarts, and only a process can be
+killed at any point.
 """
 
 from __future__ import annotations
@@ -31,11 +31,11 @@ _MODULE: Final = "flowyarn_engine.coordination.runner"
 
 
 class CoordinatorProcesses:
-    """Starts the coordinators of jobs: a CoordinatorFactory.
+    """A `CoordinatorFactory` that runs coordinators in separate processes.
 
     Args:
-        launcher: forks processes.
-        sinks: where the output of one goes.
+        launcher: Forks the processes.
+        sinks: Returns the destinations of a process's stdout and stderr.
     """
 
     def __init__(
@@ -43,17 +43,16 @@ class CoordinatorProcesses:
     ) -> None:
         self._launcher = launcher
         self._sinks = sinks
-        #: Key of a Python environment -> the process that further jobs of that environment may
-        #: join.
+        #: Serialized Python environment -> the process that jobs with this environment share.
         self._shared: dict[bytes, _Process] = {}
 
     def __call__(
         self, start: pb.StartSlot, blobs: BlobSource, on_message: OnMessage, on_end: OnEnd
     ) -> JobCoordinatorHost:
-        """See CoordinatorFactory.
+        """Start the coordinator host of a job.
 
         Raises:
-            ClusterError: its files cannot be written.
+            ClusterError: If the job's files cannot be written.
         """
         if start.commits:
             process = _Process(self._launcher, self._sinks(start))
@@ -67,7 +66,7 @@ class CoordinatorProcesses:
 
 
 class JobCoordinatorHost:
-    """The coordinators of one job within a process. See CoordinatorHost."""
+    """A `CoordinatorHost` for one job in a coordinator process."""
 
     def __init__(
         self, process: _Process, number: int, directory: Path, on_message: OnMessage, on_end: OnEnd
@@ -79,18 +78,18 @@ class JobCoordinatorHost:
         self._process = process
 
     def send(self, message: pb.ToSlot) -> None:
-        """See CoordinatorHost."""
+        """Forward a message to this host in the coordinator process."""
         self._process.send(pb.ToSlot(for_host=pb.ForHost(host=self.number, message=message)))
 
     def stop(self, drain: bool) -> None:
-        """See CoordinatorHost."""
+        """Stop the host, after it has completed its pending work if `drain` is true."""
         self.send(pb.ToSlot(shutdown=pb.Shutdown(reason=DRAIN if drain else "")))
         if not drain:
             self._process.leave(self, at_once=True)
 
 
 class _Process:
-    """A coordinator process, forked from a zygote. It ends with the last job that it has."""
+    """A coordinator process, forked from a zygote. It exits when its last job is removed."""
 
     def __init__(self, launcher: ProcessLauncher, sinks: OutputSinks) -> None:
         self.is_ending = False
@@ -108,7 +107,7 @@ class _Process:
     def add(
         self, start: pb.StartSlot, blobs: BlobSource, on_message: OnMessage, on_end: OnEnd
     ) -> JobCoordinatorHost:
-        """Have a job's coordinators run here too."""
+        """Start a job's coordinators in this process."""
         try:
             if self._directory is None:
                 tmp_dir = self._launcher.tmp_dir
@@ -134,8 +133,8 @@ class _Process:
                 _MODULE, start, self._sinks, self._on_message, self._on_end
             )
         except (FlowyarnError, OSError) as error:
-            told = _cannot_start(error) if isinstance(error, OSError) else error
-            self._all_ended(failure_of(told))
+            start_error = _cannot_start(error) if isinstance(error, OSError) else error
+            self._all_ended(failure_of(start_error))
             return
         self._slot = slot
         for message in self._waiting:
@@ -145,17 +144,18 @@ class _Process:
             slot.kill()
 
     def send(self, message: pb.ToSlot) -> None:
-        """Deliver a message, once there is a process."""
+        """Send a message, or queue it until the process has started."""
         if self._slot is None:
             self._waiting.append(message)
         else:
             self._slot.send(message)
 
     def leave(self, host: JobCoordinatorHost, *, at_once: bool) -> None:
-        """A job has nothing more to do here; `at_once`: it must not go on if it has."""
+        """Remove a host. After the last host, stop the process, or kill it if `at_once` is true."""
         if self._hosts.pop(host.number, None) is None:
             return
-        # The directory of the first job also serves the process itself, and stays until that ends.
+        # The process itself also uses the first job's directory, so keep that until the process
+        # exits.
         if host.number > 1:
             shutil.rmtree(host.directory, ignore_errors=True)
         if self._hosts:
@@ -174,7 +174,7 @@ class _Process:
             return
         host = self._hosts.get(message.from_host.host)
         if host is None:
-            return  # the host was stopped meanwhile
+            return  # the host has already been stopped
         if message.from_host.HasField("message"):
             host.on_message(message.from_host.message)
         else:
@@ -182,8 +182,10 @@ class _Process:
             host.on_end(None)
 
     def _on_end(self, how: str) -> None:
-        text = f"the job's coordinator process ended: {how}"
-        self._all_ended(self._failure or pb.Failure(error_class="CoordinatorError", message=text))
+        message = f"the job's coordinator process ended: {how}"
+        self._all_ended(
+            self._failure or pb.Failure(error_class="CoordinatorError", message=message)
+        )
 
     def _all_ended(self, reason: pb.Failure) -> None:
         self.is_ending = True
@@ -198,7 +200,7 @@ class _Process:
 
 
 def _write_files(directory: Path, start: pb.StartSlot, blobs: BlobSource) -> None:
-    """Write a job's blobs and a directory to work in, and say in `start` where they are."""
+    """Write a job's blobs, create its working directory and record both paths in `start`."""
     work_dir = directory / "work"
     work_dir.mkdir(parents=True)
     for digest in start.job.blobs:

@@ -1,7 +1,8 @@
-"""Runs a job's operator coordinators, on one thread: all calls to them come from there.
+"""Runs a job's operator coordinators on a single thread, which makes all calls to them.
 
-The same messages as a slot's: ToSlot in, FromSlot out. The thread is the main one of the job's
-coordinator process (`main`), or one of the program's own (embedded).
+The runner uses the slot protocol: it receives `ToSlot` messages and sends `FromSlot` messages. Its
+thread belongs to a coordinator process (see `main`) or, in an embedded cluster, to the user's
+program.
 """
 
 from __future__ import annotations
@@ -34,19 +35,22 @@ from flowyarn_engine.taskmanager.diagnostics import task_logging
 from flowyarn_engine.taskmanager.failures.error_report import failure_of
 from flowyarn_engine.taskmanager.process import slot_environment
 
-#: How long coordinators may take to close when their process ends (s).
+#: Timeout for closing the coordinators when their process exits (s).
 CLOSE_S: Final = 5.0
 
-#: The number of events to a subtask that are kept so that they can be sent again. If there are more
-#: between two complete checkpoints, a failure restarts the whole job instead of a region.
+#: Maximum number of events per subtask that are retained for replay. If more are sent between two
+#: completed checkpoints, a failure restarts the whole job instead of a region.
 SENT_MAX: Final = 10_000
 
-#: In the queue of a job's thread: ends the thread.
+#: Queue sentinel that stops a job's coordinator thread.
 _STOP: Final = "stop"
 
 
 def create(blob: OperatorBlob, context: CoordinatorContext) -> OperatorCoordinator:
-    """The coordinator of an operator, not yet started. (Whether it has one says the JobGraph.)"""
+    """Create an operator's coordinator without starting it.
+
+    The JobGraph specifies which operators have a coordinator.
+    """
     if isinstance(blob.spec, SourceSpec):
         from flowyarn_engine.coordination.source import SourceCoordinator
 
@@ -58,7 +62,7 @@ def create(blob: OperatorBlob, context: CoordinatorContext) -> OperatorCoordinat
 
 
 class _Context:
-    """See `contract.CoordinatorContext`."""
+    """The implementation of `contract.CoordinatorContext`."""
 
     def __init__(
         self,
@@ -77,24 +81,24 @@ class _Context:
         self.shared = runner.shared
         self.keeps_checkpoints = False
         self._runner = runner
-        #: Running subtask -> its attempt, and the last checkpoint that was cut before that attempt.
+        #: Running subtask -> its attempt number and the ID of the last snapshot before that
+        #: attempt.
         self._attempts: dict[int, tuple[int, int]] = {}
-        #: The last checkpoint for which the coordinators' state was taken.
+        #: The ID of the last checkpoint for which the coordinator took a snapshot.
         self._cut = restored_id
-        #: Subtask -> the events that it may have to be sent again, each with the last cut before
-        #: it.
+        #: Subtask -> the events retained for replay, each with the ID of the preceding snapshot.
         self._sent: dict[int, deque[tuple[int, bytes]]] = {}
-        #: Subtask -> the last cut before an event that can no longer be sent again.
+        #: Subtask -> the ID of the snapshot that preceded the last event evicted from `_sent`.
         self._forgotten: dict[int, int] = {}
         self.remembers = False
 
     @property
     def task_name(self) -> str:
-        """How its failures call it."""
+        """The task name under which the coordinator's failures are reported."""
         return f"{self.operator_name} (coordinator)"
 
     def send_event(self, subtask_index: int, payload: bytes) -> None:
-        """See CoordinatorContext."""
+        """Send an event to a subtask if it is running, and retain it if replay is enabled."""
         if self.remembers:
             sent = self._sent.setdefault(subtask_index, deque(maxlen=SENT_MAX))
             if len(sent) == SENT_MAX:
@@ -104,10 +108,10 @@ class _Context:
             self._send(subtask_index, payload)
 
     def begin(self, subtask_index: int, attempt: int, restored_id: int) -> None:
-        """An attempt of a subtask runs: send it what an earlier one had got since a checkpoint.
+        """Register a subtask attempt and replay the events sent since the restored checkpoint.
 
         Raises:
-            ClusterError: that is not known any more.
+            ClusterError: If some of those events are no longer retained.
         """
         if self._forgotten.get(subtask_index, -1) >= restored_id:
             raise ClusterError(
@@ -115,42 +119,42 @@ class _Context:
                 detail=f"it had got more than {SENT_MAX:,} splits since the last checkpoint",
             )
         self._attempts[subtask_index] = attempt, self._cut
-        for cut, payload in self._sent.get(subtask_index, ()):
-            if cut >= restored_id:
+        for snapshot_id, payload in self._sent.get(subtask_index, ()):
+            if snapshot_id >= restored_id:
                 self._send(subtask_index, payload)
 
     def end(self, subtask_index: int) -> None:
-        """Nothing can be sent to a subtask any more, until it begins again."""
+        """Stop sending events to a subtask until its next attempt starts."""
         self._attempts.pop(subtask_index, None)
 
     def on_snapshot_taken(self, checkpoint_id: int) -> None:
-        """A checkpoint has the coordinator's state."""
+        """Record that the coordinator has taken its snapshot for a checkpoint."""
         self._cut = checkpoint_id
 
     def complete(self, checkpoint_id: int) -> None:
-        """No subtask will begin with an earlier checkpoint."""
+        """Discard the events before a completed checkpoint, which no subtask will need again."""
         for sent in self._sent.values():
             while sent and sent[0][0] < checkpoint_id:
                 sent.popleft()
 
     def _send(self, subtask_index: int, payload: bytes) -> None:
-        attempt, cut_before = self._attempts[subtask_index]
+        attempt, snapshot_before_attempt = self._attempts[subtask_index]
         event = pb.OperatorEvent(
             job_id=self.job_id,
             operator_id=self.operator_id,
             subtask_index=subtask_index,
             attempt_number=attempt,
             payload=payload,
-            after_checkpoint=self._cut if self._cut > cut_before else 0,
+            after_checkpoint=self._cut if self._cut > snapshot_before_attempt else 0,
         )
         self._runner.send(pb.FromSlot(operator_event=event))
 
     def fail_job(self, error: BaseException) -> None:
-        """See CoordinatorContext."""
+        """Fail the job with `error`."""
         self._runner.failed(self, error)
 
     def call_later(self, delay_ms: int, action: Any) -> None:
-        """See CoordinatorContext."""
+        """Call `action` on the runner's thread after `delay_ms`. An exception fails the job."""
         self._runner.call_later(delay_ms, partial(self._runner.within, self.operator_id, action))
 
 
@@ -158,10 +162,10 @@ class CoordinatorRunner:
     """Runs all coordinators of a job on the thread that calls `run`.
 
     Args:
-        job: whose they are.
-        load_blob: gives a blob of the job by its digest.
-        send: takes what the coordinators say; called on the runner's thread, or on any where a
-            coordinator sends from another.
+        job: The job that the coordinators belong to.
+        load_blob: Returns a blob of the job by its digest.
+        send: Receives the coordinators' messages. Called on the runner's thread, or on any other
+            thread that a coordinator sends from.
     """
 
     def __init__(
@@ -184,11 +188,11 @@ class CoordinatorRunner:
     # -------------------------------------------------------------------------- from any thread
 
     def deliver(self, message: pb.ToSlot) -> None:
-        """Take a message."""
+        """Enqueue a message for the runner's thread."""
         self._inbox.put(message)
 
     def stop(self, drain: bool) -> None:
-        """End `run`: when all that was delivered before is done, or as soon as possible."""
+        """Stop `run` as soon as possible, or after all pending work if `drain` is true."""
         self._inbox.put(pb.ToSlot(shutdown=pb.Shutdown(reason=DRAIN)) if drain else _STOP)
 
     def call_later(self, delay_ms: float, action: Callable[[], None]) -> None:
@@ -197,10 +201,10 @@ class CoordinatorRunner:
         timer = (due, next(self._sequence), action)
         self._inbox.put(partial(heapq.heappush, self._timers, timer))
 
-    # -------------------------------------------------------------------------------- the thread
+    # ---------------------------------------------------------------------- on the runner's thread
 
     def run(self) -> bool:
-        """Serve until told to stop; whether everything went well to the end."""
+        """Process messages and timers until stopped. Return true if no coordinator failed."""
         try:
             while not isinstance(item := self._next(), str):
                 if isinstance(item, pb.ToSlot):
@@ -213,7 +217,7 @@ class CoordinatorRunner:
         return not self._has_failed
 
     def _next(self) -> pb.ToSlot | Callable[[], None] | str:
-        """The next thing to do: what is in the inbox, or a timer that is due."""
+        """Return the action of a due timer or the next inbox item, blocking if necessary."""
         while True:
             timeout_s = None
             if self._timers:
@@ -244,23 +248,25 @@ class CoordinatorRunner:
                     attempt, restored_id = ready.attempt_number, ready.restored_checkpoint_id
                     begin = partial(context.begin, ready.subtask_index, attempt, restored_id)
                     self.within(ready.operator_id, begin)
-                    tell = self._coordinators[ready.operator_id].subtask_ready
-                    action = partial(tell, ready.subtask_index, ready.attempt_number)
+                    callback = self._coordinators[ready.operator_id].subtask_ready
+                    action = partial(callback, ready.subtask_index, ready.attempt_number)
                     self.within(ready.operator_id, action)
             case "subtask_failed":
-                gone = message.subtask_failed
-                if gone.operator_id in self._coordinators:
-                    self._contexts[gone.operator_id].end(gone.subtask_index)
-                    tell = self._coordinators[gone.operator_id].subtask_failed
-                    action = partial(tell, gone.subtask_index, gone.attempt_number)
-                    self.within(gone.operator_id, action)
+                failed_subtask = message.subtask_failed
+                if failed_subtask.operator_id in self._coordinators:
+                    self._contexts[failed_subtask.operator_id].end(failed_subtask.subtask_index)
+                    callback = self._coordinators[failed_subtask.operator_id].subtask_failed
+                    action = partial(
+                        callback, failed_subtask.subtask_index, failed_subtask.attempt_number
+                    )
+                    self.within(failed_subtask.operator_id, action)
             case "notify_checkpoint":
                 notify = message.notify_checkpoint
                 for operator_id, coordinator in self._coordinators.items():
                     if notify.completed:
                         self._contexts[operator_id].complete(notify.checkpoint_id)
-                    tell_all = coordinator.notify_checkpoint
-                    action = partial(tell_all, notify.checkpoint_id, notify.completed)
+                    notify_checkpoint = coordinator.notify_checkpoint
+                    action = partial(notify_checkpoint, notify.checkpoint_id, notify.completed)
                     self.within(operator_id, action)
             case "snapshot_coordinators":
                 for operator_id in message.snapshot_coordinators.operator_ids:
@@ -297,7 +303,7 @@ class CoordinatorRunner:
         self.within(spec.operator_id, start)
 
     def _snapshot(self, operator_id: str, checkpoint_id: int) -> None:
-        """Take a coordinator's state. If it has none to give, the checkpoint fails, not the job."""
+        """Snapshot a coordinator's state. An error fails the checkpoint, not the job."""
         context = self._contexts[operator_id]
         try:
             state = self._coordinators[operator_id].snapshot(checkpoint_id)
@@ -334,7 +340,7 @@ class CoordinatorRunner:
         self._when_settled(say)
 
     def _when_settled(self, then: Callable[[], None]) -> None:
-        """Call `then` when all coordinators have done what they were told so far."""
+        """Call `then` once all coordinators have completed their pending work."""
         waiting = set(self._coordinators)
 
         def settled(operator_id: str) -> None:
@@ -350,14 +356,14 @@ class CoordinatorRunner:
             then()
 
     def within(self, operator_id: str, action: Callable[[], None]) -> None:
-        """Call into a coordinator; what it raises fails the job."""
+        """Call into a coordinator and fail the job if the call raises an exception."""
         try:
             action()
-        except Exception as error:  # whatever user code raises becomes the job's failure
+        except Exception as error:  # any exception from user code fails the job
             self.failed(self._contexts[operator_id], error)
 
     def failed(self, context: _Context, error: BaseException) -> None:
-        """Say that a coordinator failed; the first failure counts."""
+        """Report a coordinator failure. Only the first failure is reported."""
         if self._has_failed:
             return
         self._has_failed = True
@@ -367,7 +373,7 @@ class CoordinatorRunner:
 
 
 def main(connection: socket.socket) -> int:
-    """A coordinator process, freshly forked: serve jobs until told to stop, or orphaned."""
+    """Run a newly forked coordinator process until it is stopped or orphaned."""
     from flowyarn_engine.taskmanager.process.slot_process import ControlSocket, failed
 
     control = ControlSocket(connection)
@@ -387,10 +393,10 @@ def main(connection: socket.socket) -> int:
 
     def ask() -> None:
         question = pb.FromSlot(stood_still=pb.StoodStill())
-        for number in hosts:  # the JobManager answers only for hosts whose job still runs here
+        for number in hosts:  # the JobManager replies only for hosts whose job still runs here
             _send_from(number, control.send, question)
 
-    # `ask` must not wait for the answer, since this thread is the one that reads it.
+    # `ask` must not wait for the reply, because this thread reads it.
     standstill = watch(start.standstill_ms / 1000 or math.inf, ask, is_writer=False)
     while (message := control.receive()) is not None and message.HasField("for_host"):
         number, inner = message.for_host.host, message.for_host.message
@@ -426,29 +432,28 @@ class _ThreadOfJob(threading.Thread):
         self.runner = CoordinatorRunner(start.job, _blobs_in(Path(start.blob_dir)), send)
         self._tag = task_logging.job_tag(start.job.name, start.job.job_id)
         self._send = send
-        # Context variables that the program has set on the main thread, such as decimal's context,
-        # hold on this thread, too.
+        # Propagate the context variables that the program set on the main thread, such as the
+        # `decimal` context.
         self._context = copy_context()
 
     def run(self) -> None:
-        """See Thread."""
         current.job = self._tag
         if self._context.run(self.runner.run):
             self._send(None)  # None reports that the host has ended without a failure
 
 
 class ThreadCoordinatorHost:
-    """Coordinators on a thread of the JobManager's own process (embedded). See CoordinatorHost."""
+    """A `CoordinatorHost` that runs on a thread of the JobManager process (embedded cluster)."""
 
     def __init__(
         self, start: pb.StartSlot, blobs: BlobSource, on_message: OnMessage, on_end: OnEnd
     ) -> None:
         loop = asyncio.get_running_loop()
-        # The blobs are read now: the JobManager drops them when the job has ended.
-        kept = {digest: blobs(digest) for digest in start.job.blobs}
+        # Read the blobs now, because the JobManager drops them when the job ends.
+        blob_data = {digest: blobs(digest) for digest in start.job.blobs}
 
         def load_blob(digest: str) -> bytes:
-            data = kept[digest]
+            data = blob_data[digest]
             assert data is not None, f"blob {digest} is not among the job's"
             return data
 
@@ -465,16 +470,16 @@ class ThreadCoordinatorHost:
         thread.start()
 
     def send(self, message: pb.ToSlot) -> None:
-        """See CoordinatorHost."""
+        """Enqueue a message for the coordinators' thread."""
         self._runner.deliver(message)
 
     def stop(self, drain: bool) -> None:
-        """See CoordinatorHost."""
+        """Stop the thread, after it has completed its pending work if `drain` is true."""
         self._runner.stop(drain)
 
 
 def _call(loop: asyncio.AbstractEventLoop, action: Callable[..., None], *arguments: Any) -> None:
-    """Call on the loop; nothing happens where it has ended already."""
+    """Schedule `action` on the event loop. Do nothing if the loop is closed."""
     try:
         loop.call_soon_threadsafe(action, *arguments)
     except RuntimeError:

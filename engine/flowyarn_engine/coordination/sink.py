@@ -1,9 +1,9 @@
-"""The coordinator of a sink of two phases: the one place where results are committed.
+"""The coordinator of a two-phase commit sink, which performs all of the sink's commits.
 
-What it is told to commit is in a complete checkpoint or savepoint; without checkpoints, all
-subtasks have processed all their input. It commits in order, on a thread of its own: a committer
-may wait for a server. What is not committed yet is in the coordinator's state; whoever restores
-that commits it.
+Committables are committed once they are part of a completed checkpoint or savepoint or, without
+checkpointing, once all subtasks have processed their input. Commits run in order on a dedicated
+thread, because a committer may block on a server. Pending committables are part of the
+coordinator's state and are committed when that state is restored.
 """
 
 from __future__ import annotations
@@ -27,78 +27,89 @@ from flowyarn_engine.state import pickling
 
 logger = logging.getLogger(__name__)
 
-#: Limits of the pause before a committer gets the results again that it asked to retry (s). The
-#: pause doubles each time.
+#: Initial and maximum delay before committables are retried at the committer's request (s). The
+#: delay doubles with each retry.
 RETRY_PAUSE_S: Final = 0.1
 RETRY_PAUSE_S_MAX: Final = 10.0
 
 
 class SinkCoordinator(OperatorCoordinator):
-    """Commits for all subtasks of a sink."""
+    """Commits the results of all subtasks of a sink."""
 
     def start(self, restored: bytes | None) -> None:
-        """Take over what was not committed yet."""
+        """Restore the pending committables and start the committer thread."""
         assert isinstance(self.blob.spec, SinkSpec)
         self._sink: Sink = self.blob.spec.sink
-        #: Committables that are not committed yet, in order; only the coordinator's thread touches
-        #: them.
+        #: Pending committables, in order. Accessed only by the coordinator's thread.
         self._open: list[bytes] = pickle.loads(restored) if restored else []
-        #: Committables that the sink wants to commit later, together with others.
+        #: Committables that the sink has deferred to commit them together with later results.
         self._held_back: list[bytes] = []
         self._complete_id = 0
-        #: The writers' committables in the last complete checkpoint.
+        #: The writers' committables in the last completed checkpoint.
         self._known: Sequence[bytes] = ()
-        #: Committables that somebody may restore after the job's end, since savepoints hold them. A
-        #: restored checkpoint counts as one, since it may be a savepoint.
+        #: Committables that are in savepoints and may therefore be restored after the job ends.
+        #: This includes those of a restored checkpoint, which may be a savepoint.
         self._lasting: list[bytes] = []
         #: Whether earlier attempts of the job may have left something to clean up.
         self._has_past = False
-        #: Without checkpoints: subtask -> the committables it has sent; and the subtasks that have
-        #: sent all.
+        #: Without checkpointing: the committables received from each subtask, and the subtasks that
+        #: have sent all of their committables.
         self._sent: dict[int, list[bytes]] = {}
         self._through: set[int] = set()
         self._thread = _CommitterThread(self._sink, self.context.operator_name, self._failed)
 
     def recover(self, committables: Sequence[bytes], committed: bool) -> None:
-        """Commit what was not committed, and remove what nobody knows."""
+        """Commit the pending committables and clean up unreferenced results."""
         self._known = [*self._open, *committables]
         self._lasting = list(self._known)
         self._has_past = True
         self._open = []
-        # A checkpoint may be marked as committed although the sink has held some results back.
-        # Sinks that can hold back are therefore asked to commit again; they recognise what they
-        # have committed.
+        # A checkpoint may be marked as committed although the sink has deferred some results. Sinks
+        # that can defer commits therefore commit again. They recognize results that are already
+        # committed.
         if not committed or type(self._sink).defer_commit is not Sink.defer_commit:
             self._commit(self._known)
         self._clean_up()
 
     def commit(self, committables: Sequence[bytes], savepoint: bool = False) -> None:
-        before, self._known = self._known, committables
+        previous, self._known = self._known, committables
         if savepoint:
             self._lasting += committables
         if self._sink.holds_back:
-            # Until a task hears that the last checkpoint is complete, its next one repeats the
-            # committables of that.
-            repeated = frozenset(before)
+            # Until a task is notified that a checkpoint is complete, its next checkpoint repeats
+            # the same committables.
+            repeated = frozenset(previous)
             committables = self._without_held_back(
-                [one for one in _results(committables) if one not in repeated]
+                [
+                    committable
+                    for committable in _results(committables)
+                    if committable not in repeated
+                ]
             )
         self._commit(committables)
 
     def _without_held_back(self, committables: Sequence[bytes]) -> list[bytes]:
-        """What is to be committed now, of these and of what was held back before."""
+        """Return the new and previously deferred committables that are due, and defer the rest."""
         results = [*self._held_back, *committables]
-        later = self._sink.defer_commit(_unpickled(results), self._complete_id)
-        self._held_back = [one for one, waits in zip(results, later, strict=True) if waits]
-        return [one for one, waits in zip(results, later, strict=True) if not waits]
+        deferred_flags = self._sink.defer_commit(_unpickled(results), self._complete_id)
+        self._held_back = [
+            committable
+            for committable, is_deferred in zip(results, deferred_flags, strict=True)
+            if is_deferred
+        ]
+        return [
+            committable
+            for committable, is_deferred in zip(results, deferred_flags, strict=True)
+            if not is_deferred
+        ]
 
     def notify_checkpoint(self, checkpoint_id: int, completed: bool) -> None:
-        """Note which one is complete: what is to be committed comes next."""
+        """Record the ID of a completed checkpoint, whose committables arrive next."""
         if completed:
             self._complete_id = checkpoint_id
 
     def snapshot(self, checkpoint_id: int) -> bytes | None:
-        """What is not committed yet."""
+        """Return the pickled pending and deferred committables, or None if there are none."""
         left = self._open + self._held_back
         return pickle.dumps(left) if left else None
 
@@ -106,12 +117,12 @@ class SinkCoordinator(OperatorCoordinator):
         self._has_past = self._has_past or attempt_number > 0
 
     def handle_event(self, subtask_index: int, payload: bytes) -> None:
-        """Without checkpoints: a subtask sends what it has prepared."""
+        """Collect the committables that a subtask sends when checkpointing is disabled."""
         self._sent.setdefault(subtask_index, []).extend(pickle.loads(payload[1:]))
         if payload[:1] == LAST:
             self._through.add(subtask_index)
             if not self.blob.job_bounded:
-                # In an unbounded job other subtasks may never end, so this must not wait for them.
+                # Do not wait for the end of an unbounded job, whose other tasks may never finish.
                 self._commit_sent()
 
     def _commit_sent(self) -> None:
@@ -120,26 +131,29 @@ class SinkCoordinator(OperatorCoordinator):
 
     def _commit_all_sent(self) -> None:
         sent, self._sent = self._sent, {}
-        self._commit([one for _, part in sorted(sent.items()) for one in part])
+        self._commit([committable for _, part in sorted(sent.items()) for committable in part])
 
     def end(self, finished: bool) -> None:
-        """Commit what waited for the end of the job, and leave nothing behind."""
-        if finished:  # a subtask that had ended before the savepoint has nothing to send
+        """Commit the results that were waiting for the end of the job, then clean up."""
+        if finished:  # a subtask that finished before the savepoint sends nothing
             self._commit_all_sent()
         if self._held_back and not finished:
             self._thread.do(self._thread.hurry)
         self._commit(self._held_back)
         self._held_back = []
-        # Writers with state were stopped in the middle. The results that they had open must become
-        # visible, too.
+        # Stateful writers were interrupted. Their in-progress results must also become visible.
         if self._sink.shows_at_end and not (finished or self.context.keeps_checkpoints):
             self._known = [*_results(self._known), *self._lasting]
-        if self._has_past or not finished or any(one.startswith(OF_STATE) for one in self._known):
+        if (
+            self._has_past
+            or not finished
+            or any(entry.startswith(OF_STATE) for entry in self._known)
+        ):
             self._clean_up()
         self._thread.do(self._thread.close_committer)
 
     def when_settled(self, then: Callable[[], None]) -> None:
-        """When the thread has done what it was given."""
+        """Call `then` once the committer thread has completed its queued work."""
         self._thread.do(partial(self.context.call_later, 0, then))
 
     def close(self) -> None:
@@ -165,7 +179,7 @@ class SinkCoordinator(OperatorCoordinator):
 
 
 class _Commit(NamedTuple):
-    """Results of a checkpoint that are to be committed, and what is called when they are."""
+    """The committables of a checkpoint, and a callback to run once they are committed."""
 
     committables: Sequence[bytes]
     then: Callable[[], None]
@@ -175,12 +189,12 @@ _Action = _Commit | Callable[[], None]
 
 
 class _CommitterThread:
-    """Does what it is given, one after the other, until something fails.
+    """Runs queued actions in order until one fails.
 
-    A commit may take longer than the next checkpoint (a lake table on HDFS takes seconds). So the
-    results of all checkpoints that wait are committed together.
+    A commit may take longer than the checkpoint interval (seconds for a lake table on HDFS). The
+    results of all waiting checkpoints are therefore committed together.
 
-    Methods that say nothing else are called on the thread itself.
+    Methods are called on the committer thread unless documented otherwise.
     """
 
     def __init__(self, sink: Sink, name: str, failed: Callable[[BaseException], None]) -> None:
@@ -193,11 +207,11 @@ class _CommitterThread:
         threading.Thread(target=self._run, name=f"committer-{name}", daemon=True).start()
 
     def do(self, action: _Action) -> None:
-        """Do something after all that was given before; from any thread."""
+        """Append an action to the queue. May be called from any thread."""
         self._work.put(action)
 
     def stop(self) -> None:
-        """Do nothing more; from any thread."""
+        """Stop the thread and skip the remaining actions. May be called from any thread."""
         self._stopped.set()
         self.do(self.close_committer)
 
@@ -218,18 +232,18 @@ class _CommitterThread:
                         commits.append(following)
                         following = None
                 self.commit(_joined(commits))
-                for one in commits if not self._stopped.is_set() else ():
-                    one.then()
-        # A committer is user code. A panic in a library of Rust is no Exception, and the job would
-        # wait for ever if this thread ended without a word.
+                for commit in commits if not self._stopped.is_set() else ():
+                    commit.then()
+        # A committer is user code, and a panic in a Rust library is not an `Exception`. The job
+        # would hang if this thread exited without reporting the error.
         except BaseException as error:
             self._failed(error)
-        # Closing may fail after an error, or when nobody has waited for the committer.
+        # Closing may fail after an error, or if the committer was stopped without being awaited.
         with suppress(Exception):
             self.close_committer()
 
     def commit(self, data: Sequence[bytes]) -> None:
-        """Commit, as often as it takes."""
+        """Commit, retrying with exponential backoff until done or stopped."""
         committer = self._made()
         committables: Sequence[Any] = _unpickled(data)
         pause_s = RETRY_PAUSE_S
@@ -248,35 +262,35 @@ class _CommitterThread:
         return self._committer
 
     def hurry(self) -> None:
-        """Let the committer know that somebody waits."""
+        """Ask the committer to skip slow work, because the job is being canceled."""
         self._made().hurry()
 
     def clean_up(self, name: str, known: Sequence[bytes], run: str) -> None:
-        """Let the sink remove what nobody knows, of this run and those before it."""
-        items = _unpickled([one.removeprefix(OF_STATE) for one in known])
+        """Let the sink remove the results of this run and earlier runs that are not in `known`."""
+        items = _unpickled([entry.removeprefix(OF_STATE) for entry in known])
         self._sink.clean_up(name, items, partial(is_later, run=run))
 
     def close_committer(self) -> None:
-        """Close it, once."""
+        """Close the committer if it is open."""
         committer, self._committer = self._committer, None
         if committer is not None:
             committer.close()
 
 
 def _joined(commits: Sequence[_Commit]) -> list[bytes]:
-    """What several checkpoints have, each result once: tasks repeat them for a while."""
+    """Merge the committables of several checkpoints, dropping those that tasks have repeated."""
     joined: list[bytes] = []
-    before: set[bytes] = set()
-    for one in commits:
-        joined += [data for data in one.committables if data not in before]
-        before.update(one.committables)
+    seen: set[bytes] = set()
+    for commit in commits:
+        joined += [data for data in commit.committables if data not in seen]
+        seen.update(commit.committables)
     return joined
 
 
 def _results(data: Sequence[bytes]) -> list[bytes]:
-    """Those that are to be committed: no items of writers' state."""
-    return [one for one in data if not one.startswith(OF_STATE)]
+    """Return the entries that must be committed, excluding writer state."""
+    return [entry for entry in data if not entry.startswith(OF_STATE)]
 
 
 def _unpickled(data: Sequence[bytes]) -> list[Any]:
-    return [item for one in data for item in pickling.loads_all(one)]
+    return [item for entry in data for item in pickling.loads_all(entry)]

@@ -1,10 +1,12 @@
-"""The coordinator of a source: runs its enumerator.
+"""The coordinator of a source, which runs the split enumerator.
 
-A split is in one place: in the enumerator's state until it is assigned, then in that of its reader.
-A checkpoint cuts the coordinator first. What it assigns from then on reaches a reader only when
-that has been cut too, so no checkpoint has a split twice, or not at all. After a failure the whole
-job goes back to a checkpoint, or readers do, which get again what they had got since: in both cases
-nothing has to be given back to the enumerator.
+A split is in the enumerator's state until it is assigned, and in its reader's state afterward. A
+checkpoint snapshots the coordinator first. Splits assigned after that reach a reader only after the
+reader's own snapshot, so every checkpoint contains each split exactly once.
+
+After a failure, either the whole job is restored from a checkpoint, or individual readers are
+restored and receive their later splits again. Splits therefore never have to be returned to the
+enumerator.
 """
 
 from __future__ import annotations
@@ -25,7 +27,7 @@ from flowyarn_engine.operators.sources import events
 
 
 class SourceCoordinator(OperatorCoordinator):
-    """Runs a `SplitEnumerator`. It is the enumerator's context at the same time."""
+    """Runs a `SplitEnumerator` and serves as its context."""
 
     def __init__(
         self, blob: OperatorBlob, context: CoordinatorContext, clock: Clock | None = None
@@ -35,7 +37,7 @@ class SourceCoordinator(OperatorCoordinator):
         self._source: Source = blob.spec.source
         self._enumerator: SplitEnumerator[Any] | None = None
         self._readers: set[int] = set()
-        #: Subtasks that were told that there are no more splits.
+        #: Subtasks that have been notified that there are no more splits.
         self._through: set[int] = set()
         self._closed = False
         self.source_id = f"{context.job_id}-{context.operator_id[:8]}"
@@ -51,9 +53,9 @@ class SourceCoordinator(OperatorCoordinator):
 
     @property
     def outlives_subtasks(self) -> bool:
-        """Where readers say nothing but that they want a split."""
-        hears = type(self._running).handle_source_event
-        return self._alignment is None and hears is SplitEnumerator.handle_source_event
+        """True if the source uses neither watermark alignment nor custom reader events."""
+        event_handler = type(self._running).handle_source_event
+        return self._alignment is None and event_handler is SplitEnumerator.handle_source_event
 
     def start(self, restored: bytes | None) -> None:
         if restored is None:
@@ -69,7 +71,7 @@ class SourceCoordinator(OperatorCoordinator):
             self.context.call_later(self._alignment.update_interval_ms, self._align)
 
     def handle_event(self, subtask_index: int, payload: bytes) -> None:
-        """A reader asks for a split, or says something of the source's own."""
+        """Handle a reader's split request, watermark report or custom source event."""
         self._add_reader(subtask_index)
         kind, body = events.decode(payload)
         if kind == events.REQUEST_SPLIT:
@@ -84,7 +86,7 @@ class SourceCoordinator(OperatorCoordinator):
             self._running.handle_source_event(subtask_index, events.decode_custom(body))
 
     def subtask_ready(self, subtask_index: int, attempt_number: int) -> None:
-        """A reader is there, for the first time or again."""
+        """Register a new or restarted reader, and resend the signals that it needs."""
         self._add_reader(subtask_index)
         if subtask_index in self._through:
             self.signal_no_more_splits(subtask_index)
@@ -100,12 +102,12 @@ class SourceCoordinator(OperatorCoordinator):
             self._running.notify_checkpoint_complete(checkpoint_id)
 
     def end(self, finished: bool) -> None:
-        """Tell the enumerator."""
+        """Notify the enumerator that the job is ending."""
         if self._enumerator is not None:
             self._enumerator.end(finished, self.context.keeps_checkpoints)
 
     def close(self) -> None:
-        """Close the enumerator; periodic work ends."""
+        """Close the enumerator and stop periodic work."""
         self._closed = True
         enumerator, self._enumerator = self._enumerator, None
         if enumerator is not None:
@@ -117,7 +119,7 @@ class SourceCoordinator(OperatorCoordinator):
         return self._enumerator
 
     def _add_reader(self, subtask_index: int) -> None:
-        # The first event of a reader may arrive before the message that its subtask runs.
+        # A reader's first event may arrive before the notification that its subtask is running.
         if subtask_index not in self._readers:
             self._readers.add(subtask_index)
             self._running.add_reader(subtask_index)
@@ -131,7 +133,7 @@ class SourceCoordinator(OperatorCoordinator):
         return groups.setdefault(self._alignment.group, AlignmentGroup())
 
     def _align(self) -> None:
-        """Tell the readers how far they may go."""
+        """Send the maximum allowed watermark to the readers if it has changed, and reschedule."""
         if self._closed:
             return
         alignment = self._alignment
@@ -146,10 +148,10 @@ class SourceCoordinator(OperatorCoordinator):
     def _send_limit(self, subtask_index: int) -> None:
         self.context.send_event(subtask_index, events.encode_time(events.LIMIT, self._limit_ms))
 
-    # ----------------------------------------------------------- what the enumerator may ask
+    # ---------------------------------------------------------------------- the enumerator context
 
     def registered_readers(self) -> list[int]:
-        """Subtasks whose readers run."""
+        """Return the subtask indexes of the registered readers, in ascending order."""
         return sorted(self._readers)
 
     def assign_split(self, split: Any, subtask_index: int) -> None:
@@ -159,16 +161,16 @@ class SourceCoordinator(OperatorCoordinator):
         self.context.send_event(subtask_index, events.encode(events.ADD_SPLITS, data))
 
     def signal_no_more_splits(self, subtask_index: int) -> None:
-        """Tell a reader that it has all it will get."""
+        """Notify a reader that it will receive no more splits."""
         self._through.add(subtask_index)
         self.context.send_event(subtask_index, events.encode(events.NO_MORE_SPLITS))
 
     def send_event(self, subtask_index: int, event: Any) -> None:
-        """Send a reader something of the source's own."""
+        """Send a custom source event to a reader."""
         self.context.send_event(subtask_index, events.encode_custom(event))
 
     def send_watermark(self, subtask_index: int, timestamp_ms: int) -> None:
-        """Tell a reader how far event time has come for the splits that follow."""
+        """Send a reader the watermark that applies to all splits assigned from now on."""
         self.context.send_event(subtask_index, events.encode_time(events.WATERMARK, timestamp_ms))
 
     def call_async(
@@ -179,7 +181,7 @@ class SourceCoordinator(OperatorCoordinator):
         delay_ms: int = 0,
         period_ms: int | None = None,
     ) -> None:
-        """Run work on a thread, and its handler back on the coordinator's."""
+        """Run `work` on a background thread, then `handler` on the coordinator's thread."""
 
         def run() -> None:
             result, error = None, None

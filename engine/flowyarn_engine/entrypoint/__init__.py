@@ -1,1 +1,1 @@
-"""The processes' main functions, and the embedded cluster."""
+"""Entry points of the cluster processes, and the embedded cluster."""

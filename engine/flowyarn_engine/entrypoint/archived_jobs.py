@@ -1,4 +1,4 @@
-"""Jobs whose clusters are gone, for `flow list -a`."""
+"""Archived jobs of terminated clusters, for `flow list -a`."""
 
 from __future__ import annotations
 
@@ -10,11 +10,11 @@ from flowyarn_engine.jobmanager.monitoring.archivist import archive_directories,
 
 
 def archived_overviews(configuration: Mapping[str, str]) -> dict[str, dict[str, Any]]:
-    """The archived jobs, by id, each as in a list of jobs.
+    """Return the overviews of the archived jobs by job ID.
 
     Raises:
-        FlowyarnError: their directory cannot be read.
+        FlowyarnError: If an archive directory cannot be read.
     """
     directories = archive_directories(Configuration(dict(configuration)))
     jobs = [job for directory in directories for job in archived_jobs(directory, {}).values()]
-    return {one.job_id: one.overview for one in jobs}
+    return {archive.job_id: archive.overview for archive in jobs}

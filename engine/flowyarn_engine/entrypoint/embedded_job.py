@@ -1,4 +1,4 @@
-"""The handle of a job on an embedded cluster."""
+"""The client of a job on an embedded cluster."""
 
 from __future__ import annotations
 
@@ -23,12 +23,12 @@ if TYPE_CHECKING:
     from flowyarn_engine.entrypoint.minicluster import MiniCluster
     from flowyarn_engine.jobmanager.monitoring.views import JobView
 
-#: How long one request for results waits on the cluster's side (s).
+#: How long the cluster waits for results before it answers a collect request (s).
 COLLECT_WAIT_S: Final = 1.0
 
 
 class EmbeddedJobClient(JobClient):
-    """See JobClient."""
+    """The `JobClient` of a job on an embedded cluster."""
 
     def __init__(self, cluster: MiniCluster, job_id: str) -> None:
         self._cluster = cluster
@@ -41,7 +41,9 @@ class EmbeddedJobClient(JobClient):
         return CompletableFuture.completed(self._view().status)
 
     def cancel(self) -> CompletableFuture[None]:
-        """See JobClient. Done when the job is over: then its files are complete."""
+        """Cancel the job. The future completes once the job has ended and its files are
+        complete.
+        """
         if not self._cluster.ended.is_set():
             self._cluster.call(self._cluster.job_manager.cancel(self._job_id))
         return _EndFuture(self._cluster)
@@ -67,12 +69,15 @@ class EmbeddedJobClient(JobClient):
         return CompletableFuture.completed({})
 
     def get_job_execution_result(self) -> CompletableFuture[JobExecutionResult]:
-        """See JobClient. Waiting for it on the main thread runs the job there, at parallelism 1."""
+        """Return a future for the job's result.
+
+        At parallelism 1, waiting for the future on the main thread runs the job on that thread.
+        """
         return _ResultFuture(self._cluster, self._job_id)
 
     def collect(self, operator_id: str) -> Iterator[Any]:
         records = self._collect(operator_id)
-        next(records)  # starts the generator: otherwise closing it would not run its clean-up
+        next(records)  # start the generator, so that closing it runs its cleanup
         return records
 
     def _collect(self, operator_id: str) -> Iterator[Any]:
@@ -82,14 +87,14 @@ class EmbeddedJobClient(JobClient):
         try:
             yield None
             while True:
-                chunks, position, over = cluster.call(
+                chunks, position, is_finished = cluster.call(
                     cluster.job_manager.results.collect(
                         self._job_id, operator_id, position, COLLECT_WAIT_S
                     )
                 )
                 for chunk in chunks:
                     yield from loads(chunk)
-                if over:
+                if is_finished:
                     break
             self.get_job_execution_result().result()
         finally:
@@ -128,7 +133,7 @@ class EmbeddedJobClient(JobClient):
 
 
 class _EndFuture(CompletableFuture[None]):
-    """Waits for the end of a job that was cancelled, and then closes its cluster."""
+    """A future that waits for a canceled job to end and then closes its cluster."""
 
     def __init__(self, cluster: MiniCluster) -> None:
         super().__init__()
@@ -146,7 +151,7 @@ class _EndFuture(CompletableFuture[None]):
 
 
 class _ResultFuture(CompletableFuture[JobExecutionResult]):
-    """Waits for the end of the job, on whose cluster it then turns off the light."""
+    """A future that waits for the job's result and then closes its cluster."""
 
     def __init__(self, cluster: MiniCluster, job_id: str) -> None:
         super().__init__()
@@ -173,7 +178,7 @@ class _ResultFuture(CompletableFuture[JobExecutionResult]):
         super()._wait(timeout)
 
     def _settle(self) -> None:
-        """Take the outcome over; the cluster is of no more use unless results wait in it."""
+        """Complete the future, and close the cluster unless results remain to be collected."""
         view = self._cluster.outcome
         if not self._cluster.collects:
             self._cluster.close()
@@ -184,12 +189,12 @@ class _ResultFuture(CompletableFuture[JobExecutionResult]):
 
 
 def execution_result(view: JobView | None, job_id: str) -> JobExecutionResult:
-    """The result of a job that is over.
+    """Return the result of a job that has ended.
 
     Raises:
-        JobCancelledError: it was cancelled.
-        JobSuspendedError: its cluster was closed while it ran.
-        JobFailedError: it failed; carries the user's own traceback.
+        JobCancelledError: If the job was canceled.
+        JobSuspendedError: If the cluster was closed while the job was running.
+        JobFailedError: If the job failed. The error includes the traceback of the user code.
     """
     if view is None or view.status is JobStatus.CANCELED:
         raise JobCancelledError(f"job {job_id} was cancelled")
@@ -197,8 +202,8 @@ def execution_result(view: JobView | None, job_id: str) -> JobExecutionResult:
         return JobExecutionResult(JobID(job_id), view.duration_ms)
     root = view.root_failure
     if view.status is not JobStatus.FAILED:  # the job may have been suspended before it could end
-        why, hint = (root.failure.message, root.failure.hint) if root else ("", "")
-        raise JobSuspendedError.because(job_id, why, hint)
+        reason, hint = (root.failure.message, root.failure.hint) if root else ("", "")
+        raise JobSuspendedError.because(job_id, reason, hint)
     assert root is not None, "a job that failed has a reason"
     failure = root.failure
     raise JobFailedError.from_failure(

@@ -1,4 +1,4 @@
-"""What the configuration says about TLS, as a process of a cluster's needs it."""
+"""TLS setup of the cluster processes, derived from the configuration."""
 
 from __future__ import annotations
 
@@ -22,14 +22,17 @@ from flowyarn_engine.rpc.certificates import (
 def internal_certificates(
     configuration: Configuration, secret: bytes, host: str
 ) -> Certificates | None:
-    """What control and data connections to or at a host are encrypted with; None: nothing.
+    """Return the certificates for control and data connections to or on `host`.
+
+    Returns:
+        The certificates, or None if the connections are not encrypted.
 
     Raises:
-        ConfigurationError: a keystore is of no use, or its truststore is missing.
+        ConfigurationError: If a keystore or truststore is invalid, or only one of them is set.
     """
     get = configuration.get
-    wanted = get(options.SSL_INTERNAL)
-    if not (not is_loopback(host) if wanted is None else wanted):
+    enabled = get(options.SSL_INTERNAL)
+    if not (not is_loopback(host) if enabled is None else enabled):
         return None
     keystore, truststore = get(options.SSL_INTERNAL_KEYSTORE), get(options.SSL_INTERNAL_TRUSTSTORE)
     if keystore is None and truststore is None:
@@ -53,16 +56,16 @@ def internal_certificates(
     return Certificates(authorities, certificate, key, name_in(certificate))
 
 
-#: The address for certificates of processes that may run on any machine.
+#: The host to request certificates for if a process may run on any machine.
 ANYWHERE: Final = "0.0.0.0"
 
 
 class RestEncryption(NamedTuple):
-    """How a REST server speaks HTTPS.
+    """The HTTPS settings of a REST server.
 
     Attributes:
-        context: of its sockets.
-        authority: certificates, PEM, by which clients know it.
+        context: The SSL context for the server's sockets.
+        authority: The PEM certificates with which clients verify the server.
     """
 
     context: ssl.SSLContext
@@ -72,21 +75,21 @@ class RestEncryption(NamedTuple):
 def rest_encryption(
     configuration: Configuration, secret: bytes, host: str
 ) -> RestEncryption | None:
-    """What a REST server that listens at a host encrypts with; None: it speaks plain HTTP.
+    """Return the HTTPS settings of a REST server on `host`, or None for plain HTTP.
 
     Raises:
-        ConfigurationError: a keystore or truststore is of no use, or missing.
+        ConfigurationError: If a keystore or truststore is invalid or missing.
     """
     get = configuration.get
-    wanted = get(options.SSL_REST)
-    if not (not is_loopback(host) if wanted is None else wanted):
+    enabled = get(options.SSL_REST)
+    if not (not is_loopback(host) if enabled is None else enabled):
         return None
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
     keystore = get(options.SSL_REST_KEYSTORE)
     if keystore is None:
-        own = certificates_of(secret)
-        load_identity(context, own.certificate, own.key)
-        authority = own.authority
+        cluster_certificates = certificates_of(secret)
+        load_identity(context, cluster_certificates.certificate, cluster_certificates.key)
+        authority = cluster_certificates.authority
     else:
         identity = read_identity(
             keystore,
@@ -95,7 +98,7 @@ def rest_encryption(
             options.SSL_REST_KEYSTORE.key,
         )
         load_identity(context, *identity)
-        # The first certificate is pinned: its issuer may have signed certificates of others, too.
+        # Pin the first certificate, because its issuer may also have signed other certificates.
         authority = first_of(identity.certificate)
     if get(options.SSL_REST_AUTHENTICATION):
         truststore = get(options.SSL_REST_TRUSTSTORE)
@@ -105,7 +108,7 @@ def rest_encryption(
                 hint=f"set {options.SSL_REST_TRUSTSTORE.key}",
             )
         password = get(options.SSL_REST_TRUSTSTORE_PASSWORD)
-        believed = read_authorities(truststore, password, options.SSL_REST_TRUSTSTORE.key)
-        context.load_verify_locations(cadata=believed.decode())
+        authorities = read_authorities(truststore, password, options.SSL_REST_TRUSTSTORE.key)
+        context.load_verify_locations(cadata=authorities.decode())
         context.verify_mode = ssl.CERT_REQUIRED
     return RestEncryption(context, authority)

@@ -1,4 +1,4 @@
-"""How a JobManager takes over the jobs that earlier ones have left (`high-availability.*`)."""
+"""Takeover of the jobs of earlier JobManagers (`high-availability.*`)."""
 
 from __future__ import annotations
 
@@ -37,10 +37,10 @@ _LOCK: Final = "lock"
 
 
 def cluster_directory(configuration: Configuration) -> str | None:
-    """The directory of the cluster's jobs; None: they end with their JobManager.
+    """Return the cluster's job directory, or None if no HA storage is configured.
 
     Raises:
-        ConfigurationError: the cluster's id names no directory.
+        ConfigurationError: If the cluster ID is not a valid directory name.
     """
     storage = configuration.get(options.HA_STORAGE_DIR)
     if storage is None:
@@ -55,28 +55,32 @@ def cluster_directory(configuration: Configuration) -> str | None:
 
 
 def default_directory(configuration: Configuration) -> str | None:
-    """The same if no option names one: scripts say where clusters have theirs.
+    """Return the job directory to use if none is configured, or None if there is no default.
 
-    A cluster is known by the directory of its configuration, and its ports. (Homes may be shared by
-    machines, hence the host.)
+    The start scripts specify the parent directory in `FLOW_JOBS_DIR`. A cluster is identified by
+    its configuration directory and its ports. The path includes the host name, because machines may
+    share home directories.
     """
     parent, config_dir = os.environ.get("FLOW_JOBS_DIR"), find_config_dir(None)
     if not parent:
         return None
     port = configuration.get(options.REST_BIND_PORT) or configuration.get(options.REST_PORT)
-    named = f"{config_dir and config_dir.resolve()}\n{configuration.get(options.JOBMANAGER_PORT)}"
-    digest = hashlib.sha256(f"{named}\n{port}".encode()).hexdigest()[:8]
+    identity = (
+        f"{config_dir and config_dir.resolve()}\n{configuration.get(options.JOBMANAGER_PORT)}"
+    )
+    digest = hashlib.sha256(f"{identity}\n{port}".encode()).hexdigest()[:8]
     return join(absolute(parent), socket.gethostname(), f"{port}-{digest}")
 
 
 @contextmanager
 def only_one(directory: str, elected: bool) -> Iterator[None]:
-    """Keep every other JobManager away from a cluster's jobs, where the operating system can.
+    """Lock a cluster's job directory against other JobManagers, if it is a local directory.
 
-    Not from one that is elected: its predecessor may not know yet that it leads no more.
+    An elected JobManager takes no lock, because its predecessor may not have noticed yet that it
+    lost leadership.
 
     Raises:
-        ClusterError: another one runs, or the directory is another user's.
+        ClusterError: If another JobManager holds the lock, or another user owns the directory.
     """
     if not is_local(directory):
         yield
@@ -111,20 +115,21 @@ async def take_over(
     """Become the leader of a cluster's jobs.
 
     Args:
-        directory: the cluster's.
-        awaited, registry: see `JobPersistence`.
+        directory: The cluster's job directory.
+        awaited: Whether a failed JobManager is replaced, so that clients wait for its successor.
+        registry: Records the jobs beyond the lifetime of the cluster.
 
     Raises:
-        FlowyarnError: the directory cannot be used.
+        FlowyarnError: If the directory cannot be used.
     """
     store = JobStore(files_of(directory), directory)
     epoch = await asyncio.to_thread(store.lead)
-    # The directory is closed to others, since programs may contain passwords.
+    # Make the directory private, because programs may contain passwords.
     if directory.partition(":")[0].lower() in hdfs.SCHEMES:
         await asyncio.to_thread(hdfs.set_permission, hdfs.filesystem(directory), directory, 0o700)
     return JobPersistence(store, epoch, awaited, registry)
 
 
 def checkpoints_beside(directory: str, on_one_machine: bool) -> DefaultStorage:
-    """Where checkpoints go if nobody has said where: the next JobManager has to find them."""
+    """Return the default checkpoint storage, in `directory` so the next JobManager finds it."""
     return DefaultStorage(join(directory, "checkpoints"), on_one_machine or not is_local(directory))

@@ -1,7 +1,8 @@
-"""The history server: python -m flowyarn_engine.entrypoint.history_server [--configDir F] [-D k=v]
+"""The history server, which serves the archived jobs of terminated clusters.
 
-It shows jobs whose clusters are gone, by the archives that these have left: with the web page and
-the REST paths of a JobManager, since it is one without a cluster.
+It is a JobManager without a cluster, so it has the same web UI and REST paths. Run it with:
+
+    python -m flowyarn_engine.entrypoint.history_server [--configDir F] [-D k=v]
 """
 
 from __future__ import annotations
@@ -32,11 +33,12 @@ logger = logging.getLogger("flowyarn_engine.entrypoint.history_server")
 
 
 async def serve(configuration: Configuration, stop: asyncio.Event) -> None:
-    """Show what there is in the directories of archives until `stop` is set.
+    """Serve the jobs in the archive directories until `stop` is set.
 
     Raises:
-        ConfigurationError: nobody says where archives are.
-        ClusterError: the port is in use.
+        ConfigurationError: If no archive directory is configured, or the number of retained jobs is
+            0.
+        ClusterError: If the port is in use.
     """
     directories = archive_directories(configuration)
     if not directories:
@@ -45,12 +47,12 @@ async def serve(configuration: Configuration, stop: asyncio.Event) -> None:
             detail="the history server shows what clusters have archived there",
             hint=f"clusters archive their jobs where {options.ARCHIVE_DIRECTORY.key} says",
         )
-    own = {
+    overrides = {
         options.REST_PORT.key: str(configuration.get(options.HISTORY_PORT)),
         options.REST_BIND_PORT.key: str(configuration.get(options.HISTORY_PORT)),
         options.REST_BIND_ADDRESS.key: configuration.get(options.HISTORY_ADDRESS),
     }
-    configuration = Configuration({**configuration.to_dict(), **own})
+    configuration = Configuration({**configuration.to_dict(), **overrides})
     job_manager = JobManager(configuration, SystemClock(), epoch="history")
     interval_s = configuration.get(options.HISTORY_REFRESH).to_millis() / 1000
     retained = configuration.get(options.HISTORY_RETAINED)
@@ -77,8 +79,8 @@ async def serve(configuration: Configuration, stop: asyncio.Event) -> None:
         while not stop.is_set():
             with contextlib.suppress(TimeoutError):
                 await asyncio.wait_for(stop.wait(), interval_s)
-            known = job_manager.archives
-            job_manager.archives = await asyncio.to_thread(_read, directories, known, retained)
+            cached = job_manager.archives
+            job_manager.archives = await asyncio.to_thread(_read, directories, cached, retained)
         for server in servers.both:
             await server.close()
 
@@ -86,19 +88,22 @@ async def serve(configuration: Configuration, stop: asyncio.Event) -> None:
 def _read(
     directories: Iterable[str], known: Mapping[str, Archive], retained: int
 ) -> dict[str, Archive]:
-    """What there is now, without reading again what is known; all of it where one is away."""
-    found: dict[str, Archive] = {}
+    """Return the current archives, reusing those in `known`.
+
+    If a directory is unavailable, the result includes all archives in `known`.
+    """
+    archives: dict[str, Archive] = {}
     for directory in directories:
         try:
-            found |= _retain(directory, archived_jobs(directory, known), retained)
+            archives |= _retain(directory, archived_jobs(directory, known), retained)
         except FlowyarnError as error:
             logger.warning("%s", error)
-            return {**known, **found}
-    return found
+            return {**known, **archives}
+    return archives
 
 
 def _retain(directory: str, archives: dict[str, Archive], count: int) -> dict[str, Archive]:
-    """Delete all archives of a directory but the `count` newest, and return those."""
+    """Keep and return the `count` newest archives (all if negative), and delete the rest."""
     if count < 0:
         return archives
     job_ids = sorted(archives, key=lambda job_id: archives[job_id].overview["end-time"])
@@ -111,7 +116,7 @@ def _retain(directory: str, archives: dict[str, Archive], count: int) -> dict[st
 
 
 def main(arguments: Sequence[str] | None = None) -> int:
-    """Run the process, with these arguments or its own."""
+    """Run the history server with `arguments`, or with the command line by default."""
     return run_process("historyserver", serve, arguments)
 
 

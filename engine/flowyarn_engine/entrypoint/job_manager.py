@@ -1,6 +1,9 @@
-"""The JobManager process: python -m flowyarn_engine.entrypoint.job_manager [--configDir F] [-D k=v]
+"""The JobManager process.
 
-One asyncio loop carries the JobManager, the gRPC server for TaskManagers and the REST server.
+The JobManager, the gRPC server for TaskManagers and the REST server share one asyncio event loop.
+Run the process with:
+
+    python -m flowyarn_engine.entrypoint.job_manager [--configDir F] [-D k=v]
 """
 
 from __future__ import annotations
@@ -80,18 +83,18 @@ from flowyarn_engine.taskmanager.process.slot_launcher import OutputSinks, Proce
 
 logger = logging.getLogger("flowyarn_engine.entrypoint.job_manager")
 
-#: How long a JobManager may take to end, or to stand by again (s): less than the wait in
-#: `flowyarn/deployment/standalone.py`. Jobs get 2 s of it to show their last results.
+#: Timeout for a JobManager to shut down or return to standby (s). Must be shorter than the wait in
+#: `flowyarn/deployment/standalone.py`. It includes 2 s for jobs to commit their last results.
 END_S: Final = 12.0
 
 
 class LeaderContext(NamedTuple):
-    """What a leader gets from a framework.
+    """The resources that a framework provides to the leading JobManager.
 
     Attributes:
-        driver: brings TaskManagers.
-        workers: how they are asked for.
-        listener: a socket that nobody but the cluster's owner reaches.
+        driver: Starts TaskManagers.
+        workers: The settings for requesting TaskManagers.
+        listener: A socket that only the cluster's owner can reach.
     """
 
     driver: WorkerDriver
@@ -100,45 +103,47 @@ class LeaderContext(NamedTuple):
 
 
 class Framework(Protocol):
-    """What runs the processes of a cluster in place of scripts.
+    """A deployment framework that manages a cluster's processes instead of the start scripts.
 
     Attributes:
-        election: a session in which this process stands for election; None: it always leads.
+        election: Opens a leader election session. If None, this process is always the leader.
     """
 
     election: Callable[[], AbstractAsyncContextManager[Leadership]] | None
 
     async def lead(self) -> LeaderContext:
-        """This process begins to lead."""
+        """Return the leader's resources. Called when this process becomes the leader."""
         ...
 
     async def run(self, job_manager: JobManager) -> None:
-        """Do what the cluster is there for; it ends with that."""
+        """Run the cluster's workload. The cluster shuts down when this method returns."""
         ...
 
     async def end(self) -> None:
-        """End the cluster. This process leads until then."""
+        """Shut down the cluster. This process remains the leader until then."""
         ...
 
 
 async def serve(
     configuration: Configuration, stop: asyncio.Event, framework: Framework | None = None
 ) -> None:
-    """Run a JobManager until `stop` is set, or its cluster ends.
+    """Run a JobManager until `stop` is set or its cluster shuts down.
 
-    Where one of several is elected, this one stands by until it is chosen, and again when it does
-    not lead any more. Once it has done either, it goes on trying whatever is out of reach.
+    With leader election, the JobManager is on standby until it is elected, and returns to standby
+    when it loses leadership. Once it has been on standby or has been the leader, it retries when a
+    service is unreachable.
 
     Args:
-        configuration: the cluster's options.
-        stop: ends this process.
-        framework: brings TaskManagers; None: somebody starts them.
+        configuration: The cluster configuration.
+        stop: Set this event to stop the process.
+        framework: Provides TaskManagers. If None, they are started externally.
 
     Raises:
-        ClusterError: a port is in use, ZooKeeper does not answer, or another cluster has taken over
-            the jobs.
-        AuthenticationError: the secret file is not to be trusted.
-        ConfigurationError: jobs are to be taken over, and it is not said where they are kept.
+        ClusterError: If a port is in use, ZooKeeper does not respond, or another cluster has taken
+            over the jobs.
+        AuthenticationError: If the secret file cannot be trusted.
+        ConfigurationError: If the high availability options are invalid, for example if leader
+            election is enabled without a storage directory.
     """
     election = framework.election if framework else None
     if is_elected(configuration):
@@ -163,9 +168,9 @@ async def serve(
             detail="each one that takes over would suspend the jobs of the one before it",
         )
     stopping = asyncio.ensure_future(stop.wait())
-    begun = is_another_cluster = False
+    has_started = is_another_cluster = False
     while not stop.is_set():
-        go_on()  # a standstill no longer matters: everything that this process led is closed
+        go_on()  # a stall no longer matters, because the previous leader's resources are closed
         try:
             async with election() as leadership:
                 announce_ready()
@@ -174,24 +179,25 @@ async def serve(
                 if stop.is_set():
                     winning.cancel()
                     return
-                begun |= await winning
+                has_started |= await winning
                 try:
                     await _lead(configuration, stop, leadership, framework)
                 except NotLeaderError:
-                    # Another election chose who has the jobs: the two would take turns for ever.
+                    # The leader of a different election owns the jobs. Retrying would make the two
+                    # leaders depose each other indefinitely.
                     is_another_cluster = await leadership.lasts()
                     raise
-                begun = True
+                has_started = True
         except NotLeaderError as error:
             if is_another_cluster:
                 raise
-            begun = True
+            has_started = True
             logger.warning("%s", error)
         except (
             ClusterError,
             OutputError,
-        ) as error:  # errors of ZooKeeper or of the jobs' directory
-            if not begun:
+        ) as error:  # errors from ZooKeeper or the job directory
+            if not has_started:
                 raise
             logger.warning("%s", error)
             await asyncio.wait((stopping,), timeout=RETRY_S)
@@ -203,29 +209,29 @@ async def _lead(
     leadership: Leadership | None = None,
     framework: Framework | None = None,
 ) -> None:
-    """Be the cluster's JobManager until `stop` is set, or the leadership is lost."""
+    """Run as the leading JobManager until `stop` is set or leadership is lost."""
     secret = read_or_create_secret(secret_file(configuration))
     on_one_machine = is_loopback(configuration.get(options.JOBMANAGER_BIND_HOST))
     checkpoints = temporary_storage(configuration, shared=on_one_machine)
-    directory, kept = cluster_directory(configuration), None
-    named = directory is not None
-    if not (named or framework):
+    directory, persistence = cluster_directory(configuration), None
+    is_configured = directory is not None
+    if not (is_configured or framework):
         directory = default_directory(configuration)
-    with contextlib.ExitStack() as held:
-        blobs = held.enter_context(tempfile.TemporaryDirectory(prefix="flowyarn-blobs-"))
-        # The ports are opened first: if another JobManager has one of them, this one must fail
+    with contextlib.ExitStack() as resources:
+        blobs = resources.enter_context(tempfile.TemporaryDirectory(prefix="flowyarn-blobs-"))
+        # Open the ports first. If another JobManager uses one of them, this process must fail
         # before it takes over the jobs.
-        listeners = [held.enter_context(listener) for listener in rest_sockets(configuration)]
+        listeners = [resources.enter_context(listener) for listener in rest_sockets(configuration)]
         if directory is not None:
             try:
-                held.enter_context(only_one(directory, leadership is not None))
-                kept = await take_over(directory, awaited=named)
+                resources.enter_context(only_one(directory, leadership is not None))
+                persistence = await take_over(directory, awaited=is_configured)
                 checkpoints = checkpoints_beside(directory, on_one_machine)
             except FlowyarnError as error:
-                if named:
+                if is_configured:
                     raise
                 logger.warning("jobs will not outlive this JobManager: %s", error)
-        surroundings = await framework.lead() if framework else None
+        leader_context = await framework.lead() if framework else None
         launcher = ProcessLauncher(sys.executable, coordinator_sinks)
         launcher.warm_up()  # makes the first job start faster
         # The zygote removes the directory, even if this process is killed.
@@ -233,34 +239,42 @@ async def _lead(
         job_manager = JobManager(
             configuration,
             SystemClock(),
-            epoch=f"{kept.epoch if kept else 0}-{secrets.token_hex(8)}",
+            epoch=f"{persistence.epoch if persistence else 0}-{secrets.token_hex(8)}",
             coordinators=CoordinatorProcesses(launcher, coordinator_sinks),
             blob_directory=Path(blobs),
             checkpoints=checkpoints,
-            kept=kept,
-            driver=surroundings and surroundings.driver,
-            workers=surroundings and surroundings.workers,
+            kept=persistence,
+            driver=leader_context and leader_context.driver,
+            workers=leader_context and leader_context.workers,
             archivist=Archivist(
                 partial(answers, configuration=configuration),
                 configuration.get(options.ARCHIVE_DIRECTORY),
             ),
         )
-        owners = [held.enter_context(surroundings.listener)] if surroundings else []
+        owners = [resources.enter_context(leader_context.listener)] if leader_context else []
         work = partial(framework.run, job_manager) if framework else None
         serving = _serve(
-            job_manager, configuration, secret, listeners, owners, kept, leadership, work, stop
+            job_manager,
+            configuration,
+            secret,
+            listeners,
+            owners,
+            persistence,
+            leadership,
+            work,
+            stop,
         )
         try:
-            told_to_end = await serving
+            shutdown_requested = await serving
         except FlowyarnError:
             job_manager.abandon()
             await job_manager.close()
             raise
         finally:
             await launcher.close()
-            if surroundings is not None:
-                await surroundings.driver.close()
-        if told_to_end and framework is not None:
+            if leader_context is not None:
+                await leader_context.driver.close()
+        if shutdown_requested and framework is not None:
             await framework.end()
 
 
@@ -275,8 +289,11 @@ async def _serve(
     work: Callable[[], Coroutine[Any, Any, None]] | None,
     stop: asyncio.Event,
 ) -> bool:
-    """Go on with the jobs that there are, open the ports, say so, and close them in the end; gives
-    whether the cluster is to end."""
+    """Recover the jobs, open the ports, announce readiness and serve until stopped.
+
+    Returns:
+        Whether the whole cluster must shut down.
+    """
     bind_host = configuration.get(options.JOBMANAGER_BIND_HOST)
     certificates = internal_certificates(configuration, secret, bind_host)
     with contextlib.ExitStack() as sockets:
@@ -292,17 +309,17 @@ async def _serve(
         await job_manager.recover(begins_empty=configuration.get(options.HA_SKIP_JOB_RECOVERY))
         port = configuration.get(options.HA_PORT if leadership else options.JOBMANAGER_PORT)
         if certificates is None and is_loopback(bind_host):
-            # The port is bound but nobody listens there. It reserves the name of the Unix socket
-            # that is used instead.
+            # Bind the port without listening on it. This reserves the name of the Unix socket that
+            # is used instead.
             port = sockets.enter_context(held_port(bind_host, port)).getsockname()[1]
         else:
             port = control.listen(bind_host, port, certificates)
         control.listen_at(socket_path("rpc", port))
         await control.start()
-        told_to_end = asyncio.Event()  # set when the whole cluster is to end, with its jobs
+        shutdown_requested = asyncio.Event()  # set to shut down the whole cluster and its jobs
 
         def end_cluster() -> None:
-            told_to_end.set()
+            shutdown_requested.set()
             stop.set()
 
         app = partial(
@@ -313,7 +330,7 @@ async def _serve(
             shut_down=end_cluster,
         )
         servers = rest_servers(app, configuration, secret, listeners, sockets, owners)
-        serving = [one.start() for one in servers.both]
+        serving = [item.start() for item in servers.both]
         rpc = f"{advertised_host(configuration, options.JOBMANAGER_ADDRESS)}:{port}"
         logger.info(
             "JobManager is up version=%s epoch=%s rpc=%s rest=%s",
@@ -330,7 +347,8 @@ async def _serve(
                 if leadership is not None:
                     waiting.append(asyncio.ensure_future(leadership.lost.wait()))
                     ends.append(waiting[-1])
-                    # This runs beside the rest: without ZooKeeper the process can still end.
+                    # Announce in the background, so that the process can stop even if ZooKeeper is
+                    # unavailable.
                     address = LeaderAddress(rest_url, rpc)
                     waiting.append(asyncio.ensure_future(leadership.announce(address)))
                 if kept is not None:
@@ -341,26 +359,26 @@ async def _serve(
                 done, _ = await asyncio.wait(ends, return_when=asyncio.FIRST_COMPLETED)
                 if work is not None and waiting[-1] in done:
                     waiting[-1].result()
-                    told_to_end.set()
-                for one in waiting:
-                    one.cancel()
+                    shutdown_requested.set()
+                for item in waiting:
+                    item.cancel()
         finally:
             logger.info("JobManager shuts down")
             end_within(END_S)
-            if kept is not None and not (stop.is_set() or told_to_end.is_set()):
-                job_manager.abandon()  # another JobManager leads now, or will
-            await job_manager.close(returns=not told_to_end.is_set())
+            if kept is not None and not (stop.is_set() or shutdown_requested.is_set()):
+                job_manager.abandon()  # another JobManager is or will be the leader
+            await job_manager.close(returns=not shutdown_requested.is_set())
             _leave_word(job_manager)
             await control.stop()
-            await asyncio.gather(*(one.close() for one in servers.both))
+            await asyncio.gather(*(item.close() for item in servers.both))
         if kept is not None and kept.deposed.done():
             raise kept.deposed.result()
-        return told_to_end.is_set()
+        return shutdown_requested.is_set()
 
 
 @contextlib.contextmanager
 def _address_file(rest_url: str, rpc: str) -> Iterator[None]:
-    """Leave the cluster's address where clients of this user look for it (client/discovery.py)."""
+    """Write the cluster's address to a file for this user's clients (client/discovery.py)."""
     directory = os.environ.get("FLOW_PID_DIR")
     if not directory:
         yield
@@ -371,7 +389,7 @@ def _address_file(rest_url: str, rpc: str) -> Iterator[None]:
 
 
 def _leave_word(job_manager: JobManager) -> None:
-    """Tell `flow cluster stop`, which reads it, which jobs wait for the next JobManager."""
+    """Write a file for `flow cluster stop` that lists the jobs the next JobManager resumes."""
     directory = os.environ.get("FLOW_PID_DIR")
     waiting = [job for job in job_manager.jobs() if job_manager.ends.outlives_us(job.id)]
     if not directory or not waiting:
@@ -379,23 +397,29 @@ def _leave_word(job_manager: JobManager) -> None:
     lines = []
     for job in waiting:
         checkpoints = job.checkpoints
-        where = checkpoints.directory if checkpoints and checkpoints.resumable else ""
-        also = f"; elsewhere, `flow run -s {where} ...` does" if where else ""
+        checkpoint_directory = (
+            checkpoints.directory if checkpoints and checkpoints.resumable else ""
+        )
+        resume_hint = (
+            f"; elsewhere, `flow run -s {checkpoint_directory} ...` does"
+            if checkpoint_directory
+            else ""
+        )
         lines.append(f"Job {job.id} ({job.name}) is suspended.")
-        lines.append(f"  The next start goes on with it{also}.")
+        lines.append(f"  The next start goes on with it{resume_hint}.")
     with contextlib.suppress(OSError):
         path = Path(directory, f"flowyarn-{os.getpid()}-standalone.left")
         path.write_text(printable("\n".join(lines), lines=True) + "\n")
 
 
 def coordinator_sinks(start: pb.StartSlot) -> OutputSinks:
-    """Where a coordinator process prints: this process's own output, tagged."""
+    """Return sinks that tag a coordinator process's output and print it in this process."""
     tag = f"[{start.slot_id}]"
     return OutputSinks(tagged(tag, to_stdout), tagged(tag, to_stderr))
 
 
 def main() -> int:
-    """Run the process."""
+    """Run the JobManager process and return its exit code."""
     return run_process("jobmanager", serve, end_s=END_S)
 
 

@@ -1,4 +1,4 @@
-"""The state of a job for those who try something out with it: `flow debug` and `flow rehearse`."""
+"""Access to a job's state for `flow debug` and `flow rehearse`."""
 
 from __future__ import annotations
 
@@ -38,17 +38,18 @@ from flowyarn_engine.jobmanager.storage.failed_call_store import (
     with_dead_letters,
 )
 
-#: How often a checkpoint is tried to be copied: a running job deletes it when it has the next one.
+#: Maximum number of attempts to copy a checkpoint. A running job deletes a checkpoint when the next
+#: one completes.
 _TRIES_MAX: Final = 10
 #: How long a savepoint that `flow rehearse` has taken remains available for `--fromSavepoint` (ms).
 REHEARSAL_RETENTION_MS: Final = 7 * 86_400_000
 _REHEARSAL_MARK: Final = "_rehearsal"
-#: The number of an operator's open windows that are named.
+#: Maximum number of open windows that are listed per operator.
 _WINDOWS_SHOWN_MAX: Final = 4
 
 
 def last_checkpoint(graph: JobGraph) -> str | None:
-    """The newest checkpoint that a job of this machine has left; None: it has left none."""
+    """Return the path of the job's latest checkpoint on this machine, or None."""
     configuration = Configuration(dict(graph.configuration))
     settings = checkpoint_settings(configuration, graph, temporary_storage(configuration, True))
     try:
@@ -58,18 +59,18 @@ def last_checkpoint(graph: JobGraph) -> str | None:
 
 
 def job_directory(path: str) -> str:
-    """The directory of a job's checkpoints, given one of them; any other path as it is."""
+    """Return the parent directory of a checkpoint path, or any other path unchanged."""
     parent, _, name = path.rstrip("/").rpartition("/")
     return parent if name.startswith(CHECKPOINT) else path
 
 
 def failed_calls_beside(path: str) -> bytes:
-    """What a job has left of its failed calls and its program with its checkpoints, as a zip.
+    """Return the failed calls and program stored with a job's checkpoints, as a zip archive.
 
-    The path may also be the directory of a job's dead-letter records.
+    `path` may also be a job's dead-letter directory.
 
     Raises:
-        StateError: it has left nothing there.
+        StateError: If the job has stored no failed calls there.
     """
     store = DeadLetterStore(absolute(path))
     if store.record_files():
@@ -134,7 +135,8 @@ def expire_rehearsal_savepoints(newest: str, now_ms: int) -> None:
     files.create(join(newest, _REHEARSAL_MARK), str(now_ms).encode())
     for name in files.names(directory):
         mark = join(directory, name, _REHEARSAL_MARK)
-        # Savepoints of other users may be unreadable, and another rehearsal may be faster.
+        # Savepoints of other users may be unreadable, and a concurrent rehearsal may delete them
+        # first.
         with suppress(FlowyarnError, ValueError):
             is_marked = name.startswith(SAVEPOINT) and files.exists(mark)
             if is_marked and now_ms - int(files.read(mark)) > REHEARSAL_RETENTION_MS:
@@ -145,38 +147,44 @@ def expire_rehearsal_savepoints(newest: str, now_ms: int) -> None:
 def steady(
     path: str, directory: Path | None, narrow: Callable[[CheckpointMetadata], None] = lambda _: None
 ) -> tuple[str, str]:
-    """A savepoint or checkpoint that stays while it is read, and what it is in words.
+    """Return a path to a savepoint or checkpoint that is safe to read, and its description.
+
+    A checkpoint is copied, because a running job may delete it.
 
     Args:
-        path: as `flow run -s` takes it; of a job's directory the newest checkpoint is taken.
-        directory: where a checkpoint is copied to, by links if it is on the same disk. It is made.
-            None: it is read where it is.
-        narrow: removes from its metadata what need not be copied.
+        path: A path as accepted by `flow run -s`. A job's directory selects its latest checkpoint.
+        directory: The directory to create and copy a checkpoint to, using links if it is on the
+            same disk. If None, the checkpoint is read in place.
+        narrow: Removes the parts that need not be copied from the checkpoint's metadata.
 
     Raises:
-        FlowyarnError: there is none, or it cannot be read.
+        FlowyarnError: If the savepoint or checkpoint does not exist or cannot be read.
     """
     path = absolute(path)
     tries_left = _TRIES_MAX
     while True:
         try:
-            found, content = find_savepoint(path)
-            when = datetime.fromtimestamp(content.timestamp_ms / 1000)
-            told = f"{found} ({when:%d.%m.%Y %H:%M:%S})"
+            snapshot_path, content = find_savepoint(path)
+            created_at = datetime.fromtimestamp(content.timestamp_ms / 1000)
+            description = f"{snapshot_path} ({created_at:%d.%m.%Y %H:%M:%S})"
             if content.savepoint or directory is None:
-                return found, told
+                return snapshot_path, description
             narrow(content)
             shutil.rmtree(directory, ignore_errors=True)
-            copy = SavepointDirectory(LocalFiles(), str(directory / found.rpartition("/")[2]))
+            copy = SavepointDirectory(
+                LocalFiles(), str(directory / snapshot_path.rpartition("/")[2])
+            )
             copy.make()
-            copy.write(files_of(found), found, metadata.write(content), files_in(content))
+            copy.write(
+                files_of(snapshot_path), snapshot_path, metadata.write(content), files_in(content)
+            )
             (directory / SHARED).mkdir()
-            shared = directory_beside(found)
+            shared = directory_beside(snapshot_path)
             paths = [
-                (join(shared, one), str(directory / SHARED / one)) for one in needed_by(content)
+                (join(shared, name), str(directory / SHARED / name)) for name in needed_by(content)
             ]
-            copy_files(files_of(found), LocalFiles(), paths)
-            return copy.path, told
+            copy_files(files_of(snapshot_path), LocalFiles(), paths)
+            return copy.path, description
         except FlowyarnError:
             tries_left -= 1
             if not tries_left:
@@ -184,10 +192,10 @@ def steady(
 
 
 class SharedDirectory:
-    """A directory of this user's alone that a cluster's tasks write to. Use it as a context.
+    """A context manager for a directory, private to this user, that a cluster's tasks write to.
 
     Args:
-        path: where it is made; it is removed at the end.
+        path: The directory to create on entry and remove on exit.
     """
 
     def __init__(self, path: str) -> None:
@@ -202,26 +210,26 @@ class SharedDirectory:
         self._files.remove(self.path)
 
     def bring(self, directory: Path) -> None:
-        """Copy its files into a directory of this machine."""
+        """Copy all files to a local directory."""
         paths = [
-            (join(self.path, one), str(directory / one)) for one in self._files.names(self.path)
+            (join(self.path, name), str(directory / name)) for name in self._files.names(self.path)
         ]
         copy_files(self._files, LocalFiles(), paths)
 
 
 def open_windows(path: str) -> Iterator[str]:
-    """The windows that a savepoint has records of: a line for each operator that has some.
+    """Yield a line for each operator that has open windows in a savepoint.
 
     Raises:
-        FlowyarnError: it is none, or cannot be read.
+        FlowyarnError: If `path` is not a savepoint or cannot be read.
     """
     for operator in find_savepoint(path)[1].operators:
-        if told := _open_windows(operator):
-            yield f"{operator.uid or operator.name}: {told}"
+        if description := _open_windows(operator):
+            yield f"{operator.uid or operator.name}: {description}"
 
 
 def _open_windows(operator: OperatorMetadata) -> str:
-    # The windows of queries that have timers are process functions, known by their names only.
+    # Query windows that use timers are process functions and can be recognized only by name.
     if "Window" not in operator.kind and not operator.name.startswith("WindowAggregate"):
         return ""
     sections = [
@@ -233,15 +241,19 @@ def _open_windows(operator: OperatorMetadata) -> str:
     times = sorted({section.namespace for section in sections if section.HasField("namespace")})
     if not times:
         return "those that its keys had begun" if sections else ""
-    shown = [_time(time_ms) for time_ms in times[:_WINDOWS_SHOWN_MAX]]
-    more = f" and {len(times) - len(shown)} more" if len(times) > len(shown) else ""
+    formatted_times = [_time(time_ms) for time_ms in times[:_WINDOWS_SHOWN_MAX]]
+    suffix = (
+        f" and {len(times) - len(formatted_times)} more"
+        if len(times) > len(formatted_times)
+        else ""
+    )
     edge = "end" if operator.kind == "WindowTablesSpec" else "begin"
-    return f"those that {edge} at {', '.join(shown)}{more}"
+    return f"those that {edge} at {', '.join(formatted_times)}{suffix}"
 
 
 def _time(time_ms: int) -> str:
     try:
         time = datetime.fromtimestamp(time_ms / 1000, UTC).replace(tzinfo=None)
-    except (OverflowError, ValueError):  # a program's timestamps need not be times
+    except (OverflowError, ValueError):  # a program's timestamps may be outside the datetime range
         return f"{time_ms} ms"
     return time.isoformat(" ", "milliseconds" if time_ms % 1000 else "seconds")

@@ -1,8 +1,8 @@
-"""How one of several JobManagers becomes the leader: it makes a node in ZooKeeper.
+"""JobManager leader election with an ephemeral ZooKeeper node.
 
-The node is gone with the leader's session, and whoever stands by makes it anew. ZooKeeper only
-chooses: what a leader can do that has lost its session, and does not know, is settled by the
-directory of the jobs (jobmanager/storage/job_store.py).
+The JobManager that creates the node is the leader. The node disappears with the leader's session,
+and a standby JobManager creates it again. ZooKeeper only elects the leader. The job directory
+(jobmanager/storage/job_store.py) fences off a leader that has lost its session without noticing.
 """
 
 from __future__ import annotations
@@ -23,21 +23,21 @@ if TYPE_CHECKING:
 
 logger = logging.getLogger(__name__)
 
-#: The pause after a request to ZooKeeper that was not answered (s).
+#: Delay before an unanswered ZooKeeper request is retried, in seconds.
 RETRY_S: Final = 1.0
-#: How long to wait for an answer (s): the client loses requests when its connection breaks.
+#: Request timeout in seconds. The client loses requests when its connection breaks.
 ANSWER_S: Final = 20.0
-#: How long ZooKeeper may take to close a session (s); after that, the session expires by itself.
+#: Timeout for closing a session, in seconds. A session that is not closed expires.
 GOODBYE_S: Final = 2.0
 
 T = TypeVar("T")
 
 
 async def _within(seconds: float, ask: Callable[[], T]) -> T:
-    """What `ask` gives, which waits for ZooKeeper; its thread is left behind if that takes longer.
+    """Run a blocking ZooKeeper call in a thread and return its result.
 
     Raises:
-        TimeoutError: it takes longer.
+        TimeoutError: If the call takes longer than `seconds`. The thread is abandoned.
     """
     loop = asyncio.get_running_loop()
     answer: asyncio.Future[T] = loop.create_future()
@@ -54,9 +54,9 @@ async def _within(seconds: float, ask: Callable[[], T]) -> T:
         result = error = None
         try:
             result = ask()
-        except Exception as raised:  # the caller gets any exception
+        except Exception as raised:  # re-raised in the caller
             error = raised
-        with suppress(RuntimeError):  # the event loop has ended meanwhile
+        with suppress(RuntimeError):  # the event loop may already be closed
             loop.call_soon_threadsafe(tell, result, error)
 
     threading.Thread(target=run, name="flowyarn-zookeeper", daemon=True).start()
@@ -64,36 +64,36 @@ async def _within(seconds: float, ask: Callable[[], T]) -> T:
 
 
 class Leadership(Protocol):
-    """This process's part in an election.
+    """This process's participation in a leader election.
 
     Attributes:
-        lost: set when this process may not be the leader any more.
+        lost: Set when this process may no longer be the leader.
     """
 
     lost: asyncio.Event
 
     async def win(self) -> bool:
-        """Wait until this process is the leader; gives whether another one was before it."""
+        """Wait until this process is the leader, and return whether it was a standby first."""
         ...
 
     async def announce(self, address: LeaderAddress) -> None:
-        """Say where this leader is."""
+        """Publish this leader's address."""
         ...
 
     async def lasts(self) -> bool:
-        """Whether this process is the leader still, as far as others know."""
+        """Return whether the election service still lists this process as the leader."""
         ...
 
 
 class ZooKeeperLeadership:
-    """A `Leadership` by a node in ZooKeeper.
+    """A `Leadership` backed by a ZooKeeper node.
 
     Args:
-        client: a session that has just begun.
-        configuration: names the node, and how long a session lasts without ZooKeeper.
+        client: A client with a newly started session.
+        configuration: Specifies the node and the session timeout.
 
     Attributes:
-        lost: set when this process may not be the leader any more.
+        lost: Set when this process may no longer be the leader.
     """
 
     def __init__(self, client: KazooClient, configuration: Configuration) -> None:
@@ -106,30 +106,30 @@ class ZooKeeperLeadership:
         self._changed = asyncio.Event()
 
     async def win(self) -> bool:
-        """Wait until this process is the leader; gives whether another one was before it."""
+        """Wait until this process is the leader, and return whether it was a standby first."""
         from kazoo.exceptions import KazooException
 
-        said = False
+        has_waited = False
         while True:
             self._changed.clear()
             try:
                 if await _within(ANSWER_S, self._try):
                     self._client.add_listener(self._heard)
-                    return said
+                    return has_waited
             except (KazooException, TimeoutError) as error:
                 logger.warning("ZooKeeper does not answer: %s", type(error).__name__)
                 await asyncio.sleep(RETRY_S)
                 continue
-            if not said:
+            if not has_waited:
                 logger.info("another JobManager leads; this one stands by")
-                said = True
-            try:  # the wait has a limit, since a watch may be lost with its session
+                has_waited = True
+            try:  # use a timeout, because a watch can be lost with its session
                 await asyncio.wait_for(self._changed.wait(), self._timeout_s)
             except TimeoutError:
                 continue
 
     async def announce(self, address: LeaderAddress) -> None:
-        """Say where this leader is, as soon as ZooKeeper answers; or find that it leads no more."""
+        """Publish this leader's address, retrying until it succeeds or leadership is lost."""
         from kazoo.exceptions import KazooException
 
         while not self.lost.is_set():
@@ -142,7 +142,7 @@ class ZooKeeperLeadership:
                 await asyncio.sleep(RETRY_S)
 
     def _say(self, address: LeaderAddress) -> bool:
-        """Write the address into the node, if that is this session's still."""
+        """Write the address to the node. Return False if this session no longer owns the node."""
         node = self._client.exists(self._node)
         if not self._is_ours(node):
             return False
@@ -150,7 +150,7 @@ class ZooKeeperLeadership:
         return True
 
     async def lasts(self) -> bool:
-        """Whether ZooKeeper says that this process is the leader still."""
+        """Return whether ZooKeeper confirms that this process is still the leader."""
         from kazoo.exceptions import KazooException
 
         try:
@@ -163,14 +163,17 @@ class ZooKeeperLeadership:
         return node is not None and bool(node.ephemeralOwner == self._client.client_id[0])
 
     def _try(self) -> bool:
-        """Make the node; whether it is this session's. Else a change is heard of."""
+        """Try to create the node and return whether this session owns it.
+
+        If the node already exists, set a watch on it.
+        """
         from kazoo.exceptions import NodeExistsError
 
         try:
             self._client.create(self._node, b"", ephemeral=True, makepath=True)
         except NodeExistsError:
             node = self._client.exists(self._node, watch=self._watch)
-            # The node may be our own, if the answer to its creation was lost.
+            # This session may own the node if the response to an earlier create request was lost.
             return self._is_ours(node)
         return True
 
@@ -178,14 +181,14 @@ class ZooKeeperLeadership:
         self._loop.call_soon_threadsafe(self._changed.set)
 
     def _heard(self, state: str) -> None:
-        """ZooKeeper's client says how the session does (on its thread)."""
+        """Forward a session state change from the client's thread to the event loop."""
         self._loop.call_soon_threadsafe(self._judge, state)
 
     def _judge(self, state: str) -> None:
         if self._retry_timeout is not None:
             self._retry_timeout.cancel()
             self._retry_timeout = None
-        if state == "SUSPENDED":  # another JobManager may lead as soon as the session has expired
+        if state == "SUSPENDED":  # another JobManager can take over once the session expires
             self._retry_timeout = self._loop.call_later(self._timeout_s, self.lost.set)
         elif state == "LOST":
             self.lost.set()
@@ -193,16 +196,16 @@ class ZooKeeperLeadership:
 
 @asynccontextmanager
 async def standing_for_election(configuration: Configuration) -> AsyncIterator[ZooKeeperLeadership]:
-    """A session with ZooKeeper; its end lets others lead.
+    """Open a ZooKeeper session for leader election. Closing it releases the leadership.
 
     Raises:
-        ClusterUnreachableError: ZooKeeper does not answer.
-        ConfigurationError: the configuration does not say where it is.
+        ClusterUnreachableError: If ZooKeeper does not respond.
+        ConfigurationError: If no ZooKeeper address is configured.
     """
     opened = session(configuration, logging.getLogger("kazoo"))
     client = await asyncio.to_thread(opened.__enter__)
     try:
         yield ZooKeeperLeadership(client, configuration)
     finally:
-        with suppress(Exception):  # closing fails while the client is connecting again
+        with suppress(Exception):  # closing fails while the client is reconnecting
             await _within(GOODBYE_S, lambda: opened.__exit__(None, None, None))

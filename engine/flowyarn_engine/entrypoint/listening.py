@@ -1,4 +1,4 @@
-"""Sockets that a process listens on, or keeps from others."""
+"""Listening sockets and port reservations for cluster processes."""
 
 from __future__ import annotations
 
@@ -21,13 +21,14 @@ _LOCALHOST: Final = ("127.0.0.1", "::1")
 
 
 def rest_sockets(configuration: Configuration) -> list[socket.socket]:
-    """Sockets that listen on the first free REST port.
+    """Return sockets that listen on the first free REST port.
 
-    There are two on loopback, however it is written, since `localhost` is 127.0.0.1 to some and ::1
-    to others: whoever had the other one would be taken for us.
+    A loopback bind address in any notation binds both 127.0.0.1 and ::1. Clients resolve
+    `localhost` to either address, so a process that bound the other address could impersonate this
+    server.
 
     Raises:
-        ClusterError: none is free.
+        ClusterError: If none of the configured ports is free.
     """
     host = configuration.get(options.REST_BIND_ADDRESS)
     hosts = _LOCALHOST if host in ("localhost", *_LOCALHOST) else (host,)
@@ -36,9 +37,9 @@ def rest_sockets(configuration: Configuration) -> list[socket.socket]:
     for port in ports:
         listeners: list[socket.socket] = []
         try:
-            for one_host in hosts:
+            for bind_host in hosts:
                 try:
-                    listeners.append(_listening(one_host, port))
+                    listeners.append(_listening(bind_host, port))
                 except _NoSuchAddress as error:
                     problem = error  # the machine may have only one of IPv4 and IPv6
                 else:
@@ -58,27 +59,29 @@ def rest_sockets(configuration: Configuration) -> list[socket.socket]:
 
 
 def held_port(host: str, port: int) -> socket.socket:
-    """A socket that keeps a port (0: a free one) without listening.
+    """Return a socket that reserves a port without listening. Port 0 selects a free port.
 
     Raises:
-        ClusterError: somebody else has it.
+        ClusterError: If the port is in use.
     """
-    held = socket.socket(_family(host))
+    reservation = socket.socket(_family(host))
     try:
         # Without SO_REUSEADDR, which would let other processes bind the port as well.
-        held.bind((host, port))
-        return held
+        reservation.bind((host, port))
+        return reservation
     except OSError as error:
-        held.close()
+        reservation.close()
         raise port_in_use(host, port) from error
 
 
 @contextlib.contextmanager
 def unix_socket(path: Path) -> Iterator[socket.socket]:
-    """A socket that listens at a path which is ours; what a killed process left there goes.
+    """Listen on a Unix socket at `path`, replacing any stale file from a killed process.
+
+    The caller must own the path.
 
     Raises:
-        ClusterError: it cannot be made.
+        ClusterError: If the socket cannot be created.
     """
     with socket.socket(socket.AF_UNIX) as listener:
         try:
@@ -92,7 +95,7 @@ def unix_socket(path: Path) -> Iterator[socket.socket]:
 
 
 class _NoSuchAddress(OSError):
-    """This machine does not have the address, or not its family."""
+    """The address or its address family is not available on this machine."""
 
 
 def _listening(host: str, port: int) -> socket.socket:
@@ -109,7 +112,7 @@ def _family(host: str) -> socket.AddressFamily:
 
 
 def rest_ports(configuration: Configuration) -> list[int]:
-    """What `rest.bind-port` lists ("8081", "8081-8090,9000"), or `rest.port`."""
+    """Return the ports in `rest.bind-port` ("8081", "8081-8090,9000"), or else `rest.port`."""
     text = configuration.get(options.REST_BIND_PORT)
     if text is None:
         return [configuration.get(options.REST_PORT)]

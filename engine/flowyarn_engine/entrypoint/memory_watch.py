@@ -1,4 +1,4 @@
-"""Warns when a JobManager comes near the end of its container's memory: its jobs would end too."""
+"""Warns when a JobManager nears its container's memory limit, which would also end its jobs."""
 
 from __future__ import annotations
 
@@ -15,24 +15,24 @@ from flowyarn_engine.taskmanager.process.process_memory import tree_resident_byt
 
 logger = logging.getLogger(__name__)
 
-#: The time between two measurements (s).
+#: Interval between measurements, in seconds.
 WATCH_S: Final = 5.0
-#: The part of the memory at which a warning is logged, and the part below which all is well again.
+#: Fractions of the memory limit above which a warning is logged and below which it is reset.
 NEAR: Final = 0.85
 FAR: Final = 0.75
 
 
 class MemoryWatch:
-    """Decides when to warn: once each time that the memory gets scarce."""
+    """Produces one warning each time memory usage crosses the threshold."""
 
     def __init__(self, limit_bytes: int) -> None:
         self._limit_bytes = limit_bytes
         self._warned = False
 
     def warning(self, used_bytes: int) -> str:
-        """What there is to say about that much; or nothing."""
-        part = used_bytes / self._limit_bytes
-        warned, self._warned = self._warned, part > (FAR if self._warned else NEAR)
+        """Return the warning for this memory usage, or an empty string if none is due."""
+        fraction = used_bytes / self._limit_bytes
+        warned, self._warned = self._warned, fraction > (FAR if self._warned else NEAR)
         if warned or not self._warned:
             return ""
         return (
@@ -44,11 +44,11 @@ class MemoryWatch:
 
 @contextlib.contextmanager
 def watching_memory(configuration: Configuration, others_bytes: int = 0) -> Iterator[None]:
-    """Warn in the log while the context lasts, if this process has a container of a known size.
+    """Log memory warnings while the context is active, if a memory size is configured.
 
     Args:
-        configuration: says how large it is.
-        others_bytes: what belongs to processes beside this one and its children.
+        configuration: Specifies the container's memory size.
+        others_bytes: The memory reserved for processes other than this process and its children.
     """
     if not configuration.contains(options.JOBMANAGER_MEMORY):
         yield
@@ -61,8 +61,8 @@ def watching_memory(configuration: Configuration, others_bytes: int = 0) -> Iter
             if warning := watch.warning(tree_resident_bytes(os.getpid())):
                 logger.warning("%s", warning)
 
-    looking = asyncio.ensure_future(look())
+    monitor_task = asyncio.ensure_future(look())
     try:
         yield
     finally:
-        looking.cancel()
+        monitor_task.cancel()

@@ -1,8 +1,8 @@
-"""The embedded cluster: JobManager and TaskManager inside the program's own process.
+"""The embedded cluster, which runs a JobManager and a TaskManager in the program's process.
 
-They live on an asyncio loop in a thread of their own, joined by direct calls. A cluster runs one
-job. At parallelism 1, and where the program waits for the result on its main thread, the slot's
-loop runs right there; otherwise slots are processes forked from a zygote.
+Both run on an asyncio loop in a dedicated thread and communicate through direct calls. A cluster
+runs one job. If the parallelism is 1 and the program waits for the result on its main thread, the
+slot's loop runs on that thread. Otherwise, slots are processes forked from a zygote.
 """
 
 from __future__ import annotations
@@ -48,9 +48,9 @@ if TYPE_CHECKING:
     from flowyarn_engine.graph import BuiltJob
     from flowyarn_engine.graph.job_graph_pb2 import JobGraph
 
-# The engine's log stays silent unless somebody configures logging. Its INFO lines are shown only if
-# the level of `flowyarn_engine` itself asks for them: setting the root logger's level for a
-# program's own lines does not.
+# The engine logs nothing unless the user configures logging. INFO messages appear only if the level
+# is set on the `flowyarn_engine` logger itself, so that a program can lower the root logger's level
+# for its own messages.
 _engine_log = logging.getLogger("flowyarn_engine")
 _engine_log.addHandler(logging.NullHandler())
 if _engine_log.level == logging.NOTSET:
@@ -58,17 +58,17 @@ if _engine_log.level == logging.NOTSET:
 
 T = TypeVar("T")
 
-#: How long a job gets to show its last results when its program ends (s).
+#: Time that a job has to commit its last results when its program exits, in seconds.
 END_GRACE_S: Final = 2.0
-#: How long closing waits for slots that are told to end, whatever they still complete (s).
+#: Time that `close` waits for stopping slots, including their pending work, in seconds.
 CLOSE_TIMEOUT_S: Final = COMPLETION_MS_MAX / 1000 + 5.0
 
 
 class MiniCluster:
-    """A cluster for one job.
+    """An embedded cluster that runs one job.
 
     Args:
-        configuration: the effective options, flat strings.
+        configuration: The effective options as a flat mapping of strings.
     """
 
     def __init__(self, configuration: Mapping[str, str]) -> None:
@@ -80,30 +80,28 @@ class MiniCluster:
         self._serving: asyncio.Future[None] | None = None
         self._here: InProcessLauncher | None = None
         self._closed = False
-        #: Ids of collecting sinks whose results the client has not fetched yet: the results wait
-        #: here.
+        #: IDs of the collect sinks whose results are buffered until the client fetches them.
         self._uncollected: set[str] = set()
-        #: The last view of the job, from when it or the cluster ended; set before `ended`.
+        #: The final view of the job, taken when the job or the cluster ended. Set before `ended`.
         self.outcome: JobView | None = None
         self.ended = threading.Event()
-        #: Functions that are called once when the cluster closes; the job's progress can still be
-        #: asked for in them.
+        #: Callbacks that run once when the cluster closes. They can still query the job's progress.
         self.closing: list[Callable[[], object]] = []
 
     def submit(self, built: BuiltJob, *, attached: bool) -> EmbeddedJobClient:
         """Start the job.
 
         Args:
-            built: the job and its blobs.
-            attached: the caller waits for the result on this thread at once.
+            built: The job and its blobs.
+            attached: Whether the caller immediately waits for the result on this thread.
 
         Raises:
-            FlowyarnError: the job was refused.
+            FlowyarnError: If the job is rejected.
         """
         slots = slots_needed(built.graph)
         on_main = threading.current_thread() is threading.main_thread()
-        here = attached and on_main and slots == 1
-        if here and not slot_environment.needs_own_process(built.graph.environment):
+        in_process = attached and on_main and slots == 1
+        if in_process and not slot_environment.needs_own_process(built.graph.environment):
             self._here = InProcessLauncher(
                 built.blobs, lambda error: self.call(self._end_job(is_wished(error)))
             )
@@ -121,7 +119,7 @@ class MiniCluster:
 
     @property
     def job_manager(self) -> JobManager:
-        """The JobManager; to be used on the cluster's loop only (`call`)."""
+        """The JobManager. Use it only on the cluster's event loop, through `call`."""
         assert self._job_manager is not None, "nothing was submitted"
         return self._job_manager
 
@@ -130,26 +128,28 @@ class MiniCluster:
         return asyncio.run_coroutine_threadsafe(work, self._loop).result()
 
     def run_here(self) -> None:
-        """Run the job's slot on this thread, where it is meant to be, until the job has ended.
+        """Run the job's slot on this thread until the job ends.
+
+        Does nothing unless the slot is in-process and this is the main thread.
 
         Raises:
-            KeyboardInterrupt: the job has ended with that, and everything is cleaned up.
+            KeyboardInterrupt: If the job is interrupted. The cluster is closed first.
         """
-        here = self._here
+        launcher = self._here
         on_main = threading.current_thread() is threading.main_thread()
-        if here is None or not on_main or self.ended.is_set():
+        if launcher is None or not on_main or self.ended.is_set():
             return
         try:
-            here.run()
+            launcher.run()
         except BaseException as error:
             self.close(cancels=is_wished(error))
             raise
 
     def close(self, *, cancels: bool = False) -> None:
-        """End all processes and the thread. From any thread; may be repeated.
+        """Stop all processes and the cluster's thread. Idempotent and callable from any thread.
 
         Args:
-            cancels: somebody wants a job that runs to end; else it is suspended.
+            cancels: Whether to cancel a running job instead of suspending it.
         """
         if self._closed or not self._thread.is_alive():
             return
@@ -216,7 +216,7 @@ class MiniCluster:
         )
 
     async def _watch(self, job_id: str) -> None:
-        """When the job has ended: end the slots, then tell whoever waits."""
+        """Wait for the job to end, stop the slots, and then notify waiting threads."""
         outcome = await self.job_manager.wait_ended(job_id)
         try:
             await self._end_slots()
@@ -236,7 +236,7 @@ class MiniCluster:
             self._serving.cancel()
 
     async def _end_job(self, cancels: bool) -> None:
-        """Begin to end a job that runs; the first call counts."""
+        """Start canceling or suspending a running job. Only the first call has an effect."""
         for job in self.job_manager.jobs():
             if cancels:
                 await self.job_manager.cancel(job.id)
@@ -259,18 +259,21 @@ class MiniCluster:
 
     @property
     def collects(self) -> bool:
-        """Whether results wait here for the client after the job has ended."""
+        """Whether results remain buffered for the client after the job has ended."""
         return bool(self._uncollected)
 
     def collected(self, operator_id: str) -> None:
-        """The client wants no more of that sink; after the last one the cluster is closed."""
+        """Mark a collect sink as consumed, and close the cluster after the last sink."""
         self._uncollected.discard(operator_id)
         if not self._uncollected:
             self.close()
 
 
 def slots_needed(graph: JobGraph) -> int:
-    """How many slots a job takes: for each sharing group as many as its widest vertex."""
+    """Return the number of slots that a job needs.
+
+    Each slot sharing group needs as many slots as the highest parallelism of its vertices.
+    """
     widest: dict[str, int] = {}
     for vertex in graph.vertices:
         group = vertex.slot_sharing_group

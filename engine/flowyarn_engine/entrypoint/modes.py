@@ -1,4 +1,4 @@
-"""What a JobManager on YARN lives for: a session, one job, or a user's program."""
+"""Deployment modes of a JobManager on YARN or Kubernetes: session, per-job and application."""
 
 from __future__ import annotations
 
@@ -22,11 +22,11 @@ from flowyarn_engine.jobmanager.monitoring.views import JobView
 from flowyarn_engine.rest.job_responses import execution_result
 from flowyarn_engine.taskmanager.diagnostics.output import OutputPump, to_stderr, to_stdout
 
-#: An attached client that has sent no request for this long (s) counts as gone.
+#: An attached client is considered disconnected after this many seconds without a request.
 CLIENT_RETRY_TIMEOUT_S: Final = 10.0
-#: A program that is told to stop may take this long to do so (s).
+#: Time that a program has to exit after SIGTERM, in seconds.
 PROGRAM_GRACE_S: Final = 2.0
-#: Error texts for YARN are cut to this length, since YARN keeps diagnostics in memory.
+#: Maximum length of diagnostics, which YARN stores in memory.
 DIAGNOSTICS_CHARS_MAX: Final = 8_000
 
 _PROGRAM_MODULE: Final = "flowyarn.deployment.program.driver"
@@ -34,44 +34,47 @@ _PROGRAM_MODULE: Final = "flowyarn.deployment.program.driver"
 
 @dataclass(frozen=True)
 class Outcome:
-    """How the application is to end: "SUCCEEDED", "FAILED" or "KILLED", and what YARN says why."""
+    """An application's final status ("SUCCEEDED", "FAILED" or "KILLED") and diagnostics."""
 
     status: str
     diagnostics: str = ""
 
 
-#: Final status of a YARN application -> the status of a job.
+#: Maps the final status of a YARN application to a job status.
 _STATUSES: Final = {"SUCCEEDED": "FINISHED", "FAILED": "FAILED", "KILLED": "CANCELED"}
 
-#: Stores a job's result where clients look for it when the application is gone.
+#: Stores a job's result so that clients can read it after the application has ended.
 Keep = Callable[[JobView], Awaitable[None]]
 
 
 class Mode(Protocol):
-    """A reason to live."""
+    """A deployment mode, which determines what the cluster runs and when it shuts down."""
 
-    #: The id of this cluster's only job, or "".
+    #: The ID of the job in per-job mode, otherwise "".
     job_id: str
 
     async def run(self, job_manager: JobManager, rest_url: str, keep: Keep) -> Outcome:
-        """Do it; ends when the application is to end. Cancelled where that is told to stop."""
+        """Run the workload and return the application's outcome.
+
+        The coroutine is canceled when the application is asked to stop.
+        """
         ...
 
     async def wait_until_ready(self) -> None:
-        """Wait until clients may connect. A per-job cluster must know its job by then."""
+        """Wait until clients can connect. A per-job cluster must have submitted its job first."""
         ...
 
 
 def mode_of(specification: Specification, directory: Path, application_id: str = "") -> Mode:
-    """What this application lives for.
+    """Create the deployment mode that the specification names.
 
     Args:
-        specification: says so.
-        directory: of the container.
-        application_id: begins the names of a program's jobs, see `Application`.
+        specification: The application's specification.
+        directory: The container's working directory.
+        application_id: The ID from which a program's job IDs are derived. See `Application`.
 
     Raises:
-        ClusterError: the specification is wrong, or the job is not there.
+        ClusterError: If the specification is invalid or the job file is missing.
     """
     match specification.mode:
         case "session":
@@ -84,25 +87,25 @@ def mode_of(specification: Specification, directory: Path, application_id: str =
 
 
 class Session:
-    """Runs whatever jobs come, until it is told to stop."""
+    """Session mode, which runs submitted jobs until the cluster is stopped."""
 
     job_id = ""
 
     async def run(self, job_manager: JobManager, rest_url: str, keep: Keep) -> Outcome:
-        """See Mode."""
+        """Wait until the coroutine is canceled."""
         await asyncio.Event().wait()
         raise AssertionError("nobody sets it")
 
     async def wait_until_ready(self) -> None:
-        """See Mode."""
+        """Return immediately, because a session is always ready."""
 
 
 class PerJob:
-    """Runs the job in job.zip.
+    """Per-job mode, which runs the job in job.zip.
 
     Args:
-        path: of `graph.job_file`.
-        attached: a client fetches the result.
+        path: The path of the job file. See `graph.job_file`.
+        attached: Whether a client fetches the result.
     """
 
     def __init__(self, path: Path, attached: bool) -> None:
@@ -113,11 +116,11 @@ class PerJob:
         self._submitted = asyncio.Event()
 
     async def wait_until_ready(self) -> None:
-        """See Mode."""
+        """Wait until the job has been submitted."""
         await self._submitted.wait()
 
     async def run(self, job_manager: JobManager, rest_url: str, keep: Keep) -> Outcome:
-        """See Mode."""
+        """Submit the job, wait for it to end, and store its result."""
         try:
             await job_manager.submit(self._graph, self._blobs)
         finally:
@@ -138,13 +141,14 @@ class PerJob:
 
 
 class Application:
-    """Runs the user's program beside the JobManager, as the only client of this cluster.
+    """Application mode, which runs the user's program next to the JobManager as its only client.
 
     Args:
-        program: `program` and `context`, as `flow run` gives them to its child.
-        directory: the container's, in which the program runs.
-        application_id: makes the ids of its jobs. A program that runs again, in a later attempt,
-            submits its jobs in the same order, and so finds what has become of them.
+        program: The `program` and `context` values that `flow run` passes to its child process.
+        directory: The container's working directory, in which the program runs.
+        application_id: The ID from which job IDs are derived. In a later attempt, the program
+            submits its jobs in the same order, so it gets the same IDs and finds the status of
+            those jobs.
     """
 
     job_id = ""
@@ -157,10 +161,10 @@ class Application:
         self._directory = directory
 
     async def wait_until_ready(self) -> None:
-        """See Mode."""
+        """Return immediately, because clients can connect before the program starts."""
 
     async def run(self, job_manager: JobManager, rest_url: str, keep: Keep) -> Outcome:
-        """See Mode."""
+        """Run the program in a child process, wait for its jobs, and store their results."""
         errors = ""
 
         def write_error(text: str) -> None:
@@ -204,7 +208,7 @@ class Application:
         return outcome_of_program(code, errors, jobs)
 
     def _variables(self, rest_url: str) -> dict[str, str]:
-        """What the program's process finds: whom to send its jobs to, and what to run."""
+        """Return the environment variables that specify the program and its target cluster."""
         context = dict(self._program.get("context") or {})
         context["target"] = "remote"
         context["configuration"] = {
@@ -215,18 +219,18 @@ class Application:
         }
         # The arguments are passed in a file: an environment variable is too short for a long
         # command line.
-        described = self._directory / "program.json"
-        described.touch(mode=0o600)
-        described.write_text(json.dumps(self._program.get("program") or {}))
+        program_file = self._directory / "program.json"
+        program_file.touch(mode=0o600)
+        program_file.write_text(json.dumps(self._program.get("program") or {}))
         return {
-            "FLOWYARN_PROGRAM": str(described),
+            "FLOWYARN_PROGRAM": str(program_file),
             "FLOWYARN_CONTEXT": json.dumps(context),
             "FLOWYARN_APPLICATION": self._application_id,
         }
 
 
 def outcome_of_job(job: JobView) -> Outcome:
-    """How an application ends whose one job ended so."""
+    """Return the outcome of an application from the final status of its job."""
     if job.status is JobStatus.FINISHED:
         return Outcome("SUCCEEDED", f"job {job.name} ({job.id}) has finished")
     if job.status is JobStatus.CANCELED:
@@ -238,7 +242,7 @@ def outcome_of_job(job: JobView) -> Outcome:
 
 
 def result_of_program(outcome: Outcome, application_id: str, name: str) -> JobResult:
-    """What is kept of a program that is over, as if it were a job with the application's id."""
+    """Return a program's outcome as a job result that uses the application ID as job ID."""
     return JobResult(
         job_id=application_id,
         application_id=application_id,
@@ -249,9 +253,13 @@ def result_of_program(outcome: Outcome, application_id: str, name: str) -> JobRe
 
 
 def outcome_of_result(result: JobResult) -> Outcome:
-    """How an application ends, by what an earlier attempt has kept."""
+    """Return the outcome of an application from a result stored by an earlier attempt."""
     if result.job_id == result.application_id:
-        status = next(ours for ours, jobs in _STATUSES.items() if jobs == result.status)
+        status = next(
+            yarn_status
+            for yarn_status, job_status in _STATUSES.items()
+            if job_status == result.status
+        )
         return Outcome(status, str(result.result.get("diagnostics") or ""))
     if result.status == "FINISHED":
         return Outcome("SUCCEEDED", f"job {result.name} ({result.job_id}) has finished")
@@ -264,13 +272,13 @@ def outcome_of_result(result: JobResult) -> Outcome:
 
 
 def outcome_of_program(code: int, said: str, jobs: Sequence[JobView]) -> Outcome:
-    """How an application ends whose program ended with `code`, having printed `said`."""
-    bad = [job for job in jobs if job.status is not JobStatus.FINISHED]
-    if code == 0 and not bad:
+    """Return an application's outcome from its program's exit code, error output and jobs."""
+    unsuccessful = [job for job in jobs if job.status is not JobStatus.FINISHED]
+    if code == 0 and not unsuccessful:
         return Outcome("SUCCEEDED", "the program has ended")
-    if bad and all(job.status is JobStatus.CANCELED for job in bad):
-        return Outcome("KILLED", f"job {bad[0].id} was cancelled")
-    failed = [job for job in bad if job.status is JobStatus.FAILED]
+    if unsuccessful and all(job.status is JobStatus.CANCELED for job in unsuccessful):
+        return Outcome("KILLED", f"job {unsuccessful[0].id} was cancelled")
+    failed = [job for job in unsuccessful if job.status is JobStatus.FAILED]
     if failed:
         return outcome_of_job(failed[0])
     text = f"the program ended with exit code {code}\n{said}"
@@ -278,13 +286,13 @@ def outcome_of_program(code: int, said: str, jobs: Sequence[JobView]) -> Outcome
 
 
 def failure_text(job: JobView) -> str:
-    """A failed job's reason, as REST says it."""
+    """Return a job's failure cause as the REST API reports it."""
     cause = execution_result(job)["job-execution-result"].get("failure-cause") or {}
     return str(cause.get("stack-trace") or cause.get("message") or "no reason is known")
 
 
 def result_of(job: JobView, application_id: str) -> JobResult:
-    """What is kept of a job that is over."""
+    """Return the result to store for a job that has ended."""
     return JobResult(
         job_id=job.id,
         application_id=application_id,

@@ -1,8 +1,8 @@
-"""What the cluster's processes have in common: arguments, configuration, logging, readiness, end.
+"""Shared code of cluster processes: arguments, configuration, logging, readiness and shutdown.
 
-A process that cannot start says why in one line on standard error and ends with 1; one that is told
-to (SIGTERM, SIGINT) ends in order. `FLOW_READY_FILE`, `FLOW_LOG_FILE` and `FLOW_PID_DIR` are set by
-`flowyarn/deployment/standalone.py`.
+A process that cannot start prints a one-line error to standard error and exits with code 1. SIGTERM
+and SIGINT trigger a graceful shutdown. `FLOW_READY_FILE`, `FLOW_LOG_FILE` and `FLOW_PID_DIR` are
+set by `flowyarn/deployment/standalone.py`.
 """
 
 from __future__ import annotations
@@ -39,11 +39,10 @@ logger = logging.getLogger(__name__)
 _LINE = "%(asctime)s %(levelname)-5s %(name)-48s - %(message)s"
 
 _STDERR: Final = 2
-#: How long a process waits at its end for threads (s), which may hang in a file system.
+#: Seconds that an exiting process waits for its threads, which may be blocked on a file system.
 THREADS_S: Final = 5.0
 
-#: The main function of a process: gets the configuration, and an event that is set when it must
-#: end.
+#: The main function of a process. It receives the configuration and an event that signals shutdown.
 ProcessMain = Callable[[Configuration, asyncio.Event], Awaitable[None]]
 
 
@@ -53,16 +52,17 @@ def run_process(
     arguments: Sequence[str] | None = None,
     end_s: float | None = None,
 ) -> int:
-    """Run `main` as a whole process; gives its exit code, with which the process is to end.
+    """Run `main` as the main function of this process and return the exit code.
 
     Args:
-        kind: "jobmanager" or "taskmanager": names the process in its help and its log file.
-        main: returns in the end, or raises FlowyarnError if it cannot start or go on.
-        arguments: the command line; None: the process's own.
-        end_s: how long it may take to end once it was told to; None: as long as it needs.
+        kind: The process name in the help text and log file name, such as "jobmanager" or
+            "taskmanager".
+        main: The main function. It raises `FlowyarnError` if it cannot start or continue.
+        arguments: The command-line arguments, or None to use `sys.argv`.
+        end_s: The shutdown timeout in seconds after a signal, or None for no limit.
     """
-    # Every connection is an open file, and strangers can open connections, too. The usual limit of
-    # 1,024 files would soon be reached, so it is raised.
+    # Every connection uses a file descriptor, and unauthenticated clients can connect too. Raise
+    # the usual limit of 1,024, which would be reached quickly.
     files_max = resource.getrlimit(resource.RLIMIT_NOFILE)[1]
     resource.setrlimit(resource.RLIMIT_NOFILE, (files_max, files_max))
     try:
@@ -70,14 +70,14 @@ def run_process(
         configuration = load_configuration(config_dir, dynamic)
         configure_logging(configuration, kind, config_dir)
         if (path := log_file(configuration, kind)) is not None:
-            # Slots and coordinators are processes of their own; this variable makes them log to the
+            # Slots and coordinators run in separate processes. This variable makes them log to the
             # same file.
             os.environ[FILE_VARIABLE] = str(path)
             os.environ[LEVEL_VARIABLE] = logging.getLevelName(logging.getLogger().level)
             _share_rotation(path, configuration.get(options.LOG_MAX))
         asyncio.run(_run(configuration, main, end_s))
     except FlowyarnError as error:
-        if logging.root.handlers:  # without this, lines would appear twice on standard error
+        if logging.root.handlers:  # avoids printing the error twice on standard error
             logger.error("%s cannot go on: %s", kind, error)
         say(f"error: {error}")
         return error.exit_code
@@ -97,21 +97,22 @@ def _share_rotation(log: Path, backups: int) -> None:
 
 
 def end_within(seconds: float) -> None:
-    """Have this process be gone by then, whatever hangs; the last call counts.
+    """Force this process to exit after `seconds`, replacing any earlier deadline.
 
-    Python ends no thread that waits for a file system or a server, and waits for it in the end. A
-    process that is late says on standard error where its threads are, and ends with 1.
+    Python cannot stop a thread that is blocked on a file system or a server, and waits for it at
+    exit. At the deadline, the process dumps its thread stacks to standard error and exits with code
+    1.
     """
     faulthandler.dump_traceback_later(seconds, file=_STDERR, exit=True)
 
 
 def go_on() -> None:
-    """Take `end_within` back: what was to end has ended, and the process stays."""
+    """Cancel the deadline set by `end_within`, so that the process keeps running."""
     faulthandler.cancel_dump_traceback_later()
 
 
 def announce_ready() -> None:
-    """Tell whoever started this process that it is up."""
+    """Notify the launching process that this process is ready."""
     # The variable is removed, so that child processes do not touch the file again.
     path = os.environ.pop("FLOW_READY_FILE", None)
     if path:
@@ -119,10 +120,10 @@ def announce_ready() -> None:
 
 
 def secret_file(configuration: Configuration) -> Path:
-    """Where the cluster's secret is kept: as configured, or in the user's own directory.
+    """Return the configured path of the cluster secret, by default `~/.flowyarn/secret`.
 
     Raises:
-        ConfigurationError: neither is there.
+        ConfigurationError: If no path is configured and the user has no home directory.
     """
     configured = configuration.get(options.SECRET_FILE)
     if configured:
@@ -139,9 +140,10 @@ def secret_file(configuration: Configuration) -> Path:
 def configure_logging(
     configuration: Configuration, kind: str, config_dir: str | None = None
 ) -> None:
-    """Set logging up: by `logging.yaml` beside the configuration, into the process's log file.
+    """Configure logging, using `logging.yaml` from the configuration directory if it exists.
 
-    The file is $FLOW_LOG_FILE, or one in `env.log.dir`; without either, standard error is used.
+    The log file is $FLOW_LOG_FILE or a file in `env.log.dir`. If neither is set, the process logs
+    to standard error and ignores `logging.yaml`.
     """
     level = configuration.get(options.LOG_LEVEL)
     level = {"OFF": "CRITICAL", "WARN": "WARNING"}.get(level, level)
@@ -165,7 +167,7 @@ def configure_logging(
 
 
 def _log_as_said(path: Path, placeholders: dict[str, Any], level: str) -> None:
-    """Set logging up by a file for Python's dictConfig."""
+    """Configure logging from a YAML file in Python's `dictConfig` format."""
     import yaml
 
     try:
@@ -185,7 +187,7 @@ def _log_to(handler: logging.Handler, level: str) -> None:
 
 
 def _with_line_formatter(settings: dict[str, Any]) -> dict[str, Any]:
-    """Have LineFormatter write all records for which no other class is named."""
+    """Make `LineFormatter` the default for all formatters and handlers."""
     formatters = {"flowyarn": {}, **settings.get("formatters", {})}
     for formatter in formatters.values():
         if "()" not in formatter:
@@ -196,10 +198,10 @@ def _with_line_formatter(settings: dict[str, Any]) -> dict[str, Any]:
 
 
 def log_file(configuration: Configuration, kind: str) -> Path | None:
-    """Where this process logs to; None: standard error."""
-    named = os.environ.get("FLOW_LOG_FILE")
-    if named:
-        return Path(named)
+    """Return this process's log file, or None if it logs to standard error."""
+    explicit_path = os.environ.get("FLOW_LOG_FILE")
+    if explicit_path:
+        return Path(explicit_path)
     directory = configuration.get(options.LOG_DIR)
     if not directory:
         return None
@@ -210,9 +212,9 @@ def log_file(configuration: Configuration, kind: str) -> Path | None:
 
 def _fill_in(value: Any, texts: dict[str, Any]) -> Any:
     if isinstance(value, dict):
-        return {key: _fill_in(one, texts) for key, one in value.items()}
+        return {key: _fill_in(item, texts) for key, item in value.items()}
     if isinstance(value, list):
-        return [_fill_in(one, texts) for one in value]
+        return [_fill_in(item, texts) for item in value]
     return texts.get(value, value) if isinstance(value, str) else value
 
 

@@ -1,4 +1,4 @@
-"""The REST servers of a process: one for all, and one for who has proved to be the owner."""
+"""The REST servers of a process: one for all clients and one for the authenticated owner."""
 
 from __future__ import annotations
 
@@ -26,7 +26,7 @@ from flowyarn_engine.rpc.auth import rest_token
 
 
 class RestServers(NamedTuple):
-    """The REST server for all, and that for who has proved to be the owner."""
+    """The public and the owner-only REST server, and the advertised URL."""
 
     both: tuple[RestServer, RestServer]
     url: str
@@ -41,42 +41,42 @@ def rest_servers(
     owners: list[socket.socket] | None = None,
     token: str | None = None,
 ) -> RestServers:
-    """REST servers that clients on this machine find by their port; to be started.
+    """Create the REST servers without starting them. Local clients locate them by port.
 
     Args:
-        make_app: gives the application, with the `token`, `page_host` and `token_for_all` of
-            `create_app`.
-        configuration: the cluster's options.
-        secret: the cluster's.
-        listeners: where everybody may ask.
-        sockets: closes what is opened here.
-        owners: further sockets that nobody but the owner reaches.
-        token: The token that clients must send. By default, the cluster's.
+        make_app: Creates the ASGI application. It accepts the `token`, `page_host` and
+            `token_for_all` arguments of `create_app`.
+        configuration: The cluster's options.
+        secret: The cluster secret.
+        listeners: The sockets that any client can connect to.
+        sockets: The exit stack that closes the resources opened by this function.
+        owners: Additional sockets that only the owner can reach.
+        token: The token that clients must send. Defaults to the cluster's token.
     """
     encryption = rest_encryption(
         configuration, secret, configuration.get(options.REST_BIND_ADDRESS)
     )
     url = advertised_url(configuration, secret, listeners)
     port = listeners[0].getsockname()[1]
-    own_listener = sockets.enter_context(unix_socket(socket_path("rest", port)))
+    owner_listener = sockets.enter_context(unix_socket(socket_path("rest", port)))
     token = token or configuration.get(options.REST_TOKEN) or rest_token(secret)
     page_host = f"{secrets.token_hex(8)}.localhost"
     app = partial(make_app, token=token, page_host=page_host)
     rest = RestServer(app(), listeners, encryption and encryption.context)
-    # These listeners may be reached through a tunnel. So whoever connects here may only read, and
-    # needs the token for everything else.
-    own = RestServer(app(token_for_all=False), [own_listener, *(owners or ())])
+    # These listeners may be reachable through a tunnel, so clients without the token only get read
+    # access.
+    owner_server = RestServer(app(token_for_all=False), [owner_listener, *(owners or ())])
     page_url = url
     if is_loopback(configuration.get(options.REST_BIND_ADDRESS)):
         page_url = f"{url.partition('://')[0]}://{page_host}:{port}"
     sockets.enter_context(own_file(page_file(port), {"token": token, "page": page_url}))
-    return RestServers((rest, own), url)
+    return RestServers((rest, owner_server), url)
 
 
 def advertised_url(
     configuration: Configuration, secret: bytes, listeners: list[socket.socket]
 ) -> str:
-    """The URL by which others find the REST server that listens on these sockets."""
+    """Return the advertised URL of the REST server that listens on these sockets."""
     bind_address = configuration.get(options.REST_BIND_ADDRESS)
     scheme = "https" if rest_encryption(configuration, secret, bind_address) else "http"
     host = advertised_host(configuration, options.REST_ADDRESS)
@@ -85,13 +85,13 @@ def advertised_url(
 
 def advertised_host(configuration: Configuration, option: ConfigOption[str | None]) -> str:
     """The host name that others use for this process."""
-    named = configuration.get(option) or configuration.get(options.JOBMANAGER_ADDRESS)
-    return named or "localhost"
+    configured_host = configuration.get(option) or configuration.get(options.JOBMANAGER_ADDRESS)
+    return configured_host or "localhost"
 
 
 @contextlib.contextmanager
 def own_file(path: Path, content: dict[str, Any]) -> Iterator[None]:
-    """A file that only its owner can read, complete from its first moment on."""
+    """Atomically create a JSON file that only its owner can read, and delete it on exit."""
     partial = path.with_suffix(".partial")
     partial.unlink(missing_ok=True)
     with os.fdopen(os.open(partial, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600), "w") as file:

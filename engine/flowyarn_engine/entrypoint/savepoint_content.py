@@ -1,7 +1,7 @@
-"""What a savepoint or checkpoint holds, told without running any code that it brings.
+"""Inspection of savepoints and checkpoints without executing any code that they contain.
 
-So a program hears in time that it lacks classes of its state: the JobManager cannot tell, since it
-loads nothing of the program, and tasks would tell late.
+This lets a program detect missing state classes early. The JobManager cannot detect them because it
+does not load user code, and tasks would report them late.
 """
 
 from __future__ import annotations
@@ -25,20 +25,20 @@ from flowyarn_engine.state.snapshot import read_pieces
 
 logger = logging.getLogger(__name__)
 
-#: Prefixes of names in pickles that belong to Python, and say nothing about the program.
+#: Prefixes of pickled names that belong to the standard library rather than the program.
 _PYTHONS_OWN = ("builtins.", "collections.", "datetime.", "decimal.", "copyreg.", "_codecs.")
 
 
 def describe(path: str) -> dict[str, Any]:
-    """What is in a savepoint, as plain data: who took it, its operators, their states.
+    """Describe a savepoint's job, operators and states as plain data.
 
-    Classes are those that the first entries of each part of a state need.
+    The listed classes are sampled from the first entries of each state section.
 
     Args:
-        path: as `flow run -s` takes it.
+        path: The savepoint path, as accepted by `flow run -s`.
 
     Raises:
-        FlowyarnError: it is none, or cannot be read.
+        FlowyarnError: If the path is not a savepoint or cannot be read.
     """
     directory, content = find_savepoint(path)
     return {
@@ -67,7 +67,7 @@ def describe(path: str) -> dict[str, Any]:
 
 
 def _states(directory: str, operator: OperatorMetadata) -> Iterator[dict[str, Any]]:
-    """An operator's states by name, all their parts together."""
+    """Yield a summary of each state of an operator, aggregated over its sections."""
     by_name: dict[tuple[str, bool], list[StateSection]] = {}
     for subtask in operator.subtasks:
         for section in subtask.sections:
@@ -81,47 +81,50 @@ def _states(directory: str, operator: OperatorMetadata) -> Iterator[dict[str, An
             "entries": sum(part.entries for part in parts),
             "bytes": sum(part.length for part in parts),
             "classes": sorted(
-                one for one in map(".".join, classes) if not one.startswith(_PYTHONS_OWN)
+                class_name
+                for class_name in map(".".join, classes)
+                if not class_name.startswith(_PYTHONS_OWN)
             ),
         }
 
 
 def checkpoint_id_of(path: str) -> int:
-    """The number of a savepoint or checkpoint among those of its job.
+    """Return the checkpoint ID of a savepoint or checkpoint.
 
     Raises:
-        FlowyarnError: it is none, or cannot be read.
+        FlowyarnError: If the path is not a savepoint or checkpoint, or cannot be read.
     """
     return find_savepoint(path)[1].checkpoint_id
 
 
 def check_state(graph: JobGraph) -> None:
-    """See that a job takes all state of the savepoint that it begins with, before it is submitted.
+    """Check before submission that a job can restore all state in its savepoint.
 
     Raises:
-        StateError: it does not, and is not allowed to leave any behind.
-        FlowyarnError: the savepoint cannot be read.
+        StateError: If some state cannot be restored and non-restored state is not allowed.
+        FlowyarnError: If the savepoint cannot be read.
     """
     directory, content = find_savepoint(graph.savepoint_path)
     copy = JobGraph()
-    copy.CopyFrom(graph)  # it is given what is known from the state
+    copy.CopyFrom(graph)  # `Restore` updates the graph with information from the state
     Restore(content, directory, copy)
 
 
 def check_classes(graph: JobGraph) -> None:
-    """See to it that a program has the classes of the state that its job begins with.
+    """Check that the program has the classes needed to restore its job's state.
 
-    What this machine cannot read, or what only the cluster may have, is left to the job's tasks.
+    Savepoints that this machine cannot read, and modules that may exist only on the cluster, are
+    left for the job's tasks to check.
 
     Raises:
-        StateError: one is missing.
+        StateError: If a class is missing.
     """
     try:
         directory, content = find_savepoint(graph.savepoint_path)
     except FlowyarnError as error:
         logger.debug("left to the JobManager path=%s: %s", graph.savepoint_path, error)
         return
-    kinds = {one.id: one.kind for vertex in graph.vertices for one in vertex.operators}
+    kinds = {node.id: node.kind for vertex in graph.vertices for node in vertex.operators}
     for operator in content.operators:
         if kinds.get(operator.id) != operator.kind:
             continue
@@ -139,22 +142,24 @@ def check_classes(graph: JobGraph) -> None:
 
 
 def _has(environment: Environment, module: str, name: str) -> bool:
-    """Whether tasks will find a class, or may: they can have more modules than this process."""
+    """Return whether tasks may find a class. They can have more modules than this process."""
     if f"{module}:{name}" in environment.classes:
         return True
     if module == "__main__":
-        # A task has no `__main__` of the program, only the classes that its functions use.
+        # Tasks do not have the program's `__main__`, only the classes that its functions use.
         return False
     try:
         pickling.find_class(module, name)
     except StateError as error:
-        more = environment.requirements or environment.archives or environment.python_executable
-        return bool(more) and isinstance(error.__cause__, ModuleNotFoundError)
+        has_other_modules = (
+            environment.requirements or environment.archives or environment.python_executable
+        )
+        return bool(has_other_modules) and isinstance(error.__cause__, ModuleNotFoundError)
     return True
 
 
 def _classes(directory: str, section: StateSection) -> set[tuple[str, str]]:
-    """What the first entries of a part need."""
+    """Return the (module, name) pairs referenced by the first entries of a state section."""
     path = join(directory, section.file)
     with files_of(path).open(path) if section.file else io.BytesIO(section.inline) as file:
         first = next(read_pieces(file, sections.from_message(section, "")), None)

@@ -1,4 +1,4 @@
-"""What the client has said about the application: application.json beside the JobManager."""
+"""The application specification that the client ships to the JobManager as application.json."""
 
 from __future__ import annotations
 
@@ -16,18 +16,19 @@ from flowyarn.hadoop.application_directory import APPLICATION_FILE
 
 @dataclass(frozen=True, kw_only=True)
 class Specification:
-    """The application as its client wants it.
+    """The application settings requested by the client.
 
     Attributes:
         mode: "session", "per-job" or "application".
-        base_url: of `.flowyarn/` of the user; see application_directory.py.
+        base_url: The URL of the user's `.flowyarn/` directory. See application_directory.py.
         staging_url: The parent of the directory with the application's uploaded files.
         archives: The URLs of the shared archives that the application's containers need.
-        name: of the application.
-        attached: the client waits for the job's end, and fetches its results.
-        minimum_task_managers: how many TaskManagers there are at least (`-n`).
-        worker_memory_mib: of a TaskManager's container.
-        program: what runs in application mode: FLOWYARN_PROGRAM and FLOWYARN_CONTEXT, as objects.
+        name: The application name.
+        attached: Whether the client waits for the job to end and fetches its results.
+        minimum_task_managers: The minimum number of TaskManagers (`-n`).
+        worker_memory_mib: The memory of a TaskManager container, in MiB.
+        program: The program to run in application mode. Contains the values of FLOWYARN_PROGRAM and
+            FLOWYARN_CONTEXT as objects.
     """
 
     mode: str
@@ -42,30 +43,32 @@ class Specification:
 
     @staticmethod
     def read(directory: Path) -> Specification:
-        """The specification in a container's directory.
+        """Read the specification from a container's directory.
 
         Raises:
-            ClusterError: there is none, or it is none.
+            ClusterError: If the file is missing or invalid.
         """
         path = directory / APPLICATION_FILE
         try:
-            said = json.loads(path.read_text())
+            document = json.loads(path.read_text())
             return Specification(
-                mode=str(said["mode"]),
-                base_url=str(said["base-url"]),
-                staging_url=str(said.get("staging-url") or ""),
-                archives=tuple(said.get("archives") or ()),
-                name=str(said.get("name") or ""),
-                attached=bool(said.get("attached")),
-                minimum_task_managers=int(said.get("minimum-task-managers") or 0),
-                worker_memory_mib=int(said.get("task-manager", {}).get("memory-mib") or 0),
-                program=said.get("program") or {},
+                mode=str(document["mode"]),
+                base_url=str(document["base-url"]),
+                staging_url=str(document.get("staging-url") or ""),
+                archives=tuple(document.get("archives") or ()),
+                name=str(document.get("name") or ""),
+                attached=bool(document.get("attached")),
+                minimum_task_managers=int(document.get("minimum-task-managers") or 0),
+                worker_memory_mib=int(document.get("task-manager", {}).get("memory-mib") or 0),
+                program=document.get("program") or {},
             )
         except (OSError, ValueError, KeyError, TypeError, AttributeError) as error:
             raise ClusterError(f"{path} cannot be understood", detail=repr(error)) from error
 
     def minimum_workers(self, configuration: Configuration) -> int:
-        """How many TaskManagers are kept: `-n`, or what slotmanager.number-of-slots.min demands."""
+        """Return the number of TaskManagers that satisfies `-n` and
+        slotmanager.number-of-slots.min.
+        """
         slots = configuration.get(options.TASK_SLOTS)
         by_slots = -(-configuration.get(options.SLOTS_MIN) // slots)
         return max(self.minimum_task_managers, by_slots)

@@ -47,23 +47,23 @@ async def serve_gateway(
     """Serve a gateway until `stop` is set.
 
     Raises:
-        ClusterError: the port is in use.
+        ClusterError: If the port is in use.
     """
     port, address = (
         configuration.get(options.GATEWAY_PORT),
         configuration.get(options.GATEWAY_ADDRESS),
     )
-    own = {
+    overrides = {
         options.REST_PORT.key: str(port),
         options.REST_BIND_PORT.key: str(port),
         options.REST_BIND_ADDRESS.key: address,
     }
-    configuration = Configuration({**configuration.to_dict(), **own})
-    # A request takes a thread while it waits for rows, or for a statement. With asyncio's few
-    # threads some that wait long would keep everybody else out.
+    configuration = Configuration({**configuration.to_dict(), **overrides})
+    # A request occupies a thread while it waits for rows or a statement. With asyncio's small
+    # default pool, a few slow requests would block all other clients.
     asyncio.get_running_loop().set_default_executor(ThreadPoolExecutor(CONNECTIONS_MAX))
     with contextlib.ExitStack() as sockets:
-        listeners = [sockets.enter_context(one) for one in rest_sockets(configuration)]
+        listeners = [sockets.enter_context(listener) for listener in rest_sockets(configuration)]
         secret = read_or_create_secret(secret_file(configuration))
         app = partial(create_gateway_app, gateway, configuration)
         servers = rest_servers(

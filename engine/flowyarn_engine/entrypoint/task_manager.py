@@ -1,7 +1,8 @@
 """The TaskManager process: `python -m flowyarn_engine.entrypoint.task_manager`.
 
-It dials the JobManager, offers its slots, and runs until it is told to end, by its JobManager or by
-a signal. Whatever its slots print goes to its own output, line by line, tagged with job and slot.
+The process connects to the JobManager, offers its slots, and runs until the JobManager or a signal
+stops it. Slot output is forwarded to the process's output line by line, tagged with the job and
+slot.
 """
 
 from __future__ import annotations
@@ -41,8 +42,8 @@ from flowyarn_engine.taskmanager.task_executor import TaskExecutor
 
 logger = logging.getLogger(__name__)
 
-#: The process that has started this one is told that it is up after the registration, or after this
-#: long (s): the JobManager may be started later.
+#: Seconds to wait for registration before reporting readiness anyway. The JobManager may be started
+#: later.
 READY_TIMEOUT_S = 5.0
 
 
@@ -53,24 +54,25 @@ async def serve(
     near: bool | None = None,
     is_alone: bool = False,
 ) -> None:
-    """Run a TaskManager until `stop` is set, or its JobManager tells it to end.
+    """Run a TaskManager until `stop` is set or its JobManager shuts it down.
 
     Args:
-        configuration: the cluster's options.
-        stop: ends it.
-        near: whether the JobManager is met at its Unix socket; None: if its address is loopback.
-        is_alone: there are no other users, see `make_tmp_dir`.
+        configuration: The cluster's options.
+        stop: The event that signals shutdown.
+        near: Whether the JobManager is local and can be reached through its Unix socket. If None, a
+            JobManager with a loopback address is considered local.
+        is_alone: Whether this process is isolated from other users. See `make_tmp_dir`.
 
     Raises:
-        ClusterError: the JobManager refused it, or could not be reached in time.
-        AuthenticationError: the secret file is not to be trusted.
-        ConfigurationError: temporary files cannot be written where they shall be.
+        ClusterError: If the JobManager rejects the TaskManager or cannot be reached in time.
+        AuthenticationError: If the secret file cannot be trusted.
+        ConfigurationError: If the temporary directory is not writable.
     """
     secret = read_or_create_secret(secret_file(configuration))
     address = _job_manager(configuration)
-    where = f"{address[0]}:{address[1]}"
+    job_manager_label = f"{address[0]}:{address[1]}"
     if near is None and is_elected(configuration):
-        where = "chosen by ZooKeeper"
+        job_manager_label = "chosen by ZooKeeper"
         connect = partial(_connect_to_leader, configuration, secret)
     else:
         near = is_loopback(address[0]) if near is None else near
@@ -94,7 +96,7 @@ async def serve(
         __version__,
         executor.info.resource_id,
         executor.info.slots,
-        where,
+        job_manager_label,
     )
     serving = asyncio.ensure_future(executor.run())
     stopping = asyncio.ensure_future(stop.wait())
@@ -113,17 +115,17 @@ async def serve(
 def requested_by_job_manager(
     configuration: Configuration, *, host: str, directory: Path, secret: Path
 ) -> Configuration:
-    """The configuration of a TaskManager that a JobManager has asked a framework for.
+    """Return the configuration of a TaskManager that a JobManager requested from a framework.
 
     Args:
-        configuration: the cluster's; what the JobManager has said in this process's environment
-            (FLOW_JOBMANAGER, FLOW_TM_ID) lies over it.
-        host: how others reach this process.
-        directory: for temporary files, if nobody has said where they go.
-        secret: the file with the cluster's.
+        configuration: The cluster's options. The environment variables FLOW_JOBMANAGER and
+            FLOW_TM_ID, which the JobManager sets, take precedence.
+        host: The host name or address at which other processes reach this process.
+        directory: The directory for temporary files, unless one is configured.
+        secret: The file that contains the cluster secret.
 
     Raises:
-        ClusterError: no JobManager has asked for it.
+        ClusterError: If this process was not requested by a JobManager.
     """
     try:
         job_manager, _, port = os.environ["FLOW_JOBMANAGER"].rpartition(":")
@@ -132,7 +134,7 @@ def requested_by_job_manager(
         raise ClusterError(
             "this process is to be started by a JobManager", detail=f"{error.args[0]} is not set"
         ) from error
-    own = {
+    overrides = {
         options.JOBMANAGER_ADDRESS.key: job_manager,
         options.JOBMANAGER_PORT.key: port,
         options.TASKMANAGER_ID.key: worker_id,
@@ -140,14 +142,14 @@ def requested_by_job_manager(
         options.SECRET_FILE.key: str(secret),
     }
     if not configuration.contains(options.TASKMANAGER_BIND_HOST):
-        own[options.TASKMANAGER_BIND_HOST.key] = ANYWHERE
+        overrides[options.TASKMANAGER_BIND_HOST.key] = ANYWHERE
     if not configuration.contains(options.TMP_DIRS):
-        own[options.TMP_DIRS.key] = str(directory)
-    return Configuration({**configuration.to_dict(), **own})
+        overrides[options.TMP_DIRS.key] = str(directory)
+    return Configuration({**configuration.to_dict(), **overrides})
 
 
 def _job_manager(configuration: Configuration) -> tuple[str, int]:
-    """Host and port of the JobManager."""
+    """Return the JobManager's host and port."""
     host = configuration.get(options.JOBMANAGER_ADDRESS) or "localhost"
     return host, configuration.get(options.JOBMANAGER_PORT)
 
@@ -155,7 +157,7 @@ def _job_manager(configuration: Configuration) -> tuple[str, int]:
 async def _connect_to_leader(
     configuration: Configuration, secret: bytes
 ) -> grpc_link.GrpcJobManagerLink:
-    """Dial the JobManager that ZooKeeper has chosen."""
+    """Connect to the leading JobManager, as recorded in ZooKeeper."""
     leader = await asyncio.to_thread(find_leader, configuration)
     host, _, port = leader.rpc.rpartition(":")
     return await _connect(configuration, secret, (host, int(port)), is_loopback(host))
@@ -164,7 +166,7 @@ async def _connect_to_leader(
 async def _connect(
     configuration: Configuration, secret: bytes, address: tuple[str, int], near: bool
 ) -> grpc_link.GrpcJobManagerLink:
-    """Dial a JobManager: on this machine at its socket, elsewhere at its port."""
+    """Connect to a JobManager, through its Unix socket if it is local and TLS is off."""
     host, port = address
     certificates = internal_certificates(configuration, secret, "localhost" if near else ANYWHERE)
     if certificates is None and near:
@@ -183,9 +185,9 @@ async def _say_when_ready(executor: TaskExecutor) -> None:
 def _info(configuration: Configuration) -> pb.TaskManagerInfo:
     host = configuration.get(options.TASKMANAGER_HOST) or _own_host(configuration)
     log = log_file(configuration, "taskmanager")
-    given = configuration.get(options.TASKMANAGER_ID)
+    configured_id = configuration.get(options.TASKMANAGER_ID)
     return pb.TaskManagerInfo(
-        resource_id=given or f"{host}-{os.getpid()}-{secrets.token_hex(3)}",
+        resource_id=configured_id or f"{host}-{os.getpid()}-{secrets.token_hex(3)}",
         host=host,
         data_port=configuration.get(options.TASKMANAGER_DATA_PORT)[0],
         slots=configuration.get(options.TASK_SLOTS, len(os.sched_getaffinity(0))),
@@ -201,7 +203,7 @@ def _info(configuration: Configuration) -> pb.TaskManagerInfo:
 
 
 def _own_host(configuration: Configuration) -> str:
-    """The name under which other TaskManagers find this one: loopback where it listens there."""
+    """Return the advertised host name, which is "localhost" when bound to loopback."""
     if is_loopback(configuration.get(options.TASKMANAGER_BIND_HOST)):
         return "localhost"
     return socket.gethostname()
@@ -212,14 +214,14 @@ def _machine_memory_bytes() -> int:
 
 
 def _sinks(start: pb.StartSlot) -> OutputSinks:
-    """Where a slot prints: this process's own output, each line tagged with job and slot."""
+    """Return sinks that forward a slot's output to this process's, tagged with job and slot."""
     slot = start.slot_id.removeprefix(start.task_manager).split("-")[1]
     tag = f"[{job_tag(start.job.name, start.job.job_id)} slot {slot}]"
     return OutputSinks(tagged(tag, to_stdout), tagged(tag, to_stderr))
 
 
 def main() -> int:
-    """Run the process."""
+    """Run the TaskManager process and return its exit code."""
     return run_process("taskmanager", serve)
 
 

@@ -1,1 +1,1 @@
-"""What a user's functions do, found out without calling them."""
+"""Static analysis of user functions."""

@@ -1,8 +1,9 @@
-"""The functions of the user's in a step, by name: how a call is told, and made again elsewhere.
+"""Names the user functions in an operator, so that a call can be replayed elsewhere.
 
-A step holds functions in many ways: a lambda, an object with methods, a `partial`, one within a
-decorator's closure, one in the expression of a query. All are found by going through what the step
-is made of. Names are Python's qualified ones; several lambdas of one name are told by their order.
+An operator can hold a function as a lambda, a method of an object or a `partial`, in a decorator's
+closure, or in a query expression. All of these are found by traversing the operator's object graph.
+Functions are identified by their qualified names. Lambdas with the same name are distinguished by
+traversal order.
 """
 
 from __future__ import annotations
@@ -13,18 +14,18 @@ from functools import partial
 from types import BuiltinFunctionType, CodeType, FunctionType, MethodType, ModuleType
 from typing import Any, Final
 
-#: At most this many objects of a step are searched.
+#: The maximum number of objects to traverse per operator.
 OBJECTS_MAX: Final = 20_000
 
 _OWN_PACKAGES: Final = ("flowyarn", "flowyarn_engine")
 _WITHOUT_PARTS: Final = (str, bytes, int, float, type(None), ModuleType, CodeType)
 
-#: The name of a callable, and its number among those with that name.
+#: The name of a callable and its index among the callables with that name.
 Place = tuple[str, int]
 
 
 def callables_in(*roots: Any) -> Iterator[tuple[Place, Callable[..., Any]]]:
-    """Every function of the user's that is in these objects, the outermost first."""
+    """Yield each user function reachable from `roots` with its identifier, breadth first."""
     counts: dict[str, int] = {}
     for name, function in _named(roots):
         number = counts[name] = counts.get(name, -1) + 1
@@ -33,7 +34,7 @@ def callables_in(*roots: Any) -> Iterator[tuple[Place, Callable[..., Any]]]:
 
 def _named(roots: Iterable[Any]) -> Iterator[tuple[str, Callable[..., Any]]]:
     waiting = deque(roots)
-    seen: dict[int, Any] = {}  # holds the objects, so that no id is used twice
+    seen: dict[int, Any] = {}  # keeps the objects alive so that IDs are not reused
     while waiting and len(seen) < OBJECTS_MAX:
         value = waiting.popleft()
         if isinstance(value, _WITHOUT_PARTS) or id(value) in seen:
@@ -48,12 +49,12 @@ def _named(roots: Iterable[Any]) -> Iterator[tuple[str, Callable[..., Any]]]:
 
 
 def is_ours(value: Any) -> bool:
-    """Whether a function, a class or an object of one is flowyarn's."""
+    """Return whether a function, a class or an instance's class is defined by flowyarn."""
     return str(getattr(value, "__module__", "")).partition(".")[0] in _OWN_PACKAGES
 
 
 def _methods(owner: Any) -> Iterator[tuple[str, Callable[..., Any]]]:
-    """The methods that the user's classes give an object."""
+    """Yield the name and bound method of each user-defined method of an object."""
     kind = type(owner)
     for name in dir(kind):
         function = getattr(kind, name, None)
@@ -62,7 +63,7 @@ def _methods(owner: Any) -> Iterator[tuple[str, Callable[..., Any]]]:
 
 
 def _parts(value: Any) -> Iterable[Any]:
-    """What an object is made of."""
+    """Return the objects that `value` references directly."""
     if isinstance(value, dict):
         return list(value.values())
     if isinstance(value, list | tuple | set | frozenset):
@@ -78,25 +79,25 @@ def _parts(value: Any) -> Iterable[Any]:
         return [*_contents(cells), *vars(value).values()]
     slots = getattr(type(value), "__struct_fields__", None) or getattr(value, "__slots__", ())
     names = (slots,) if isinstance(slots, str) else slots
-    held = [getattr(value, name, None) for name in names if name != "__dict__"]
-    return [*held, *getattr(value, "__dict__", {}).values()]
+    slot_values = [getattr(value, name, None) for name in names if name != "__dict__"]
+    return [*slot_values, *getattr(value, "__dict__", {}).values()]
 
 
 def _contents(cells: Iterable[Any]) -> Iterator[Any]:
     for cell in cells:
         try:
             yield cell.cell_contents
-        except ValueError:  # the closure's variable has no value yet
+        except ValueError:  # the closure variable is not bound yet
             continue
 
 
 def place_of_code(code: CodeType, owner: Any, *roots: Any) -> Place | None:
-    """Where the function is that has this code, or None.
+    """Return the identifier of the function with this code object, or None if not found.
 
     Args:
-        code: of the function that was called.
-        owner: its first argument, which is the object of a method.
-        roots: what the step is made of.
+        code: The code object of the function that was called.
+        owner: The first argument of the call, which is `self` for a method.
+        roots: The operator's objects to search.
     """
     for place, function in callables_in(*roots):
         if getattr(function, "__code__", None) is code and (

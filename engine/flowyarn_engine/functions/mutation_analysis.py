@@ -1,10 +1,11 @@
-"""Functions that certainly neither change what they are given nor keep any of it but in state.
+"""Detection of functions that neither mutate their arguments nor retain them outside state.
 
-What they give need not be copied: nobody changes it afterwards. A function changes or keeps
-something only by an assignment to what is not a local name of its own, by an operator in place, or
-by a call. The compiler says where a function does so; what it calls and which names outside of it
-it uses must be known not to. (Operators and attributes leave their objects alone, as Python demands
-of them.) Whatever is not known for sure is taken to do more.
+The output of such a function need not be copied, because it is not mutated afterwards. A function
+can mutate or retain an object only by assigning to something other than a local variable, by an
+in-place operator, or by a call. The bytecode shows where a function does so, and every callee and
+global that it uses must be known to be safe. Other operators and attribute reads are assumed not to
+mutate their operands, following Python's conventions. Anything that cannot be proven safe is
+treated as unsafe.
 """
 
 from __future__ import annotations
@@ -24,8 +25,8 @@ from flowyarn.common.types import Row
 from flowyarn.datastream.state import ListState, MapState, ValueState
 from flowyarn.records.values import all_immutable
 
-#: Functions that neither change nor keep their arguments, and classes whose new instances hold at
-#: most parts of them.
+#: Functions that neither mutate nor retain their arguments, and classes whose new instances
+#: reference at most parts of the arguments.
 _READING_FUNCTIONS: Final[tuple[Any, ...]] = (
     *(abs, all, any, bool, bytes, chr, divmod, enumerate, float, format, hash, int, isinstance),
     *(len, max, min, ord, range, repr, reversed, round, str, sum, zip),
@@ -33,21 +34,21 @@ _READING_FUNCTIONS: Final[tuple[Any, ...]] = (
     *(datetime.date, datetime.datetime, datetime.time, datetime.timedelta),
 )
 
-#: Classes of state that leave the values put into them unchanged. (The other classes call the
-#: user's functions.)
+#: State classes that do not mutate the values stored in them. The other state classes call user
+#: functions.
 _STATES: Final = (ValueState, ListState, MapState)
 
-#: Methods of state whose results are views, which change with the state.
+#: State methods that return live views of the state.
 _VIEWS: Final = {"items", "keys", "values"}
 
-#: Further functions that neither change nor keep their arguments, by module and name, so that no
-#: module needs to be imported.
+#: More functions that neither mutate nor retain their arguments. They are listed by module and name
+#: to avoid importing the modules.
 _READING_NAMES: Final = {("json", "loads"), ("json", "dumps")}
 
 _TIMES: Final = ("event", "processing")
 
-#: Names of methods that only read: those of texts, dicts, Rows, times and contexts. Names that mean
-#: a change in some other class are left out.
+#: Names of read-only methods of strings, dicts, Rows, date and time objects, and contexts. Names
+#: that denote a mutating method in some other class are excluded.
 _READING_METHODS: Final = {name for name in dir(str) if name[0] != "_"} - {
     *("join", "replace", "translate"),
 } | {
@@ -59,51 +60,51 @@ _READING_METHODS: Final = {name for name in dir(str) if name[0] != "_"} - {
 
 _GETTERS: Final = (operator.itemgetter, operator.attrgetter)
 
-#: Parts of the names of bytecode instructions that may change something other than a local
-#: variable.
+#: Substrings of the names of opcodes that may mutate something other than a local variable.
 _CHANGING: Final = ("STORE", "DELETE", "IMPORT", "WITH", "SEND", "AWAIT", "AITER", "SUPER")
 
-#: Bytecode instructions that take a part of an object, and parts of the names of those that handle
-#: local variables.
+#: Opcodes that load an attribute, and substrings of the names of opcodes that access local
+#: variables.
 _TAKES_PART: Final = ("LOAD_ATTR", "LOAD_METHOD")
 _OF_LOCALS: Final = ("FAST", "CLOSURE", "CELL", "DEREF")
 
-#: Functions that see the variables of their caller, or show them to somebody.
+#: Functions that can access or expose their caller's local variables.
 _ALL_LOCALS: Final = {
     *("locals", "vars", "dir", "eval", "exec", "_getframe", "currentframe"),
     *("breakpoint", "set_trace"),
 }
 
-#: Methods that the engine calls before and after all records.
+#: Lifecycle methods, which the engine calls before the first record and after the last.
 _LIFE_CYCLE: Final = {"open", "close"}
 
 #: From Python 3.12 on methods are loaded by LOAD_ATTR, with this bit set in its argument.
 _METHOD_BIT: Final = int(sys.version_info >= (3, 12))
 
-#: From Python 3.13 on the NULL that marks a call follows the called object, as in `math.sqrt(2)`.
+#: Since Python 3.13, the NULL that marks a call is pushed after the callable, as in `math.sqrt(2)`.
 _NULL_BEHIND: Final = sys.version_info >= (3, 13)
 
 
 def only_reads(function: Any) -> bool:
-    """Whether a function, or an object with functions, changes and keeps nothing it is given.
+    """Return whether a function or function object neither mutates nor retains its arguments.
 
-    One that was opened may have state: it may keep records there, which it does not change either.
+    An opened function object may store records in state, provided that it does not mutate them.
     """
     if type(function) is FunctionType:
         return _reads(function, {})
     if type(function).__module__.startswith("flowyarn.table.runtime.operators."):
-        return bool(function.only_reads)  # functions of queries declare it themselves
-    if type(function) in _GETTERS or any(function is one for one in _READING_FUNCTIONS):
+        return bool(function.only_reads)  # Table API operator functions declare this themselves
+    if type(function) in _GETTERS or any(function is builtin for builtin in _READING_FUNCTIONS):
         return True
-    known: dict[CodeType, bool] = {}
+    cache: dict[CodeType, bool] = {}
     methods = list(_methods(function))
-    return bool(methods) and all(_reads(method, known) for method in methods)
+    return bool(methods) and all(_reads(method, cache) for method in methods)
 
 
 def fields_read(function: Any) -> frozenset[int | str] | None:
-    """The fields of its record that a function may look at; None where it may look at all.
+    """Return the record fields that a function may read, or None if it may read any field.
 
-    That is known where it takes nothing but fields: `record.name`, `record["name"]`, `record[1]`.
+    The fields are known only if the function uses the record solely for field access, such as
+    `record.name`, `record["name"]` or `record[1]`.
     """
     code = getattr(function, "__code__", None)
     if not isinstance(function, FunctionType | MethodType) or not isinstance(code, CodeType):
@@ -112,50 +113,56 @@ def fields_read(function: Any) -> frozenset[int | str] | None:
     if not record or not _ALL_LOCALS.isdisjoint(code.co_names):
         return None
     read: set[int | str] = set()
-    steps = [*dis.get_instructions(code)]
-    for index, step in enumerate(steps):
-        if not any(one in step.opname for one in _OF_LOCALS) or not _is_among(record, step.argval):
+    instructions = [*dis.get_instructions(code)]
+    for index, instruction in enumerate(instructions):
+        if not any(marker in instruction.opname for marker in _OF_LOCALS) or not _is_among(
+            record, instruction.argval
+        ):
             continue
-        field = _field_taken(steps[index + 1 :][:2])
-        if field is None or step.argval != record or not step.opname.startswith("LOAD_FAST"):
+        field = _field_taken(instructions[index + 1 :][:2])
+        if (
+            field is None
+            or instruction.argval != record
+            or not instruction.opname.startswith("LOAD_FAST")
+        ):
             return None
         read.add(field)
     return frozenset(read)
 
 
 def _field_taken(steps: list[dis.Instruction]) -> int | str | None:
-    """The field of a Row that the next instructions take."""
+    """Return the Row field that the next instructions access, or None if there is none."""
     first, second = steps[0], steps[-1]
     field = first.argval
     if first.opname == "LOAD_ATTR" and not (first.arg or 0) & _METHOD_BIT:
         return None if hasattr(Row, field) else str(field)
     by_constant = first.opname == "LOAD_CONST" and type(field) in (int, str)
-    # From Python 3.14 on `x[i]` is an instruction for binary operators.
+    # Since Python 3.14, `x[i]` compiles to the binary operator instruction.
     is_taken = second.opname == "BINARY_SUBSCR" or second.argrepr == "[]"
     return field if by_constant and is_taken else None
 
 
 def _methods(function: Any) -> Iterator[MethodType]:
-    """What a user wrote in a class of functions, but for what is called once."""
+    """Yield the user-defined methods of a `Function`, except lifecycle and dunder methods."""
     from flowyarn.datastream.process_functions import Function
 
     classes = type(function).__mro__ if isinstance(function, Function) else ()
-    for one in [one for one in classes if not one.__module__.startswith("flowyarn.")]:
-        for name, member in vars(one).items():
+    for cls in [cls for cls in classes if not cls.__module__.startswith("flowyarn.")]:
+        for name, member in vars(cls).items():
             if type(member) is FunctionType and name not in _LIFE_CYCLE and name[:2] != "__":
                 yield MethodType(member, function)
 
 
 def _reads(function: Any, known: dict[CodeType, bool]) -> bool:
-    """The same of a function that is written in Python.
+    """Return whether a Python function neither mutates nor retains its arguments.
 
     Args:
-        function: the function.
-        known: what was found out about others, or is being found out.
+        function: The function or bound method to analyze.
+        known: The cached results per code object, including analyses that are in progress.
     """
     code = function.__code__
     if code not in known:
-        known[code] = True  # assumed while it is being checked, since the function may call itself
+        known[code] = True  # provisional result, in case the function is recursive
         known[code] = not (
             function.__defaults__ or function.__kwdefaults__ or function.__closure__
         ) and _leaves_alone(code, function, known)
@@ -163,42 +170,49 @@ def _reads(function: Any, known: dict[CodeType, bool]) -> bool:
 
 
 def _leaves_alone(code: CodeType, function: Any, known: dict[CodeType, bool]) -> bool:
-    """Whether a piece of a function changes and keeps nothing."""
-    me = code.co_varnames[0] if code is function.__code__ and hasattr(function, "__self__") else ""
-    # The last loaded module, state or function object, of which the next instruction takes a part.
+    """Return whether a code object and its nested code neither mutate nor retain anything."""
+    self_name = (
+        code.co_varnames[0] if code is function.__code__ and hasattr(function, "__self__") else ""
+    )
+    # The module, state or function object just loaded. The next instruction must load an attribute
+    # of it.
     holder: Any = None
-    taken = False  # whether the previous instruction took a part of `holder`
-    for step in dis.get_instructions(code):
-        name, what = step.opname, step.argval
-        was_taken, taken = taken, holder is not None
-        if was_taken and name == "PUSH_NULL" and _NULL_BEHIND:
+    loads_attribute = False  # whether the previous instruction loaded an attribute of `holder`
+    for instruction in dis.get_instructions(code):
+        name, argument = instruction.opname, instruction.argval
+        loaded_attribute, loads_attribute = loads_attribute, holder is not None
+        if loaded_attribute and name == "PUSH_NULL" and _NULL_BEHIND:
             continue
         if holder is not None:
-            part = _part_of(holder, what) if name in _TAKES_PART else print
+            part = _part_of(holder, argument) if name in _TAKES_PART else print
             holder = part if isinstance(part, _STATES) else None
             if holder is None and not _is_harmless(part, known):
                 return False
         elif name == "LOAD_GLOBAL":
-            value = function.__globals__.get(what, getattr(builtins, what, print))
+            value = function.__globals__.get(argument, getattr(builtins, argument, print))
             if type(value) is ModuleType:
                 holder = value
             elif not _is_harmless(value, known):
                 return False
-        elif me and any(word in name for word in _OF_LOCALS) and _is_among(me, what):
-            if name == "LOAD_CLOSURE" or what != me:
+        elif (
+            self_name
+            and any(word in name for word in _OF_LOCALS)
+            and _is_among(self_name, argument)
+        ):
+            if name == "LOAD_CLOSURE" or argument != self_name:
                 return False
             holder = function.__self__
-        elif _may_change(step):
+        elif _may_change(instruction):
             return False
     inner = [constant for constant in code.co_consts if isinstance(constant, CodeType)]
-    return all(_leaves_alone(one, function, known) for one in inner)
+    return all(_leaves_alone(nested_code, function, known) for nested_code in inner)
 
 
 def _part_of(holder: Any, name: str) -> Any:
-    """An attribute, found without running anything: a property may not be ready yet.
+    """Look up an attribute without running user code, since a property may not be ready yet.
 
-    Python before 3.13 reads the attributes of an object a third slower, for good, once somebody has
-    seen its `__dict__`: so nobody does here.
+    This avoids the instance's `__dict__`. Before Python 3.13, accessing it permanently slows the
+    object's attribute reads by about a third.
     """
     part = inspect.getattr_static(type(holder), name, None)
     if hasattr(type(part), "__get__") and type(part) is not FunctionType:
@@ -210,24 +224,26 @@ def _part_of(holder: Any, name: str) -> Any:
 
 
 def _is_among(name: str, names: Any) -> bool:
-    """Whether an instruction is about a local name; there are some that are about two."""
+    """Return whether an instruction's argument, one local name or a pair, includes `name`."""
     return name in names if isinstance(names, tuple) else name == names
 
 
 def _may_change(step: dis.Instruction) -> bool:
-    """Whether an instruction may change something else than a local name."""
+    """Return whether an instruction may mutate something other than a local variable."""
     name = step.opname
     if name == "LOAD_METHOD" or (name == "LOAD_ATTR" and (step.arg or 0) & _METHOD_BIT):
         return step.argval not in _READING_METHODS
     if name == "BINARY_OP":
         return step.argrepr.endswith("=")
-    # A NULL marks a call of something that is neither a method nor known by a global name.
-    return name == "PUSH_NULL" or ("FAST" not in name and any(one in name for one in _CHANGING))
+    # PUSH_NULL marks a call of something that is neither a method nor a global.
+    return name == "PUSH_NULL" or (
+        "FAST" not in name and any(marker in name for marker in _CHANGING)
+    )
 
 
 def _is_harmless(value: Any, known: dict[CodeType, bool]) -> bool:
-    """Whether a function may use this from outside of it, or call it."""
-    if any(value is one for one in _READING_FUNCTIONS):
+    """Return whether a read-only function may use or call this non-local value."""
+    if any(value is builtin for builtin in _READING_FUNCTIONS):
         return True
     if isinstance(value, type):
         return issubclass(value, BaseException)

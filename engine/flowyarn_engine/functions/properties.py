@@ -1,11 +1,13 @@
-"""What the functions of a step do: found out once, when the job's graph is made.
+"""Properties of an operator's functions, computed once when the job graph is built.
 
-The answer is shipped with the step (`OperatorBlob.facts`). Operators decide by it, on any machine
-alike, and look at no function themselves. Only what a keyed process function does depends on its
-state too, which is there when it is open: the operator asks `reading.py` once more.
+The result is shipped with the operator (`OperatorBlob.facts`). Operators rely on it instead of
+inspecting functions, so they behave the same on every machine. The exception is a keyed process
+function, whose behavior also depends on state that exists only after it is opened. Its operator
+runs `mutation_analysis.only_reads` again.
 
-Two facts are found out earlier, where the program states them, and are shipped there: the field
-that a key selector takes (`FieldSelector`), and that of a timestamp assigner (`WatermarkStrategy`).
+Two properties are determined earlier, when the program declares the function, and are shipped with
+that declaration. They are the field that a key selector reads (`FieldSelector`) and the field that
+a timestamp assigner reads (`WatermarkStrategy`).
 """
 
 from __future__ import annotations
@@ -37,19 +39,19 @@ from flowyarn_engine.functions.mutation_analysis import fields_read, only_reads
 if TYPE_CHECKING:
     from flowyarn.expressions.tree import Expression
 
-#: The specs of steps whose functions may be read as expressions.
+#: The specs of operators whose functions may be translated into expressions.
 EXPRESSIVE: Final = (MapSpec, FlatMapSpec, FilterSpec, ReduceSpec)
 
 
 def facts_of(
     spec: OperatorSpec, keys: Sequence[Any], configuration: Mapping[str, str]
 ) -> FunctionFacts:
-    """What is known of a step's functions.
+    """Analyze an operator's functions and return their properties.
 
     Args:
-        spec: the step.
-        keys: how each of its inputs is keyed.
-        configuration: the job's, which may say that all functions are to be called.
+        spec: The operator's spec.
+        keys: The key of each of the operator's inputs.
+        configuration: The job configuration, which may disable vectorization.
     """
     return FunctionFacts(
         only_reads=all(map(only_reads, spec.functions)),
@@ -60,10 +62,11 @@ def facts_of(
 
 
 def step_expression(spec: MapSpec | FlatMapSpec | FilterSpec | ReduceSpec) -> Expression:
-    """What the function of a step computes.
+    """Translate an operator's function into an expression.
 
     Raises:
-        UnsupportedFunction: it has to be called for each record; the text says why.
+        UnsupportedFunction: If the function must be called for each record. The message explains
+            why.
     """
     expression = expression_of(spec.function)
     if expression.is_many and not isinstance(spec, FlatMapSpec):
@@ -89,7 +92,7 @@ def _expression(spec: OperatorSpec, configuration: Mapping[str, str]) -> Express
 
 
 def _merges_parts(spec: OperatorSpec, keys: Sequence[Any]) -> bool:
-    """Whether parts of a sliding window may be aggregated apart: see `expressions.merging`."""
+    """Return whether sliding window slices can be aggregated separately (`expressions.merging`)."""
     return (
         isinstance(spec, WindowSpec)
         and isinstance(spec.aggregation, AggregateFunction)

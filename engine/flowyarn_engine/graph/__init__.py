@@ -1,7 +1,7 @@
-"""Transformations -> StreamGraph -> JobGraph.
+"""Translation of transformations into a StreamGraph and then a JobGraph.
 
-The names below are found here lazily: the JobManager imports `job_graph_pb2` from this package and
-must not load the words a job is written in.
+The exported names are imported lazily, because the JobManager imports `job_graph_pb2` from this
+package and must not load the user-facing API.
 """
 
 from __future__ import annotations

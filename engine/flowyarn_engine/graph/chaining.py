@@ -1,6 +1,6 @@
-"""Which operators share a task: Flink's chaining rules, and the chains that follow from them.
+"""Operator chaining, which follows Flink's rules to group operators into tasks.
 
-A chain is a tree of operators that call each other directly; its head takes the task's inputs.
+A chain is a tree of operators that call each other directly. Its head receives the task's inputs.
 """
 
 from __future__ import annotations
@@ -10,8 +10,9 @@ from msgspec import Struct, field
 from flowyarn.datastream.transformations import ChainingStrategy, PartitionerKind
 from flowyarn_engine.graph.stream_graph import StreamEdge, StreamGraph, StreamNode
 
-#: The most operators of a chain. They call each other, so Python's stack bounds the depth: it has
-#: 1,000 frames by default, an operator takes a few, and user functions need the rest.
+#: The maximum depth of a chain. Chained operators call each other, so Python's stack limits the
+#: depth. The stack has 1,000 frames by default, each operator uses a few, and user functions need
+#: the rest.
 CHAIN_DEPTH_MAX = 100
 
 _CHAINS_DOWN = frozenset(
@@ -20,11 +21,11 @@ _CHAINS_DOWN = frozenset(
 
 
 class ChainedOperator(Struct, eq=False):
-    """One operator of a chain.
+    """An operator in a chain.
 
     Attributes:
-        parent: index of the operator that feeds it within the chain; -1 for the head.
-        parent_tag: which side output of the parent feeds it, or "".
+        parent: The index of the upstream operator in the chain, or -1 for the head.
+        parent_tag: The parent's side output that this operator reads, or "" for the main output.
     """
 
     node: StreamNode
@@ -33,7 +34,7 @@ class ChainedOperator(Struct, eq=False):
 
 
 class Chain(Struct, eq=False):
-    """Operators that run in one task; parents stand before their children."""
+    """The operators that run in one task, with parents before their children."""
 
     operators: list[ChainedOperator]
     #: Edges that leave the chain, each with the index of the operator that emits to it.
@@ -41,15 +42,15 @@ class Chain(Struct, eq=False):
 
     @property
     def head(self) -> StreamNode:
-        """The operator that takes the task's inputs."""
+        """The operator that receives the task's inputs."""
         return self.operators[0].node
 
     @property
     def name(self) -> str:
-        """`a -> b -> c`, and `a -> (b, c -> d)` where the chain branches: as Flink writes it."""
+        """The name in Flink's format: `a -> b -> c`, or `a -> (b, c -> d)` for branches."""
         below = self.children()
         names = [operator.node.name for operator in self.operators]
-        # In reverse order, since children stand behind their parents.
+        # Iterate in reverse order, because children follow their parents.
         for index in range(len(names) - 1, -1, -1):
             parts = [names[child] for child in below[index]]
             if len(parts) == 1:
@@ -60,7 +61,7 @@ class Chain(Struct, eq=False):
 
     @property
     def description(self) -> str:
-        """The chain as an indented tree, in the HTML form that Flink's plan has."""
+        """The chain as an indented tree, in the HTML format of Flink's job plan."""
         below = self.children()
         lines = []
         stack = [(0, 0)]
@@ -73,7 +74,7 @@ class Chain(Struct, eq=False):
         return "".join(lines)
 
     def children(self) -> list[list[int]]:
-        """For each operator, the indices of those that it feeds within the chain."""
+        """Return the indices of each operator's children in the chain."""
         below: list[list[int]] = [[] for _ in self.operators]
         for index, operator in enumerate(self.operators):
             if operator.parent >= 0:
@@ -82,10 +83,10 @@ class Chain(Struct, eq=False):
 
 
 def is_chainable(edge: StreamEdge, *, enabled: bool = True) -> bool:
-    """Whether the target of an edge may run in the task of its source.
+    """Return whether the target of an edge can be chained to its source.
 
-    Both must have the same parallelism and slot sharing group, the edge must be FORWARD and the
-    only one into its target, and neither operator may have been told otherwise.
+    Both operators must have the same parallelism and slot sharing group, and their chaining
+    strategies must allow it. The edge must be FORWARD and the only input of its target.
     """
     source, target = edge.source, edge.target
     below = target.transformation.chaining
@@ -104,9 +105,9 @@ def is_chainable(edge: StreamEdge, *, enabled: bool = True) -> bool:
 
 
 def build_chains(graph: StreamGraph) -> list[Chain]:
-    """All chains of a graph, inputs before those that use them.
+    """Return the chains of a graph in topological order.
 
-    A chain that would be deeper than CHAIN_DEPTH_MAX goes on as another one.
+    A chain that would be deeper than `CHAIN_DEPTH_MAX` is split.
     """
     enabled = graph.settings.chaining
     chains: list[Chain] = []

@@ -1,4 +1,4 @@
-"""Which subtasks an edge joins: the rule by which both ends of a channel know of each other."""
+"""The mapping between producer and consumer subtasks, used by both ends of a channel."""
 
 from __future__ import annotations
 
@@ -11,14 +11,14 @@ POINTWISE: Final = frozenset({graph_pb.FORWARD, graph_pb.RESCALE})
 
 
 def consumers_of(producer: int, producers: int, consumers: int, pointwise: bool) -> range:
-    """The consumers' subtasks that one producer's subtask sends to, by Flink's rule.
+    """Return the consumer subtasks that a producer subtask sends to, following Flink's rule.
 
-    Pointwise edges split the wider side evenly, neighbours together.
+    A pointwise edge divides the side with the higher parallelism into even, contiguous ranges.
     """
     if not pointwise:
         return range(consumers)
     if producers >= consumers:
-        # Consumer c reads producers [c*P//C, (c+1)*P//C): the one whose range holds `producer`.
+        # Consumer c reads producers [c*P//C, (c+1)*P//C). Find the range that contains `producer`.
         consumer = ((producer + 1) * consumers - 1) // producers
         return range(consumer, consumer + 1)
     start = (producer * consumers + producers - 1) // producers
@@ -27,7 +27,7 @@ def consumers_of(producer: int, producers: int, consumers: int, pointwise: bool)
 
 
 def producers_of(consumer: int, producers: int, consumers: int, pointwise: bool) -> range:
-    """The producers' subtasks that one consumer's subtask reads: `consumers_of` the other way."""
+    """Return the producer subtasks that a consumer subtask reads (inverse of `consumers_of`)."""
     if not pointwise:
         return range(producers)
     if producers >= consumers:
@@ -39,7 +39,7 @@ def producers_of(consumer: int, producers: int, consumers: int, pointwise: bool)
 def channels_of(
     consumer: int, producers: int, consumers: int, pointwise: bool
 ) -> list[tuple[int, int]]:
-    """What a consumer's subtask reads: producers' subtasks, and which of their channels is its."""
+    """Return a (producer subtask, output channel index) pair for each input of a consumer."""
     return [
         (producer, consumers_of(producer, producers, consumers, pointwise).index(consumer))
         for producer in producers_of(consumer, producers, consumers, pointwise)

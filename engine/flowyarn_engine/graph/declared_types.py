@@ -1,13 +1,13 @@
-"""Whose records have to be of the type that the program declared for them.
+"""Rules for where records are converted to their declared types.
 
-A Python function hands its records to the next one as it returned them, whatever it declared: as in
-PyFlink, where two functions that follow each other share a process. Everywhere else PyFlink writes
-a record in the form of its type. Who reads it there decides what happens to one that has no such
-form: a sink, columns and built-in aggregates need the type, and the job fails; to a function it is
-given as it is.
+A Python function passes its records to the next function unconverted, regardless of the declared
+type. This matches PyFlink, where consecutive functions share a process. Everywhere else, PyFlink
+serializes a record according to its type. The consumer determines what happens to a record that
+cannot be converted. Sinks, vectorized operators and built-in aggregates require the type, so the
+job fails. A user function receives the record unchanged.
 
-The rule looks at what the program says, not at chains or parallelism: these are settings, which
-must not change a result.
+The rules depend only on the program. Chaining and parallelism are settings and must not affect
+results.
 """
 
 from __future__ import annotations
@@ -36,7 +36,7 @@ from flowyarn.datastream.transformations import PartitionerKind
 from flowyarn.errors import ProgramError
 from flowyarn_engine.graph.stream_graph import StreamEdge, StreamNode
 
-#: Specs of steps whose function gets records just as the previous function returned them.
+#: Specs of operators whose function receives the previous function's records unconverted.
 _NEXT_FUNCTIONS = (
     MapSpec,
     FlatMapSpec,
@@ -46,17 +46,18 @@ _NEXT_FUNCTIONS = (
     TimestampsAndWatermarksSpec,
 )
 
-#: Specs of steps whose output contains records of their input, with the same type.
+#: Specs of operators that forward input records to their output with the same type.
 _PASSING_ON = (FilterSpec, SplitSpec, TimestampsAndWatermarksSpec, ReduceSpec)
 
 
 class DeclaredOutputs(Struct, frozen=True):
-    """What is done with the records of an operator's outputs for which a type was declared.
+    """The conversions for those outputs of an operator that have a declared type.
 
     Attributes:
-        conversions: tag of a side output, or "" -> what is done; nothing where it is not there.
-        declared_by: the name of the operator for whose records the type was declared, if that is
-            one before this.
+        conversions: The conversion per side output tag, with "" for the main output. Outputs
+            without an entry are not converted.
+        declared_by: The name of the upstream operator that declared the type, if it was not
+            declared by this operator.
     """
 
     conversions: dict[str, Conversion]
@@ -64,16 +65,19 @@ class DeclaredOutputs(Struct, frozen=True):
 
 
 def declared_outputs(nodes: Sequence[StreamNode]) -> dict[int, DeclaredOutputs]:
-    """What is done at each operator, by its id. Inputs stand before those that use them."""
+    """Return the output conversions by node ID. `nodes` must be in topological order."""
     needing = _needing(nodes)
     decided: dict[int, DeclaredOutputs] = {}
     for node in nodes:
-        step = node.transformation
-        types = {"": step.output_type if step.declared else None, **node.side_output_types}
+        transformation = node.transformation
+        types = {
+            "": transformation.output_type if transformation.declared else None,
+            **node.side_output_types,
+        }
         tags = [tag for tag, type_info in types.items() if type_info is not None]
         declared_by = ""
-        if isinstance(step.spec, _PASSING_ON):
-            # A step that passes on records which are not converted yet has to convert them itself.
+        if isinstance(transformation.spec, _PASSING_ON):
+            # An operator that forwards unconverted records is responsible for converting them.
             declared_by = _unconverted(node, decided)
             tags = list(types) if declared_by else []
         conversions = {tag: _conversion(node, tag, needing) for tag in tags}
@@ -82,7 +86,7 @@ def declared_outputs(nodes: Sequence[StreamNode]) -> dict[int, DeclaredOutputs]:
 
 
 def _needing(nodes: Sequence[StreamNode]) -> set[int]:
-    """The operators that need the type of their records, or pass them on to one that does."""
+    """Return the IDs of operators that require typed records or forward to one that does."""
     needing: set[int] = set()
     for node in reversed(nodes):
         spec = node.transformation.spec
@@ -99,12 +103,12 @@ def _needing(nodes: Sequence[StreamNode]) -> set[int]:
 
 
 def _aggregates_fields(spec: OperatorSpec) -> bool:
-    """Whether built-in aggregates are made of windows."""
+    """Return whether the spec is a window with built-in aggregates."""
     return isinstance(spec, WindowSpec) and isinstance(spec.aggregation, tuple)
 
 
 def _unconverted(node: StreamNode, decided: Mapping[int, DeclaredOutputs]) -> str:
-    """Who declared the type of records that an operator gets as they were returned; else ""."""
+    """Return the name of the operator that declared the type of unconverted input, or ""."""
     edge = node.in_edges[0]
     before = decided[edge.source.id]
     if before.conversions.get(edge.tag) is not Conversion.NONE:
@@ -113,14 +117,14 @@ def _unconverted(node: StreamNode, decided: Mapping[int, DeclaredOutputs]) -> st
 
 
 def _conversion(node: StreamNode, tag: str, needing: set[int]) -> Conversion:
-    """What an output needs: what the most demanding of its readers does."""
+    """Return the conversion that the most demanding consumer of an output requires."""
     spec = node.transformation.spec
     if node.is_source or isinstance(spec, MapBatchesSpec):
-        # The records come from no Python function, so nothing is known about them.
+        # The records are not produced by a Python function, so nothing is known about them.
         return Conversion.ALWAYS
     edges = [edge for edge in node.out_edges if edge.tag == tag]
     is_alone = len(edges) == len(node.out_edges) == 1
-    # In PyFlink this step runs in Java, so records are converted before it.
+    # In PyFlink this operator runs in Java, so its records are converted.
     leaves = isinstance(spec, TimestampsAndWatermarksSpec)
     if is_alone and not leaves and _goes_to_next_function(edges[0]):
         return Conversion.NONE
@@ -130,7 +134,7 @@ def _conversion(node: StreamNode, tag: str, needing: set[int]) -> Conversion:
 
 
 def _goes_to_next_function(edge: StreamEdge) -> bool:
-    """Whether a function follows, and nothing that the program says stands between."""
+    """Return whether the edge leads to a function without explicit repartitioning or a union."""
     stays = edge.partition_id is None or edge.partitioner.kind is PartitionerKind.FORWARD
     target = edge.target
     return (
@@ -141,19 +145,22 @@ def _goes_to_next_function(edge: StreamEdge) -> bool:
 
 
 def check_types_known(nodes: Iterable[StreamNode]) -> None:
-    """Refuse records of which nothing is known: they could only be pickled.
+    """Reject streams of unknown type, whose records could only be pickled.
 
-    Columns and built-in aggregates know what they make when they make it.
+    Vectorized operators and built-in aggregates are exempt, because they determine their output
+    type at runtime.
 
     Raises:
-        ProgramError: names the operator that makes them.
+        ProgramError: If an output type is unknown. The message names the operator.
     """
     for node in nodes:
-        step = node.transformation
-        if isinstance(step.spec, MapBatchesSpec | AggregateSpec) or _aggregates_fields(step.spec):
+        transformation = node.transformation
+        if isinstance(transformation.spec, MapBatchesSpec | AggregateSpec) or _aggregates_fields(
+            transformation.spec
+        ):
             continue
         for tag in sorted({edge.tag for edge in node.out_edges}):
-            type_info = node.side_output_types.get(tag) if tag else step.output_type
+            type_info = node.side_output_types.get(tag) if tag else transformation.output_type
             if type_info is None or "PickledByteArrayTypeInfo" in str(type_info):
                 output = f'of the side output "{tag}" ' if tag else ""
                 raise ProgramError(

@@ -1,4 +1,4 @@
-"""Which functions of a job run on columns, in words: for `flow info`."""
+"""The report in `flow info` on which functions of a job are vectorized."""
 
 from __future__ import annotations
 
@@ -14,17 +14,19 @@ if TYPE_CHECKING:
 
 
 def describe_functions(graph: StreamGraph) -> list[str]:
-    """For each function that might run on columns a line: that it does or could, or why not."""
-    on_columns = "on columns, where records come so"
+    """Return a line per candidate function stating whether it is vectorized, or why not."""
+    vectorized_status = "on columns, where records come so"
     if not Configuration(graph.configuration).get(options.VECTORIZATION):
-        on_columns = f"called for each record; could run on columns ({options.VECTORIZATION.key})"
+        vectorized_status = (
+            f"called for each record; could run on columns ({options.VECTORIZATION.key})"
+        )
     lines = []
     for node in graph.nodes:
         spec = node.transformation.spec
         if isinstance(spec, EXPRESSIVE):
             try:
                 step_expression(spec)
-                lines.append(f"{node.name}: {on_columns}")
+                lines.append(f"{node.name}: {vectorized_status}")
             except UnsupportedFunction as reason:
                 lines.append(f"{node.name}: called for each record: {reason}")
     return lines

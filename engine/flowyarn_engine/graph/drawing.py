@@ -1,4 +1,4 @@
-"""A job's plan as a drawing in text, for `flow info`.
+"""Text rendering of a job's plan for `flow info`.
 
 (1) Source: sensors -> Parse            x 2
  |
@@ -16,10 +16,10 @@ if TYPE_CHECKING:
 
 
 def draw(graph: StreamGraph) -> str:
-    """One line a task, `x N` its parallelism; arrows carry Flink's ship strategy.
+    """Render the plan with one line per task, showing its parallelism as `x N`.
 
-    A task that several others feed is drawn below the first of them; the others point to its
-    number.
+    Arrows are labeled with Flink's ship strategy. A task with several inputs is drawn below the
+    first of them, and the other inputs refer to it by number.
     """
     drawing = _Drawing(build_chains(graph))
     return drawing.text()
@@ -33,7 +33,7 @@ class _Drawing:
         self._lines: list[tuple[str, str]] = []
 
     def text(self) -> str:
-        """The whole drawing; parallelisms stand in a column of their own."""
+        """Return the complete drawing, with the parallelism values aligned in a column."""
         for chain in self._chains:
             if chain.head.is_source:
                 if self._lines:
@@ -43,7 +43,7 @@ class _Drawing:
         return "\n".join(f"{left:<{width}}  {right}".rstrip() for left, right in self._lines)
 
     def _task(self, chain: Chain, lead: str, indent: str) -> None:
-        """Draw a chain after `lead`, and what it feeds below it, each line behind `indent`."""
+        """Draw a chain after `lead`, then its consumers on lines prefixed with `indent`."""
         number = self._numbers[chain.head.id] = len(self._numbers) + 1
         title = f"({number}) {chain.name}"
         self._lines.append((lead + title, f"x {chain.head.parallelism}"))

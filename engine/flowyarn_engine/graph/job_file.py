@@ -1,4 +1,4 @@
-"""A job in a file: a zip of its graph (`job_graph`) and the blobs beside it (`blobs/<sha256>`)."""
+"""The job file format, a zip archive of the graph (`job_graph`) and blobs (`blobs/<sha256>`)."""
 
 from __future__ import annotations
 
@@ -13,8 +13,8 @@ from flowyarn.config import options
 from flowyarn.errors import ClusterError
 from flowyarn_engine.graph import job_graph_pb2 as pb
 
-#: The key in a graph's configuration by which a job is known again: the entry of a jobs.yaml that
-#: it runs for, and in which version, as JSON (`deployment.applied_jobs`).
+#: The graph configuration key that identifies an applied job. Its JSON value specifies the job's
+#: jobs.yaml entry and the version of that entry.
 APPLIED: Final = "$internal.applied"
 
 #: The kind of operators that send records to the client.
@@ -44,12 +44,12 @@ def is_recorded(graph: pb.JobGraph) -> bool:
 
 
 def write_job(file: Path | IO[bytes], graph: pb.JobGraph, blobs: Mapping[str, bytes]) -> None:
-    """Write a job that `read_job` reads.
+    """Write a job file that `read_job` can read.
 
     Args:
-        file: where to.
-        graph: the job.
-        blobs: what it refers to, by sha256.
+        file: The destination path or binary stream.
+        graph: The job graph.
+        blobs: The blobs that the graph references, by SHA-256 digest.
     """
     with zipfile.ZipFile(file, "w", zipfile.ZIP_DEFLATED, compresslevel=1) as archive:
         archive.writestr(_GRAPH, graph.SerializeToString())
@@ -58,10 +58,10 @@ def write_job(file: Path | IO[bytes], graph: pb.JobGraph, blobs: Mapping[str, by
 
 
 def read_job(file: Path | IO[bytes]) -> tuple[pb.JobGraph, dict[str, bytes]]:
-    """The graph and the blobs of a job.
+    """Read a job file and return its graph and blobs.
 
     Raises:
-        ClusterError: the file cannot be read, or holds no job.
+        ClusterError: If the file cannot be read or is not a valid job file.
     """
     graph = pb.JobGraph()
     try:

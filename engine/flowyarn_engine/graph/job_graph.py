@@ -1,7 +1,7 @@
-"""The JobGraph: chains become vertices, and everything of the user's becomes a blob.
+"""JobGraph construction, which turns chains into vertices and user objects into blobs.
 
-The result is plain protobuf with opaque blobs beside it, named by their sha256. Whoever carries it
-further never opens a blob.
+The result is a plain protobuf message and a set of opaque blobs, identified by SHA-256 digest.
+Components that forward the graph never deserialize the blobs.
 """
 
 from __future__ import annotations
@@ -50,13 +50,13 @@ FORMAT_VERSION = 1
 
 
 class BuiltJob(Struct, frozen=True, kw_only=True):
-    """A job ready to be submitted.
+    """A job that is ready to be submitted.
 
     Attributes:
-        graph: what the JobManager reads.
-        blobs: sha256 (hex) -> content, for every digest that the graph refers to.
-        collect_ids: transformation id -> operator id, of every sink that sends records back to the
-            client (`JobClient.collect`).
+        graph: The job graph for the JobManager.
+        blobs: The content of every blob that the graph references, by hex SHA-256 digest.
+        collect_ids: The operator ID of every sink that sends records to the client
+            (`JobClient.collect`), by transformation ID.
     """
 
     graph: pb.JobGraph
@@ -71,18 +71,18 @@ def build_job_graph(
     job_id: str,
     blobs: Mapping[str, bytes] | None = None,
 ) -> BuiltJob:
-    """Chain the operators, fix their ids and serialise what they carry.
+    """Chain the operators, assign their IDs, and serialize their functions and types.
 
     Args:
-        stream_graph: the job.
-        environment: the Python environment of the job; its files are in `blobs`.
-        job_id: 32 hex digits.
-        blobs: further blobs that travel with the job, by digest.
+        stream_graph: The stream graph of the job.
+        environment: The job's Python environment, whose files are in `blobs`.
+        job_id: The job ID, as 32 hex digits.
+        blobs: Additional blobs to ship with the job, by digest.
 
     Raises:
-        SerializationError: a function or object of the user's cannot be shipped.
-        ProgramError: two operators have the same uid, or two sinks the same target; or one has no
-            uid or no type, and the configuration demands it.
+        SerializationError: If a user function or object cannot be serialized.
+        ProgramError: If two operators have the same uid, two sinks have the same target, or an
+            operator lacks a uid or type that the configuration requires.
     """
     builder = _Builder(stream_graph, job_id, environment, dict(blobs or {}))
     return builder.build()
@@ -141,41 +141,45 @@ class _Builder(Struct, dict=True):
             is_sink=any(operator.node.is_sink for operator in chain.operators),
         )
         for operator in chain.operators:
-            node, step = operator.node, operator.node.transformation
+            node, transformation = operator.node, operator.node.transformation
             vertex.operators.add(
                 id=ids[node.id],
-                uid=step.uid or "",
+                uid=transformation.uid or "",
                 name=node.name,
-                kind=type(step.spec).__name__,
+                kind=type(transformation.spec).__name__,
                 blob=self._add_blob(self._operator_blob(node), _what(node)),
                 parent=operator.parent,
                 parent_tag=operator.parent_tag,
-                has_coordinator=_has_coordinator(step.spec),
-                description=step.description or "",
+                has_coordinator=_has_coordinator(transformation.spec),
+                description=transformation.description or "",
             )
-            if isinstance(step.spec, CollectSpec):
+            if isinstance(transformation.spec, CollectSpec):
                 self.collect_ids[node.id] = ids[node.id]
         return vertex
 
     def _operator_blob(self, node: StreamNode) -> OperatorBlob:
-        step, declared = node.transformation, self._declared[node.id]
+        transformation, declared = node.transformation, self._declared[node.id]
         bounded = True
-        if isinstance(step.spec, SinkSpec):
-            step.spec.sink.check_job(self.stream_graph.configuration)
-            bounded = is_bounded([step], asks_functions=not step.spec.sink.commits_at_once)
+        if isinstance(transformation.spec, SinkSpec):
+            transformation.spec.sink.check_job(self.stream_graph.configuration)
+            bounded = is_bounded(
+                [transformation], asks_functions=not transformation.spec.sink.commits_at_once
+            )
         return OperatorBlob(
-            spec=step.spec,
-            keys=step.keys,
-            key_types=step.key_types,
-            input_types=tuple(_type_of(one) for one in step.inputs),
-            output_type=step.output_type,
+            spec=transformation.spec,
+            keys=transformation.keys,
+            key_types=transformation.key_types,
+            input_types=tuple(_type_of(upstream) for upstream in transformation.inputs),
+            output_type=transformation.output_type,
             conversions=declared.conversions,
             declared_by=declared.declared_by,
             side_output_types=dict(node.side_output_types),
             bounded=bounded,
             job_bounded=self._is_bounded,
             job_rewinds=self._rewinds,
-            facts=facts_of(step.spec, step.keys, self.stream_graph.configuration),
+            facts=facts_of(
+                transformation.spec, transformation.keys, self.stream_graph.configuration
+            ),
         )
 
     @cached_property
@@ -189,7 +193,7 @@ class _Builder(Struct, dict=True):
         return all(isinstance(function, CheckpointedFunction) for function in functions)
 
     def _add_edges(self, graph: pb.JobGraph, chains: list[Chain], ids: Mapping[int, str]) -> None:
-        """All edges between chains; those of one target in the order of its inputs."""
+        """Add the edges between chains, in input order for each target."""
         emitters = {edge: (chain, index) for chain in chains for index, edge in chain.out_edges}
         for target in chains:
             for edge in target.head.in_edges:
@@ -210,8 +214,10 @@ class _Builder(Struct, dict=True):
     def _partitioner_blob(self, edge: StreamEdge) -> str:
         if edge.partitioner.kind not in (PartitionerKind.HASH, PartitionerKind.CUSTOM):
             return ""
-        what = f'the key or partitioner between "{edge.source.name}" and "{edge.target.name}"'
-        return self._add_blob(edge.partitioner, what)
+        description = (
+            f'the key or partitioner between "{edge.source.name}" and "{edge.target.name}"'
+        )
+        return self._add_blob(edge.partitioner, description)
 
     def _type_blob(self, edge: StreamEdge) -> str:
         node = edge.source
@@ -221,8 +227,8 @@ class _Builder(Struct, dict=True):
         if type_info is None:
             return ""
         if id(type_info) not in self._type_blobs:
-            what = f'the output type of "{node.name}"'
-            self._type_blobs[id(type_info)] = self._add_blob(type_info, what)
+            description = f'the output type of "{node.name}"'
+            self._type_blobs[id(type_info)] = self._add_blob(type_info, description)
         return self._type_blobs[id(type_info)]
 
     def _add_blob(self, value: Any, what: str) -> str:
@@ -235,25 +241,28 @@ class _Builder(Struct, dict=True):
 
 
 def _number_pipelines(graph: pb.JobGraph) -> None:
-    """Number the lines in the graph: a vertex goes on with the line of its producer if that is the
-    only one, and feeds nobody else."""
+    """Assign a pipeline number to each vertex.
+
+    A vertex continues its producer's pipeline if it has exactly one producer and is that producer's
+    only consumer.
+    """
     producers: dict[str, set[str]] = {vertex.id: set() for vertex in graph.vertices}
     consumers: dict[str, set[str]] = {vertex.id: set() for vertex in graph.vertices}
     for edge in graph.edges:
         producers[edge.target].add(edge.source)
         consumers[edge.source].add(edge.target)
-    lines: dict[str, int] = {}
+    pipelines: dict[str, int] = {}
     for number, vertex in enumerate(graph.vertices):
-        line = number
+        pipeline = number
         if len(producers[vertex.id]) == 1:
             (producer,) = producers[vertex.id]
             if len(consumers[producer]) == 1:
-                line = lines[producer]
-        lines[vertex.id] = vertex.pipeline = line
+                pipeline = pipelines[producer]
+        pipelines[vertex.id] = vertex.pipeline = pipeline
 
 
 def _type_of(transformation: Transformation) -> TypeInformation | None:
-    """The type of a stream, looked for behind virtual steps that do not say it themselves."""
+    """Return a stream's type, looking upstream through untyped virtual transformations."""
     while transformation.output_type is None and not isinstance(
         transformation, OperatorTransformation | SideOutputTransformation
     ):
@@ -266,7 +275,7 @@ def _what(node: StreamNode) -> str:
 
 
 def _has_coordinator(spec: OperatorSpec) -> bool:
-    """Sources have a split enumerator, sinks of two phases a committer."""
+    """Return whether the operator needs a split enumerator or a two-phase sink's committer."""
     return isinstance(spec, SourceSpec) or (isinstance(spec, SinkSpec) and spec.sink.two_phase)
 
 
@@ -280,7 +289,7 @@ def _max_parallelism(chain: Chain) -> int:
 
 
 def _check_targets(nodes: Iterable[StreamNode]) -> None:
-    """Refuse sinks of which one would replace what the other has written."""
+    """Reject sinks that share a target and would overwrite each other's output."""
     holders: dict[str, StreamNode] = {}
     for node in nodes:
         spec = node.transformation.spec

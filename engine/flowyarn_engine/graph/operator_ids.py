@@ -1,9 +1,10 @@
-"""Operator ids: what state is found by after a restart, a rescale or a change of the program.
+"""Operator IDs, which map state to operators after a restart, rescale or program change.
 
-An operator with a uid has the id that Flink would give it: murmur3 of the uid. Any other has a hash
-of its position in the graph, which is the same for every submission of an unchanged program and
-changes when the graph around the operator does. Flink also hashes how many operators are chained to
-it; that depends on their parallelism, and a job with another one would not find its state.
+An operator with a uid has the same ID as in Flink, the murmur3 hash of the uid. Otherwise, the ID
+is a hash of the operator's position in the graph. That hash is stable across submissions of an
+unchanged program, but changes with the surrounding graph. Unlike in Flink, the hash excludes the
+number of chained operators. That number depends on the parallelism, so a rescaled job would not
+find its state.
 """
 
 from __future__ import annotations
@@ -23,24 +24,24 @@ _UID_HASH = re.compile(r"[0-9a-fA-F]{32}")
 
 
 def operator_ids(graph: StreamGraph) -> dict[int, str]:
-    """The id (32 hex digits) of every node, by node id.
+    """Return the operator ID (32 hex digits) of every node, by node ID.
 
     Raises:
-        ProgramError: a uid is used twice, or a uid hash is not 32 hex digits; or an operator has
-            neither, and ids are not to be made up.
+        ProgramError: If a uid is used twice, a uid hash is not 32 hex digits, or an operator has
+            neither while automatic uid generation is disabled.
     """
     if not graph.settings.auto_generate_uids:
         _check_given(graph)
     hashes: dict[int, bytes] = {}
-    # The graph is walked breadth first from the sources, as Flink does, since the position is a
-    # part of the hash.
+    # Traverse breadth first from the sources, as Flink does, because the position is part of the
+    # hash.
     sources = sorted((node for node in graph.nodes if node.is_source), key=lambda node: node.id)
     waiting = deque(sources)
     seen = {node.id for node in sources}
     while waiting:
         node = waiting.popleft()
         if not _hash_node(node, hashes):
-            # Some input has no hash yet; the node comes again through that input.
+            # An input has no hash yet. The node is revisited through that input.
             seen.discard(node.id)
             continue
         for edge in node.out_edges:
@@ -50,13 +51,13 @@ def operator_ids(graph: StreamGraph) -> dict[int, str]:
     _check_unique(graph, hashes)
     ids = {number: value.hex() for number, value in hashes.items()}
     for node in graph.nodes:
-        if given := node.transformation.uid_hash:
-            ids[node.id] = _checked_uid_hash(given, node)
+        if uid_hash := node.transformation.uid_hash:
+            ids[node.id] = _checked_uid_hash(uid_hash, node)
     return ids
 
 
 def _hash_node(node: StreamNode, hashes: dict[int, bytes]) -> bool:
-    """Hash one node if all its inputs have been; say whether that was so."""
+    """Hash a node if it has a uid or all its inputs are hashed. Return whether it was hashed."""
     uid = node.transformation.uid
     if uid is not None:
         hashes[node.id] = bytes.fromhex(operator_id_from_uid(uid))
@@ -74,7 +75,7 @@ def _hash_node(node: StreamNode, hashes: dict[int, bytes]) -> bool:
 
 
 def _check_given(graph: StreamGraph) -> None:
-    """Refuse operators without uid; the sink of `execute_and_collect` is none of the program's."""
+    """Reject operators without a uid, except the implicit sink of `execute_and_collect`."""
     missing = [
         node.name
         for node in graph.nodes

@@ -1,9 +1,9 @@
-"""Plans as JSON: of the StreamGraph (`get_execution_plan`, `flow info`) and of the JobGraph (REST).
+"""JSON plans of the StreamGraph (`get_execution_plan`, `flow info`) and the JobGraph (REST).
 
-The execution plan has the nodes that PyFlink's has: a `key_by` shows as the map that computes the
-key, and a keyed stream that goes on without its key as the operator that drops it. Here neither
-exists as an operator (a key is computed by the partitioner), but who reads such plans counts on
-them.
+The execution plan has the same nodes as PyFlink's. A `key_by` appears as a map that computes the
+key, and a keyed stream that is consumed without its key adds an operator that drops the key.
+Neither operator exists in flowyarn, where the partitioner computes the key, but consumers of these
+plans expect them.
 """
 
 from __future__ import annotations
@@ -22,9 +22,9 @@ KEYED_VALUES_NAME = "_keyed_stream_values_operator"
 
 
 def execution_plan(graph: StreamGraph) -> str:
-    """`{"nodes": [...]}` as Flink prints it; nodes in the program's order, sinks last."""
-    # Nodes by their place in the plan: an operator stands at its transformation, and a `key_by` at
-    # its partition.
+    """Return the plan in Flink's `{"nodes": [...]}` format, in program order with sinks last."""
+    # Nodes by sort position. An operator uses its transformation's ID, and a `key_by` uses its
+    # partition's ID.
     nodes: dict[tuple[int, int], dict[str, Any]] = {}
     sinks: set[tuple[int, int]] = set()
     for node in graph.nodes:
@@ -34,18 +34,18 @@ def execution_plan(graph: StreamGraph) -> str:
         nodes[place] = _node(node.name, node.transformation.description, _pact(node), node)
         predecessors: list[dict[str, Any]] = []
         for edge in node.in_edges:
-            one = _predecessor(edge, nodes)
+            predecessor = _predecessor(edge, nodes)
             # A `key_by` over a union has several edges, which are one edge in the plan.
-            if one["id"] == (edge.source.id, 0) or one not in predecessors:
-                predecessors.append(one)
+            if predecessor["id"] == (edge.source.id, 0) or predecessor not in predecessors:
+                predecessors.append(predecessor)
         if predecessors:
             nodes[place]["predecessors"] = predecessors
     order = sorted(nodes, key=lambda place: (place in sinks, place))
     numbers = {place: number for number, place in enumerate(order, start=1)}
     for place in order:
         nodes[place]["id"] = numbers[place]
-        for one in nodes[place].get("predecessors", ()):
-            one["id"] = numbers[one["id"]]
+        for predecessor in nodes[place].get("predecessors", ()):
+            predecessor["id"] = numbers[predecessor["id"]]
     return json.dumps({"nodes": [nodes[place] for place in order]}, indent=2)
 
 
@@ -66,7 +66,7 @@ def _pact(node: StreamNode) -> str:
 
 
 def _predecessor(edge: StreamEdge, nodes: dict[tuple[int, int], dict[str, Any]]) -> dict[str, Any]:
-    """The entry for one in-edge; makes the nodes of a key_by on the way."""
+    """Return the predecessor entry for an input edge, adding any `key_by` nodes to `nodes`."""
     strategy = edge.partitioner.kind.value
     before = (edge.source.id, 0)
     if edge.partitioner.kind is PartitionerKind.HASH and edge.partition_id is not None:
@@ -74,7 +74,7 @@ def _predecessor(edge: StreamEdge, nodes: dict[tuple[int, int], dict[str, Any]])
         if key_by not in nodes:
             nodes[key_by] = _node(KEY_BY_NAME, None, "Operator", edge.source)
             nodes[key_by]["predecessors"] = [_entry(before, "FORWARD")]
-        elif all(one["id"] != before for one in nodes[key_by]["predecessors"]):
+        elif all(predecessor["id"] != before for predecessor in nodes[key_by]["predecessors"]):
             nodes[key_by]["predecessors"].append(_entry(before, "FORWARD"))
         before = key_by
         keys = edge.target.transformation.keys
@@ -95,7 +95,7 @@ def _entry(place: tuple[int, int], strategy: str) -> dict[str, Any]:
 def job_plan(
     job_id: str, name: str, batch: bool, chains: list[Chain], ids: dict[int, str]
 ) -> dict[str, Any]:
-    """The value of "plan" in REST's `/jobs/:jobid` and `/jobs/:jobid/plan`."""
+    """Return the "plan" value of the REST endpoints `/jobs/:jobid` and `/jobs/:jobid/plan`."""
     heads = {
         operator.node.id: ids[chain.head.id] for chain in chains for operator in chain.operators
     }

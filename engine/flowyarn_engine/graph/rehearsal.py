@@ -1,4 +1,4 @@
-"""What the tasks of a job that is only tried out are told, and what they tell of their run."""
+"""The configuration passed to the tasks of a rehearsal, and the reports that they write."""
 
 from __future__ import annotations
 
@@ -6,21 +6,21 @@ from typing import Final
 
 from msgspec import Struct
 
-#: The key in a graph's configuration that marks such a job; its value is a `RehearsalConfig`, as
+#: The graph configuration key that marks a job as a rehearsal. Its value is a `RehearsalConfig` as
 #: JSON.
 REHEARSED: Final = "$internal.rehearsed"
-#: The environment variable that tells a program and its functions that the job is not real.
+#: The environment variable by which a program and its functions can detect a rehearsal.
 REHEARSAL_VARIABLE: Final = "FLOWYARN_REHEARSAL"
-#: The suffix of the files with `RehearsalReport`, as JSON, of which each subtask writes one.
+#: The suffix of the report files. Each subtask writes one `RehearsalReport` as JSON.
 NOTES_SUFFIX: Final = ".notes"
 
 
 class RehearsalConfig(Struct, frozen=True, kw_only=True):
-    """What tasks are told.
+    """The configuration of the tasks in a rehearsal.
 
     Attributes:
-        directory: where they write their notes; a path or URL.
-        allowed: the hosts and programs that functions may reach.
+        directory: The path or URL of the directory to which subtasks write their reports.
+        allowed: The hosts that functions may connect to and the programs that they may run.
     """
 
     directory: str
@@ -28,14 +28,15 @@ class RehearsalConfig(Struct, frozen=True, kw_only=True):
 
 
 class RehearsalReport(Struct, frozen=True, kw_only=True):
-    """What a subtask tells when it has ended, however it did.
+    """The report that a subtask writes when it ends, whether or not it succeeded.
 
     Attributes:
-        process: names its process, which other subtasks may share.
-        cpu_s, memory_bytes: what that process has taken so far; of memory, the most at a time.
-        state_bytes: the size of the subtask's state when its input ended.
-        errors: how many records were put aside, by the error's class and operator.
-        refused: what functions would have done outside the process -> the host or program.
+        process: Identifies the subtask's process, which other subtasks may share.
+        cpu_s: The CPU time that the process has used so far.
+        memory_bytes: The peak memory usage of the process so far.
+        state_bytes: The size of the subtask's state at the end of its input.
+        errors: The number of dead-lettered records, by error class and operator.
+        refused: Maps each blocked external side effect to its host or program.
     """
 
     process: str

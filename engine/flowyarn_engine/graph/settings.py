@@ -1,4 +1,4 @@
-"""The options that shape a graph, read once from a job's configuration."""
+"""The options that affect graph construction, read once from a job's configuration."""
 
 from __future__ import annotations
 
@@ -12,15 +12,15 @@ from flowyarn.errors import ConfigurationError
 
 
 class GraphSettings(Struct, frozen=True, kw_only=True):
-    """What a StreamGraph needs to know of the configuration.
+    """The configuration values needed to build a StreamGraph.
 
     Attributes:
-        parallelism: of operators that say nothing.
-        max_parallelism: None to derive it from each operator's parallelism.
-        buffer_timeout_ms: -1 to send full buffers only, 0 to send at once.
-        runtime_mode: STREAMING or BATCH; the API has decided what AUTOMATIC is.
-        auto_generate_uids: whether operators may go without a uid.
-        generic_types: whether nothing need be known of records but that they can be pickled.
+        parallelism: The default for operators that do not set a parallelism.
+        max_parallelism: None to derive the value from each operator's parallelism.
+        buffer_timeout_ms: -1 to send only full buffers, 0 to send records immediately.
+        runtime_mode: STREAMING or BATCH. The API has already resolved AUTOMATIC.
+        auto_generate_uids: Whether operators without an explicit uid are allowed.
+        generic_types: Whether records may have an unknown type, as long as they can be pickled.
     """
 
     parallelism: int = 1
@@ -33,24 +33,24 @@ class GraphSettings(Struct, frozen=True, kw_only=True):
 
     @staticmethod
     def of(configuration: Mapping[str, str]) -> GraphSettings:
-        """Read them.
+        """Read the settings from a job's configuration.
 
         Raises:
-            ConfigurationError: one of them has a wrong value.
+            ConfigurationError: If an option has an invalid value.
         """
         values = Configuration(configuration)
-        most = values.get(options.MAX_PARALLELISM)
+        max_parallelism = values.get(options.MAX_PARALLELISM)
         timeout_ms = values.get(options.BUFFER_TIMEOUT).to_millis()
         mode = values.get(options.RUNTIME_MODE)
-        by_key = values.get(options.BATCH_STATE_BACKEND)
-        if mode == "BATCH" and by_key and not values.get(options.SORTED_INPUTS):
+        batch_state_backend = values.get(options.BATCH_STATE_BACKEND)
+        if mode == "BATCH" and batch_state_backend and not values.get(options.SORTED_INPUTS):
             raise ConfigurationError(
                 "the batch state backend requires the sorted inputs to be enabled",
                 hint=f"set {options.BATCH_STATE_BACKEND.key} to false as well",
             )
         return GraphSettings(
             parallelism=values.get(options.PARALLELISM_DEFAULT),
-            max_parallelism=most if most > 0 else None,
+            max_parallelism=max_parallelism if max_parallelism > 0 else None,
             chaining=values.get(options.OPERATOR_CHAINING),
             buffer_timeout_ms=timeout_ms if values.get(options.BUFFER_TIMEOUT_ENABLED) else -1,
             runtime_mode=mode,

@@ -1,10 +1,11 @@
-"""The StreamGraph: operators and the edges between them, every question of placement answered.
+"""The StreamGraph: operators and the edges between them, with all placement settings resolved.
 
-What a program left open is decided here, as Flink decides it: parallelism, slot sharing group,
-buffer timeout, and whether an edge without partitioner is FORWARD or REBALANCE. Partitioning,
-unions and side outputs are transformations without a node; they end up as properties of edges.
+Settings that the program did not specify are resolved as in Flink: parallelism, slot sharing group,
+buffer timeout, and whether an edge without a partitioner is FORWARD or REBALANCE. Partitioning,
+unions and side outputs are virtual transformations. They have no node and become properties of
+edges.
 
-It knows nothing of tasks, chains or bytes: `chaining` and `job_graph` come after it.
+Tasks, chains and serialization are handled by the later stages, `chaining` and `job_graph`.
 """
 
 from __future__ import annotations
@@ -33,9 +34,9 @@ if TYPE_CHECKING:
     from flowyarn.common.typeinfo import TypeInformation
     from flowyarn.datastream.executor import Pipeline
 
-#: The slot sharing group of operators that name none.
+#: The slot sharing group of operators that do not specify a group.
 DEFAULT_GROUP = "default"
-#: Flink's bounds of the number of key groups.
+#: Flink's upper bound on the number of key groups.
 MAX_PARALLELISM_UPPER_BOUND = 1 << 15
 
 _FORWARD = PartitionerSpec(kind=PartitionerKind.FORWARD)
@@ -43,12 +44,12 @@ _REBALANCE = PartitionerSpec(kind=PartitionerKind.REBALANCE)
 
 
 class StreamNode(Struct, eq=False, kw_only=True):
-    """One operator of the StreamGraph.
+    """An operator in the StreamGraph.
 
     Attributes:
-        name: as plans, metrics and logs show it: sources and sinks carry Flink's prefix.
-        parallelism_set: the program has said it, of this very operator.
-        max_parallelism: None where nobody said; the JobGraph then derives it from the parallelism.
+        name: The name in plans, metrics and logs, with Flink's prefix for sources and sinks.
+        parallelism_set: Whether the program set the parallelism explicitly on this operator.
+        max_parallelism: None if unset, in which case the JobGraph derives it from the parallelism.
     """
 
     transformation: OperatorTransformation
@@ -64,27 +65,28 @@ class StreamNode(Struct, eq=False, kw_only=True):
 
     @property
     def id(self) -> int:
-        """The transformation's id: counts up in the order in which a program made its steps."""
+        """The transformation's ID, which increases in the order of creation."""
         return self.transformation.id
 
     @property
     def is_source(self) -> bool:
-        """Whether nothing feeds it."""
+        """Whether the operator has no inputs."""
         return not self.transformation.inputs
 
     @property
     def is_sink(self) -> bool:
-        """Whether the program means it as the end of a stream."""
+        """Whether the program declared the operator as a sink."""
         return self.transformation.is_sink
 
 
 class StreamEdge(Struct, frozen=True, eq=False, kw_only=True):
-    """Records of one operator going to an input of another.
+    """A connection from an operator's output to an input of another operator.
 
     Attributes:
-        input_index: which input of the target (0, or 1 for the second of two).
-        tag: the side output of the source that it carries, or "" for the main output.
-        partition_id: the id of the transformation that chose the partitioner, None if nobody did.
+        input_index: The index of the target's input: 0, or 1 for the second input.
+        tag: The side output of `source` that the edge carries, or "" for the main output.
+        partition_id: The ID of the transformation that set the partitioner, or None for the default
+            partitioner.
     """
 
     source: StreamNode
@@ -96,7 +98,7 @@ class StreamEdge(Struct, frozen=True, eq=False, kw_only=True):
 
 
 class StreamGraph(Struct, frozen=True, kw_only=True):
-    """A whole job before chaining; `nodes` are ordered, inputs before those that use them."""
+    """The graph of a job before chaining, with `nodes` in topological order."""
 
     name: str
     nodes: tuple[StreamNode, ...]
@@ -109,18 +111,19 @@ class StreamGraph(Struct, frozen=True, kw_only=True):
         return self.pipeline.configuration
 
     def plan_json(self) -> str:
-        """Flink's execution plan (`get_execution_plan`)."""
+        """Return the execution plan in Flink's JSON format, for `get_execution_plan`."""
         from flowyarn_engine.graph.plan import execution_plan
 
         return execution_plan(self)
 
 
 def build_stream_graph(pipeline: Pipeline) -> StreamGraph:
-    """Decide everything that a program left open, and check what it said.
+    """Build the StreamGraph of a pipeline, resolving defaults and validating explicit settings.
 
     Raises:
-        ProgramError: the program has no operators, or asks for what contradicts itself.
-        ConfigurationError: an option that shapes the graph has a wrong value.
+        ProgramError: If the program has no operators or has conflicting settings, or the job name
+            is too long.
+        ConfigurationError: If an option that affects the graph has an invalid value.
     """
     if not pipeline.sinks:
         raise ProgramError(
@@ -152,8 +155,8 @@ def build_stream_graph(pipeline: Pipeline) -> StreamGraph:
 def _node(
     transformation: OperatorTransformation, nodes: Mapping[int, StreamNode], settings: GraphSettings
 ) -> StreamNode:
-    """The node of a transformation whose inputs are in the graph already, with its in-edges."""
-    origins = [list(_origins(one, nodes)) for one in transformation.inputs]
+    """Create a node with its input edges. The upstream operators must already be in `nodes`."""
+    origins = [list(_origins(upstream, nodes)) for upstream in transformation.inputs]
     node = StreamNode(
         transformation=transformation,
         name=_shown_name(transformation),
@@ -175,7 +178,7 @@ def _node(
 
 
 class _Origin(Struct, frozen=True):
-    """Where records of an input come from, once everything virtual is looked through."""
+    """An upstream operator of an input, after virtual transformations are resolved."""
 
     node: StreamNode
     tag: str
@@ -188,7 +191,7 @@ def _origins(
     tag: str = "",
     partition: PartitionTransformation | None = None,
 ) -> Iterator[_Origin]:
-    """The operators behind `transformation`; of several partitioners the last one said holds."""
+    """Yield the operators that produce `transformation`. The last partitioner applied wins."""
     if isinstance(transformation, OperatorTransformation):
         yield _Origin(nodes[transformation.id], tag, partition)
         return
@@ -198,8 +201,8 @@ def _origins(
         tag = transformation.tag
     else:
         assert isinstance(transformation, UnionTransformation), type(transformation)
-    for one in transformation.inputs:
-        yield from _origins(one, nodes, tag, partition)
+    for upstream in transformation.inputs:
+        yield from _origins(upstream, nodes, tag, partition)
 
 
 def _edge(origin: _Origin, target: StreamNode, input_index: int) -> StreamEdge:
@@ -229,13 +232,14 @@ def _edge(origin: _Origin, target: StreamNode, input_index: int) -> StreamEdge:
 def _note_side_output(
     transformation: SideOutputTransformation, nodes: Mapping[int, StreamNode]
 ) -> None:
-    wanted = transformation.output_type
+    requested_type = transformation.output_type
     for origin in _origins(transformation, nodes):
-        known = origin.node.side_output_types.setdefault(origin.tag, wanted)
-        if known != wanted:
+        registered_type = origin.node.side_output_types.setdefault(origin.tag, requested_type)
+        if registered_type != requested_type:
             raise ProgramError(
                 f'the side output "{origin.tag}" of "{origin.node.name}" is asked for as two types',
-                detail=f"as {known or 'any object'}, and as {wanted or 'any object'}",
+                detail=f"as {registered_type or 'any object'}, and as "
+                f"{requested_type or 'any object'}",
                 hint="an id stands for one output: give each OutputTag its own",
             )
 
@@ -254,7 +258,7 @@ def _shown_name(transformation: OperatorTransformation) -> str:
 def _slot_sharing_group(
     transformation: OperatorTransformation, origins: list[list[_Origin]]
 ) -> str:
-    """What the user named, else the one that all inputs share, else the default group."""
+    """Return the explicit group, or else the group that all inputs share, or else the default."""
     if transformation.slot_sharing_group:
         return transformation.slot_sharing_group
     groups = {origin.node.slot_sharing_group for group in origins for origin in group}
@@ -262,17 +266,17 @@ def _slot_sharing_group(
 
 
 def _check_parallelism(node: StreamNode) -> None:
-    most = node.max_parallelism
+    max_parallelism = node.max_parallelism
     if node.parallelism < 1:
         raise ConfigurationError(
             f'the parallelism of "{node.name}" must be at least 1: {node.parallelism}'
         )
-    if most is not None and not 0 < most <= MAX_PARALLELISM_UPPER_BOUND:
+    if max_parallelism is not None and not 0 < max_parallelism <= MAX_PARALLELISM_UPPER_BOUND:
         raise ConfigurationError(
             f'the maximum parallelism of "{node.name}" must be between 1 and '
-            f"{MAX_PARALLELISM_UPPER_BOUND}: {most}"
+            f"{MAX_PARALLELISM_UPPER_BOUND}: {max_parallelism}"
         )
-    limit = most or MAX_PARALLELISM_UPPER_BOUND
+    limit = max_parallelism or MAX_PARALLELISM_UPPER_BOUND
     if node.parallelism > limit:
         raise ConfigurationError(
             f'the parallelism of "{node.name}" ({node.parallelism}) is higher than its maximum '

@@ -1,1 +1,1 @@
-"""Dispatcher, ResourceManager and one JobMaster a job."""
+"""The JobManager: Dispatcher, ResourceManager and one JobMaster per job."""

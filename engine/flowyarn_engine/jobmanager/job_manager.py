@@ -1,9 +1,9 @@
-"""The JobManager's shell: posts what happens to the control plane, and does what it says.
+"""The JobManager's I/O shell, which posts events to the control plane and executes its commands.
 
-One asyncio loop; nothing here is called from another thread. It holds the connections, the timers,
-the blobs, the coordinator hosts and the results on their way to clients - and no decision. It
-imports neither grpc nor anything of a user's: `rpc.grpc_link` or an in-process link brings the
-TaskManagers, and every coordinator runs in a host of its own.
+All calls are made on one asyncio event loop, never from another thread. The shell owns the
+connections, timers, blobs, coordinator hosts and results awaiting delivery to clients, but leaves
+decisions to the control plane. This module imports neither grpc nor user code. TaskManagers connect
+through `rpc.grpc_link` or an in-process link, and coordinators run in separate hosts.
 """
 
 from __future__ import annotations
@@ -65,30 +65,33 @@ logger = logging.getLogger(__name__)
 
 
 class JobManager:
-    """A JobManager: jobs in, results out, TaskManagers beside.
+    """A JobManager, which accepts jobs, runs them on TaskManagers and delivers their results.
 
     Args:
-        configuration: the cluster's options.
-        clock: tells the time.
-        epoch: the leader epoch: unique among all JobManagers that this cluster ever had.
-        coordinators: starts coordinator hosts; without it, jobs with coordinators fail.
-        blob_directory: where blobs are kept (it exists and is this user's alone); None: in memory.
-        checkpoints: where checkpoints go if no option says it; None: among the temporary files.
-        kept: the jobs that are to outlive this JobManager, which leads them; None: none does.
-        driver, workers: who brings TaskManagers, and how they are asked for; None: they come by
-            themselves.
-        archivist: writes down what is told of jobs that have ended; None: nobody does.
+        configuration: The cluster configuration.
+        clock: The source of wall-clock and monotonic time.
+        epoch: The leader epoch, unique among all past and present JobManagers of the cluster.
+        coordinators: Starts coordinator hosts. If None, jobs with coordinators fail.
+        blob_directory: An existing directory for blobs that is private to this user, or None to
+            store blobs in memory.
+        checkpoints: The checkpoint storage to use if no option specifies one, or None for a
+            temporary directory.
+        kept: Persists the jobs that this JobManager leads so that they outlive it, or None if jobs
+            are not persisted.
+        driver: Starts TaskManagers, or None if they are started externally.
+        workers: The settings for requesting TaskManagers, or None if they are started externally.
+        archivist: Archives terminated jobs, or None to disable archiving.
         restarts: The number of JobManagers that have preceded this one in its YARN application.
 
     Attributes:
-        archives: by job: what was told of those that ended under earlier JobManagers.
-        connections: bring what TaskManagers say, and answer what they are asked.
-        ends: say whether a job is over, and for whom.
-        results: brings clients what their jobs have collected.
-        savepoints: takes them of its jobs.
-        profiles: find out where time goes in them.
-        failed_calls: what functions of its jobs were called with when they failed.
-        operations: what clients have begun, and will ask for.
+        archives: The archives of jobs that terminated under previous JobManagers, by job ID.
+        connections: Receives messages from TaskManagers and sends requests to them.
+        ends: Tracks whether a job has terminated, on this JobManager or permanently.
+        results: Delivers collected results to clients.
+        savepoints: Takes savepoints of jobs.
+        profiles: Profiles running jobs.
+        failed_calls: Stores the arguments of failed calls to user functions.
+        operations: The asynchronous operations that clients have started and will poll.
     """
 
     def __init__(
@@ -139,7 +142,7 @@ class JobManager:
             coordinators,
             self.blob,
             lambda event: self._post(cp.CoordinatorSent(event)),
-            lambda job, why: self._post(cp.CoordinatorsEnded(job, why, self.now_ms())),
+            lambda job, reason: self._post(cp.CoordinatorsEnded(job, reason, self.now_ms())),
             self._coordinators_said,
         )
         self._blobs = BlobStore(blob_directory)
@@ -184,25 +187,26 @@ class JobManager:
         self.profiles = Profiles(master, self.connections.tell)
         self._scaling = Scaling(configuration, self._plane, self.savepoints.rescale, self.now_ms)
 
-    # ------------------------------------------------------------------ life
+    # ----------------------------------------------------------------------------------- lifecycle
 
     def start(self) -> None:
-        """Begin; call once, on the loop that everything else is called on."""
+        """Start the JobManager. Call this once, on the event loop used for all other calls."""
         if self._driver is not None:
             self._driver.start(WorkerEvents(self._post, self.now_ms))
         self._post(cp.Begin(self.now_ms()))
 
     async def recover(self, *, begins_empty: bool = False, is_failure: bool = False) -> None:
-        """Go on with the jobs that earlier JobManagers have left, and show those that have ended.
+        """Resume the jobs of previous JobManagers, and list their terminated jobs.
 
-        Call it before any client or TaskManager is served.
+        Call this before serving any client or TaskManager.
 
         Args:
-            begins_empty: those that are to go on are suspended instead.
+            begins_empty: Whether to suspend unfinished jobs instead of resuming them.
             is_failure: Whether jobs without checkpoints follow their restart strategies.
 
         Raises:
-            FlowyarnError: one of them cannot be read. Then none has begun, and all stay there.
+            FlowyarnError: If a stored job cannot be read. In that case, no job is started and all
+                jobs remain stored.
         """
         if self._recovery is not None:
             self.archives |= await self._recovery.recover(
@@ -216,13 +220,13 @@ class JobManager:
         *,
         returns: bool = False,
     ) -> None:
-        """Suspend every job, tell every TaskManager to go, and stop.
+        """Suspend all jobs, disconnect or shut down the TaskManagers, and stop.
 
         Args:
-            reason: what the TaskManagers are told.
-            grace_s: how long the jobs get to end.
-            returns: the cluster will be there again, with another JobManager. Jobs that are kept
-                wait for it, and so do TaskManagers.
+            reason: The reason sent to the TaskManagers.
+            grace_s: The time to wait for the jobs to terminate.
+            returns: Whether the cluster will restart with another JobManager. If so, and jobs are
+                persisted, the jobs and the TaskManagers wait for that JobManager.
         """
         returns = returns and self._kept is not None
         self.ends.successor_continues = returns
@@ -233,15 +237,15 @@ class JobManager:
         ]
         for job_id in running:
             self.suspend(job_id, reason)
-        ends = [asyncio.ensure_future(self._wait_settled(job_id)) for job_id in running]
-        if ends:
-            _, late = await asyncio.wait(ends, timeout=grace_s)
-            for waiter in late:
+        waiters = [asyncio.ensure_future(self._wait_settled(job_id)) for job_id in running]
+        if waiters:
+            _, pending = await asyncio.wait(waiters, timeout=grace_s)
+            for waiter in pending:
                 waiter.cancel()
         self.connections.stop_listening()
         self._scaling.close()
-        are_needed = returns or (self._abandoned and self._kept is not None)
-        self.connections.close(reason, shut_down=not are_needed)
+        keep_task_managers = returns or (self._abandoned and self._kept is not None)
+        self.connections.close(reason, shut_down=not keep_task_managers)
         self._timers.close()
         self._coordinators.close()
         if self._kept is not None:
@@ -257,20 +261,20 @@ class JobManager:
             await self.wait_changed(job_id)
 
     def abandon(self) -> None:
-        """Leave the jobs as they are, for the JobManager that comes next; `close` follows.
+        """Leave the jobs unchanged for the next JobManager. Call `close` afterward.
 
-        Nobody may hear that they were cancelled: that would be their end.
+        The jobs must not be reported as canceled, because that would end them permanently.
         """
         self._abandoned = True
         self.connections.stop_listening()
 
     @property
     def abandoned(self) -> bool:
-        """Whether the jobs were left as they are."""
+        """Whether the jobs were left unchanged for the next JobManager."""
         return self._abandoned
 
     def now_ms(self) -> int:
-        """Milliseconds since the epoch; never goes back while this JobManager lives."""
+        """Return the milliseconds since the epoch, which never decrease within this JobManager."""
         return self.started_ms + int(self._clock.monotonic_ms() - self._started_monotonic_ms)
 
     def _keep_failed_call(self, job_id: str, call: pb.FailedCall) -> None:
@@ -279,31 +283,36 @@ class JobManager:
             master.dead_letter = self.failed_calls.add(master.graph, call)
 
     def blob(self, digest: str) -> bytes | None:
-        """A blob of a job that runs (`rpc.link.BlobSource`)."""
+        """Return a blob of a running job, or None if it is unknown (`rpc.link.BlobSource`)."""
         return self._blobs.get(digest)
 
     @property
     def successor_is_awaited(self) -> bool:
-        """Whether clients are to wait for the next JobManager when this one is gone."""
+        """Whether clients should wait for the next JobManager after this JobManager exits."""
         return self._kept is not None and self._kept.awaited
 
-    # ------------------------------------------------------------------ for clients
+    # ---------------------------------------------------------------------------------- client API
 
     async def submit(self, graph: graph_pb.JobGraph, blobs: Mapping[str, bytes]) -> str:
-        """Start a job; gives its id.
+        """Start a job and return its ID.
 
-        Whoever submits a job again that an earlier JobManager has left gets that one: a program
-        that runs again after its ApplicationMaster has died, or a client that had no answer.
+        Resubmitting a job that was recovered from a previous JobManager returns the existing job's
+        ID. This happens when a program runs again after an ApplicationMaster failure, or when a
+        client retries after receiving no response.
 
         Args:
-            graph: the job; not to be changed any more.
-            blobs: what it refers to, by sha256.
+            graph: The job graph. The caller must not modify it afterward.
+            blobs: The blobs that the graph refers to, by SHA-256 digest.
 
         Raises:
-            ClusterError: it was refused; says why.
+            ClusterError: If the job is rejected. The message contains the reason.
         """
-        known = self._plane.dispatcher.job(graph.job_id)
-        if known is not None and known.recovered is not None and known.graph.name == graph.name:
+        existing = self._plane.dispatcher.job(graph.job_id)
+        if (
+            existing is not None
+            and existing.recovered is not None
+            and existing.graph.name == graph.name
+        ):
             return graph.job_id
         self._plane.dispatcher.check(graph)
         set_dead_letter_options(self.configuration, graph, self._default_storage)
@@ -312,76 +321,76 @@ class JobManager:
         if self._recovery is not None:
             await self._recovery.keep(graph)
         self._post(cp.SubmitJob(graph, self.now_ms()))
-        refusal = self._refusals.pop(graph.job_id, None)
-        if refusal is not None:
+        rejection = self._refusals.pop(graph.job_id, None)
+        if rejection is not None:
             if self._plane.dispatcher.job(graph.job_id) is None:
                 self._blobs.drop(graph.job_id)
                 if self._kept is not None:
-                    self._kept.forget(graph.job_id)  # else the next JobManager would run it
-            raise ClusterError(refusal.message)
+                    self._kept.forget(graph.job_id)  # otherwise the next JobManager would run it
+            raise ClusterError(rejection.message)
         return graph.job_id
 
     def submission(self, job_id: str) -> tuple[graph_pb.JobGraph, dict[str, bytes]]:
-        """What `submit` was given for a job that is not over.
+        """Return the graph and the blobs that were submitted for a job that has not terminated.
 
         Raises:
-            JobNotFoundError: there is no such job.
-            ClusterError: it is over, and its program is not kept.
+            JobNotFoundError: If the job does not exist.
+            ClusterError: If the job has terminated and its program is no longer stored.
         """
         master = self._plane.dispatcher.master(job_id)
         blobs = {digest: self._blobs.get(digest) for digest in master.graph.blobs}
-        there = {digest: data for digest, data in blobs.items() if data is not None}
-        if len(there) < len(blobs) or master.status.is_terminal_state():
+        available = {digest: data for digest, data in blobs.items() if data is not None}
+        if len(available) < len(blobs) or master.status.is_terminal_state():
             raise ClusterError(f"the program of job {job_id} is not kept: it is over")
         graph = graph_pb.JobGraph()
         graph.CopyFrom(master.graph)
-        return graph, there
+        return graph, available
 
     async def cancel(self, job_id: str) -> None:
-        """Begin to end a job; nothing happens if it is over.
+        """Start canceling a job. Do nothing if the job has already terminated.
 
         Raises:
-            JobNotFoundError: there is no such job.
+            JobNotFoundError: If the job does not exist.
         """
         self._plane.dispatcher.master(job_id)
         self._post(cp.CancelJob(job_id, self.now_ms()))
 
     def suspend(self, job_id: str, why: str) -> None:
-        """Begin to end a job whose end nobody wanted: what it lives in ends.
+        """Start suspending a job because its cluster is shutting down.
 
         Raises:
-            JobNotFoundError: there is no such job.
+            JobNotFoundError: If the job does not exist.
         """
         self._plane.dispatcher.master(job_id)
         self._post(cp.SuspendJob(job_id, failure("JobSuspended", why), self.now_ms()))
 
     def client_alive(self, job_id: str) -> None:
-        """A job's client says that it lives (client.heartbeat.interval).
+        """Record a heartbeat from a job's client (see `client.heartbeat.interval`).
 
         Raises:
-            JobNotFoundError: there is no such job.
+            JobNotFoundError: If the job does not exist.
         """
         self._plane.dispatcher.master(job_id)
         self._post(cp.ClientAlive(job_id, self.now_ms()))
 
     def job_status(self, job_id: str) -> JobStatus:
-        """Where a job stands.
+        """Return the status of a job.
 
         Raises:
-            JobNotFoundError: there is no such job.
+            JobNotFoundError: If the job does not exist.
         """
         return self._plane.dispatcher.master(job_id).status
 
     def job_details(self, job_id: str) -> views.JobView:
-        """All about a job.
+        """Return the details of a job.
 
         Raises:
-            JobNotFoundError: there is no such job.
+            JobNotFoundError: If the job does not exist.
         """
         return self.ends.details(self._plane.dispatcher.master(job_id))
 
     def jobs(self) -> list[views.JobSummary]:
-        """All jobs that run or ended lately, the oldest first."""
+        """Return summaries of all running and recently terminated jobs, oldest first."""
         return list(map(self.ends.summary, self._plane.dispatcher.jobs()))
 
     def stored_archives(self) -> set[str]:
@@ -391,39 +400,39 @@ class JobManager:
         return {url for graph in graphs for url in graph.environment.stored.values()}
 
     def overview(self) -> views.ClusterView:
-        """The cluster in numbers."""
+        """Return summary statistics of the cluster."""
         return views.cluster_view(self._plane)
 
     def task_managers(self) -> list[views.TaskManagerView]:
-        """All registered TaskManagers."""
+        """Return all registered TaskManagers."""
         return views.task_manager_views(self._plane)
 
     async def wait_changed(self, job_id: str) -> None:
-        """Wait until a job's status changes, or results for the client arrive.
+        """Wait until a job's status changes or results for the client arrive.
 
         Raises:
-            JobNotFoundError: there is no such job.
+            JobNotFoundError: If the job does not exist.
         """
         self._plane.dispatcher.master(job_id)
         await self._changes.setdefault(job_id, asyncio.Event()).wait()
 
     async def wait_ended(self, job_id: str) -> views.JobView:
-        """Wait until a job is over, and no later JobManager would go on with it.
+        """Wait until a job has terminated permanently, and return its details.
 
         Raises:
-            JobNotFoundError: there is no such job, or it was forgotten meanwhile.
+            JobNotFoundError: If the job does not exist or is evicted during the wait.
         """
         while not self.ends.is_over(job_id):
             await self.wait_changed(job_id)
         return self.job_details(job_id)
 
-    # ------------------------------------------------------------------ inside
+    # ----------------------------------------------------------------------------------- internals
 
     def _want_savepoint(self, job_id: str, savepoint: Savepoint) -> None:
         self._post(cp.WantSavepoint(job_id, savepoint, self.now_ms()))
 
     def _post(self, event: cp.Event) -> None:
-        """Have an event handled, after those that are being handled."""
+        """Pass an event to the control plane, after any events that are already being handled."""
         if self._abandoned:
             return
         self._events.append(event)
@@ -504,9 +513,10 @@ class JobManager:
                 self.results.add(command.job_id, command.event)
 
     def _drain_coordinators(self, command: jm.StopCoordinators) -> None:
-        """Let a job's coordinators end after their work, which is to clean up at last.
+        """Let a job's coordinators finish their work and final cleanup, and then stop them.
 
-        That would take from the job what its tasks are at if another JobManager has taken it over.
+        This requires leadership. If another JobManager has taken over the job, the cleanup would
+        remove data that the job's tasks are working on.
         """
         drain = self._coordinators.draining(
             command.job_id, command.cancelled, command.keeps_checkpoints
@@ -514,7 +524,7 @@ class JobManager:
         self._if_leader(drain)
 
     def _if_leader(self, then: Callable[[], None]) -> None:
-        """Do something, unless another JobManager has taken the jobs over."""
+        """Call `then` unless another JobManager has taken over the jobs."""
         if self._kept is None:
             then()
         else:
@@ -522,8 +532,8 @@ class JobManager:
 
     def _coordinators_said(self, job_id: str, message: pb.FromSlot) -> None:
         if message.HasField("stood_still"):
-            go_on = pb.ToSlot(go_on=pb.GoOn())
-            self._if_leader(partial(self._coordinators.send, job_id, go_on))
+            resume = pb.ToSlot(go_on=pb.GoOn())
+            self._if_leader(partial(self._coordinators.send, job_id, resume))
         else:
             self._post(cp.CoordinatorNotification(job_id, message, self.now_ms()))
 

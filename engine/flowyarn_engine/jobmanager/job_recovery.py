@@ -1,4 +1,4 @@
-"""Jobs that go on when their JobManager does not: kept as they come, taken over by the next one."""
+"""Job recovery: persists submitted jobs so that the next JobManager can take them over."""
 
 from __future__ import annotations
 
@@ -27,16 +27,18 @@ logger = logging.getLogger(__name__)
 
 
 class JobRecovery:
-    """Keeps new jobs, and takes over those of earlier JobManagers; on the JobManager's loop.
+    """Persists new jobs and recovers the jobs of previous JobManagers.
+
+    Runs on the JobManager's event loop.
 
     Args:
-        kept: the jobs that outlive their JobManager.
-        dispatcher: judges graphs, and has the masters of jobs that were submitted.
-        blobs: the files of jobs that run.
-        storages: the jobs' checkpoints.
-        checkpoint_settings: where a job's checkpoints go; None for a job without any.
-        post: has an event handled by the control plane.
-        now_ms: the time.
+        kept: The store of jobs that outlive their JobManager.
+        dispatcher: Validates graphs and owns the JobMasters of submitted jobs.
+        blobs: The files of running jobs.
+        storages: The checkpoint storage of each job.
+        checkpoint_settings: Returns a job's checkpoint settings, or None if it has no checkpoints.
+        post: Posts an event to the control plane.
+        now_ms: Returns the current time.
     """
 
     def __init__(
@@ -58,10 +60,12 @@ class JobRecovery:
         self._now_ms = now_ms
 
     async def keep(self, graph: graph_pb.JobGraph) -> None:
-        """Keep a new job, with the place of its checkpoints: a later JobManager may have another.
+        """Persist a new job with its checkpoint location.
+
+        The location is stored because a later JobManager may have a different default.
 
         Raises:
-            FlowyarnError: it cannot be kept.
+            FlowyarnError: If the job cannot be persisted.
         """
         checkpoints = self._checkpoint_settings(graph)
         if checkpoints is not None:
@@ -80,17 +84,18 @@ class JobRecovery:
             raise
 
     async def recover(self, *, begins_empty: bool, is_failure: bool) -> dict[str, Archive]:
-        """Submit the jobs that earlier JobManagers have left, and show those that have ended.
+        """Resubmit the jobs of previous JobManagers, and list their terminated jobs.
 
         Args:
-            begins_empty: jobs that would go on are suspended instead.
+            begins_empty: Whether to suspend unfinished jobs instead of resuming them.
             is_failure: See `Recovered`.
 
         Returns:
-            by job: what there is to tell of those that have ended.
+            The archives of the terminated jobs, by job ID.
 
         Raises:
-            FlowyarnError: one of them cannot be read. Then none has begun, and all stay there.
+            FlowyarnError: If a stored job cannot be read. In that case, no job is started and all
+                jobs remain stored.
         """
         jobs = await self._kept.read_all()
         for job in jobs:
@@ -113,12 +118,14 @@ class JobRecovery:
         return archives
 
     def _show(self, job: StoredJob, end: JobEnd, now_ms: int) -> None:
-        """Have a job listed that has ended, whose checkpoints may not have been removed yet."""
+        """Add a terminated job to the job list, and finish any pending cleanup of its
+        checkpoints.
+        """
         self._storages.clean_up(job.graph, self._checkpoint_settings(job.graph), end)
         self._post(cp.SubmitJob(job.graph, now_ms, Recovered(job.restarts, end, job.past)))
 
     def _suspend(self, job: StoredJob, now_ms: int) -> None:
-        """End a job that nobody goes on with."""
+        """Record a job as suspended instead of resuming it."""
         checkpoints = self._checkpoint_settings(job.graph)
         hint = goes_on_from(checkpoints.directory) if checkpoints and checkpoints.enabled else ""
         cause = failure("JobSuspended", "its cluster has started empty", hint=hint)

@@ -1,4 +1,4 @@
-"""What follows from a job's end: that is kept, archived and shown, and its checkpoints may go."""
+"""Job termination: persists and archives a job's final state, and releases its checkpoints."""
 
 from __future__ import annotations
 
@@ -16,21 +16,21 @@ from flowyarn_engine.jobmanager.storage.job_storages import JobStorages
 
 
 class JobTermination:
-    """Sees jobs to their end, and shows them afterwards; on the JobManager's loop.
+    """Finalizes terminated jobs and provides their details afterward.
 
-    A job that outlives JobManagers has ended for good when that is kept beside it. Until then the
-    next JobManager would go on with it.
+    Runs on the JobManager's event loop. A persisted job has terminated permanently only once its
+    termination is persisted too. Until then, the next JobManager would resume the job.
 
     Args:
-        plane: has the jobs' masters.
-        storages: the jobs' checkpoints.
-        kept: the jobs that outlive this JobManager; None: none does.
-        archivist: writes down what is told of jobs that have ended; None: nobody does.
-        changed: wakes those who wait for news of a job.
-        now_ms: the time.
+        plane: The control plane, which owns the JobMasters.
+        storages: The checkpoint storage of each job.
+        kept: The store of jobs that outlive this JobManager, or None if jobs are not persisted.
+        archivist: Archives terminated jobs, or None to disable archiving.
+        changed: Wakes the callers that wait for a change to a job.
+        now_ms: Returns the current time.
 
     Attributes:
-        successor_continues: suspended jobs wait for the next JobManager of this cluster.
+        successor_continues: Whether suspended jobs wait for the next JobManager of this cluster.
     """
 
     def __init__(
@@ -51,40 +51,44 @@ class JobTermination:
         self._now_ms = now_ms
         self._shown = CompletedJobs()
 
-    # ------------------------------------------------------------------ questions
+    # ------------------------------------------------------------------------------------- queries
 
     def is_settled(self, job_id: str) -> bool:
-        """Whether a job has ended here, and that is kept where jobs are."""
+        """Return whether a job has terminated here and its termination is not still being
+        persisted.
+        """
         ending = self._kept is not None and self._kept.is_ending(job_id)
         return self._status(job_id).is_terminal_state() and not ending
 
     def outlives_us(self, job_id: str) -> bool:
-        """Whether a later JobManager will go on with a job, or has to take note of its end."""
+        """Return whether a later JobManager would resume a job or have to record its
+        termination.
+        """
         waits = self.successor_continues and self._status(job_id) is JobStatus.SUSPENDED
         return self._kept is not None and (waits or not self.is_settled(job_id))
 
     def is_over(self, job_id: str) -> bool:
-        """Whether a job has ended, and no later JobManager would go on with it."""
+        """Return whether a job has terminated and no later JobManager would resume it."""
         return self._status(job_id).is_terminal_state() and not self.outlives_us(job_id)
 
     def _status(self, job_id: str) -> JobStatus:
         return self._plane.dispatcher.master(job_id).status
 
     def details(self, master: JobMaster) -> views.JobView:
-        """All about a job; as it was in the end, if it has ended."""
+        """Return the current details of a job, or its final details if it has terminated."""
         now_ms = self._now_ms()
         ended = self._shown.view(master.job_id, now_ms)
         return ended or views.job_view(self._plane, master, now_ms)
 
     def summary(self, master: JobMaster) -> views.JobSummary:
-        """A job in a line; as it was in the end, if it has ended."""
+        """Return the current summary of a job, or its final summary if it has terminated."""
         now_ms = self._now_ms()
         return self._shown.summary(master.job_id, now_ms) or views.job_summary(master, now_ms)
 
-    # ------------------------------------------------------------------ what happens
+    # -------------------------------------------------------------------------------------- events
 
     def ended(self, job_id: str) -> None:
-        """A job's master has said its last word."""
+        """Handle the JobMaster's notification that its job has terminated."""
         master = self._plane.dispatcher.job(job_id)
         if master is None:
             return
@@ -93,22 +97,22 @@ class JobTermination:
             return
         if self.successor_continues and master.status is JobStatus.SUSPENDED:
             return
-        retained, then = self._storages.retains(job_id), partial(self._end_kept, job_id)
+        retained, on_persisted = self._storages.retains(job_id), partial(self._end_kept, job_id)
         if self._archivist is None:
-            self._kept.ended(master, retained, then)
+            self._kept.ended(master, retained, on_persisted)
         else:
             view = views.job_view(self._plane, master, self._now_ms())
-            self._kept.ended(master, retained, then, partial(self._archivist.archive, view))
+            self._kept.ended(master, retained, on_persisted, partial(self._archivist.archive, view))
 
     def _end_kept(self, job_id: str) -> None:
-        """No other JobManager would go on with a job: its checkpoints may go."""
+        """Release a job's checkpoints and finalize it, now that no JobManager can resume it."""
         self._storages.job_settled(job_id)
         if master := self._plane.dispatcher.job(job_id):
             self._lay_down(master)
         self._changed(job_id)
 
     def _lay_down(self, master: JobMaster) -> None:
-        """Nothing happens to a job any more: keep what people see of it, and no more."""
+        """Store a terminated job's final views for display, and free its execution state."""
         now_ms = self._now_ms()
         view = views.job_view(self._plane, master, now_ms)
         self._shown.add(views.job_summary(master, now_ms), view)
@@ -117,7 +121,7 @@ class JobTermination:
         master.rest()
 
     def forget(self, job_id: str) -> None:
-        """Nobody will ask for a job any more that has ended."""
+        """Evict a terminated job that clients can no longer query."""
         self._shown.forget(job_id)
         self._storages.forget(job_id)
         if self._kept is not None:

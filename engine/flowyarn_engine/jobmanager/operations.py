@@ -1,4 +1,4 @@
-"""What clients want that takes longer than a request: it is begun, and they ask how it stands."""
+"""Asynchronous operations, which a client starts with one request and then polls for the result."""
 
 from __future__ import annotations
 
@@ -7,16 +7,16 @@ import contextlib
 from collections.abc import Awaitable
 from typing import Any, Final
 
-#: The outcomes of this many ended operations are kept. A client that has not asked for one by then
-#: will not ask any more.
+#: The number of completed operations whose outcomes are retained. A client that has not fetched an
+#: outcome by the time it is evicted is assumed to have stopped polling.
 ENDED_MAX: Final = 100
 
-#: Names an operation: the id of its job (or ""), and the id that the client has given it.
+#: Identifies an operation by its job ID (or "") and the ID that the client assigned.
 Key = tuple[str, str]
 
 
 class Operations:
-    """The operations of one JobManager, on its loop."""
+    """The asynchronous operations of a JobManager, which run on its event loop."""
 
     def __init__(self) -> None:
         self._running: dict[Key, asyncio.Task[None]] = {}
@@ -25,7 +25,7 @@ class Operations:
         self._seen = asyncio.Event()
 
     def begin(self, key: Key, work: Awaitable[dict[str, Any]]) -> None:
-        """Do `work`, which raises nothing: its result is the outcome."""
+        """Run `work` in the background and store its result as the outcome. It must not raise."""
 
         async def run() -> None:
             outcome = await work
@@ -40,11 +40,11 @@ class Operations:
         self._running[key] = asyncio.get_running_loop().create_task(run())
 
     def known(self, key: Key) -> bool:
-        """Whether there is such an operation."""
+        """Return whether an operation is running or has a retained outcome."""
         return key in self._running or key in self._outcomes
 
     def outcome(self, key: Key) -> dict[str, Any] | None:
-        """What came of an operation that is known; None while it runs."""
+        """Return the outcome of an existing operation, or None if it is still running."""
         outcome = self._outcomes.get(key)
         if outcome is not None:
             self._unseen.discard(key)
@@ -52,7 +52,7 @@ class Operations:
         return outcome
 
     async def wait_seen(self, retry_timeout_s: float) -> None:
-        """Wait until every outcome was asked for; not for ever."""
+        """Wait until all operations have completed and their outcomes are fetched, or time out."""
         with contextlib.suppress(TimeoutError):
             async with asyncio.timeout(retry_timeout_s):
                 while self._running or self._unseen:

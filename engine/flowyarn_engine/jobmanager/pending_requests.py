@@ -1,4 +1,4 @@
-"""Questions to TaskManagers and slots, and the answers that come back on the control stream."""
+"""Requests to TaskManagers and slots whose responses arrive on the control stream."""
 
 from __future__ import annotations
 
@@ -10,21 +10,21 @@ T = TypeVar("T")
 
 
 class OpenRequests(Generic[T]):
-    """Matches answers of one kind to the requests that asked for them."""
+    """Matches responses of one type to their pending requests."""
 
     def __init__(self) -> None:
         self._waiting: dict[str, asyncio.Future[T]] = {}
         self._number = 0
 
     async def ask(self, send: Callable[[str], None], timeout_s: float) -> T:
-        """Have a request sent; gives its answer.
+        """Send a request and return its response.
 
         Args:
-            send: sends it with that id.
-            timeout_s: how long the answer may take.
+            send: Sends the request, using its argument as the request ID.
+            timeout_s: The time to wait for the response.
 
         Raises:
-            TimeoutError: it has not come by then.
+            TimeoutError: If no response arrives within `timeout_s`.
         """
         self._number += 1
         request_id = str(self._number)
@@ -37,7 +37,7 @@ class OpenRequests(Generic[T]):
             del self._waiting[request_id]
 
     def arrived(self, request_id: str, answer: T) -> None:
-        """An answer has come."""
+        """Complete a request with its response, if the request is still pending."""
         future = self._waiting.get(request_id)
         if future is not None and not future.done():
             future.set_result(answer)

@@ -1,4 +1,4 @@
-"""Where a job's time goes: its slots are asked to look, all at once; on the JobManager's loop."""
+"""Profiling of a job, which samples all its slots concurrently from the JobManager's event loop."""
 
 from __future__ import annotations
 
@@ -12,16 +12,16 @@ from flowyarn_engine.jobmanager.jobmaster.states import ExecutionState
 from flowyarn_engine.jobmanager.pending_requests import OpenRequests
 from flowyarn_engine.rpc import control_pb2 as pb
 
-#: How much longer than the profile itself an answer may take (s).
+#: The time to wait for a response in addition to the profiling duration, in seconds.
 LATE_S: Final = 10.0
 
 
 class Profiles:
-    """Profiles jobs that run.
+    """Profiles running jobs.
 
     Args:
-        master: gives a job's master; raises where there is no such job.
-        send: sends a message to a TaskManager, unless it is gone.
+        master: Returns a job's JobMaster, and raises if the job does not exist.
+        send: Sends a message to a TaskManager if it is still connected.
     """
 
     def __init__(
@@ -32,21 +32,23 @@ class Profiles:
         self._asked: OpenRequests[pb.Profiled] = OpenRequests()
 
     def arrived(self, answer: pb.Profiled) -> None:
-        """A slot has looked for long enough."""
+        """Handle the profile that a slot sends when it has finished sampling."""
         self._asked.arrived(answer.request_id, answer)
 
     async def take(
         self, job_id: str, duration_ms: int, vertex_id: str | None = None
     ) -> list[pb.Profiled]:
-        """Profile the slots of a job that run tasks; gives what they tell.
+        """Profile a job's slots that have running tasks, and return their profiles.
 
         Args:
-            job_id: the job.
-            duration_ms: for how long.
-            vertex_id: only slots with tasks of that vertex; None: all.
+            job_id: The ID of the job.
+            duration_ms: The sampling duration.
+            vertex_id: Restricts profiling to slots with tasks of this vertex. None selects all
+                slots.
 
         Raises:
-            FlowyarnError: there is no such job, it runs no such task, or nobody has answered.
+            FlowyarnError: If the job does not exist, no matching task is running, or no slot
+                responds.
         """
         slots = {
             (subtask.current.resource_id, subtask.current.allocation_id)
@@ -58,8 +60,8 @@ class Profiles:
             raise StateError(
                 f"no task of job {job_id} runs now" + (" for that vertex" if vertex_id else "")
             )
-        asked = [self._ask(*slot, duration_ms) for slot in slots]
-        answers = await asyncio.gather(*asked, return_exceptions=True)
+        requests = [self._ask(*slot, duration_ms) for slot in slots]
+        answers = await asyncio.gather(*requests, return_exceptions=True)
         profiles = [answer for answer in answers if isinstance(answer, pb.Profiled)]
         if not profiles:
             raise ClusterError(

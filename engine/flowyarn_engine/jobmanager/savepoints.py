@@ -1,4 +1,4 @@
-"""Savepoints that somebody asks for, from the wish to its answer; on the JobManager's loop."""
+"""Handling of savepoint requests, from trigger to completion, on the JobManager's event loop."""
 
 from __future__ import annotations
 
@@ -18,8 +18,8 @@ from flowyarn_engine.checkpoint.savepoint_directory import SAVEPOINT, SavepointD
 from flowyarn_engine.checkpoint.store import METADATA
 from flowyarn_engine.jobmanager.jobmaster.job_master import JobMaster
 
-#: The name of a savepoint's directory has this many digits of the job's id, and this many random
-#: ones, as in Flink.
+#: As in Flink, the name of a savepoint directory contains a prefix of the job ID and a random
+#: hexadecimal suffix. These constants are their sizes.
 _JOB_DIGITS: Final = 6
 _RANDOM_BYTES: Final = 6
 
@@ -28,12 +28,12 @@ class Savepoints:
     """Takes savepoints of jobs.
 
     Args:
-        master: gives a job's master; raises where there is no such job.
-        want: passes a wish on to a job.
-        is_over: whether a job has ended, and no later JobManager would go on with it.
-        wait_changed: waits until a job's status changes.
-        slots_for: while it is entered, a job has the slots within reach that it needs for a
-            parallelism.
+        master: Returns a job's JobMaster, and raises if the job does not exist.
+        want: Forwards a savepoint request to a job.
+        is_over: Returns whether a job has terminated and no later JobManager would resume it.
+        wait_changed: Waits until a job's status changes.
+        slots_for: Returns a context manager within which the slots that a job needs for a
+            parallelism are available.
     """
 
     def __init__(
@@ -52,24 +52,25 @@ class Savepoints:
         self._asked: dict[str, asyncio.Future[SavepointEnded]] = {}
 
     def answered(self, answer: SavepointEnded) -> None:
-        """A wish has come to its end."""
-        asked = self._asked.pop(answer.savepoint.request_id, None)
-        if asked is not None and not asked.done():
-            asked.set_result(answer)
+        """Complete a pending savepoint request with its result."""
+        future = self._asked.pop(answer.savepoint.request_id, None)
+        if future is not None and not future.done():
+            future.set_result(answer)
 
     async def take(self, job_id: str, directory: str | None = None) -> str:
-        """Take a savepoint; the job goes on.
+        """Take a savepoint and leave the job running.
 
         Args:
-            job_id: the job.
-            directory: where the savepoint's directory is made; None: where the job's options say,
-                or the cluster's.
+            job_id: The ID of the job.
+            directory: The parent of the new savepoint directory. If None, it is taken from the
+                job's configuration, or else the cluster's.
 
         Returns:
-            its directory.
+            The savepoint directory.
 
         Raises:
-            FlowyarnError: the job is not there, does not run, or cannot have a savepoint now.
+            FlowyarnError: If the job does not exist, is not running, or cannot take a savepoint
+                now.
         """
         path = self._directory(job_id, directory)
         await self._ask(job_id, Savepoint(token_hex(8), path))
@@ -83,19 +84,20 @@ class Savepoints:
         drain: bool = False,
         cancel: bool = False,
     ) -> str:
-        """End a job with a savepoint, behind which it emits nothing.
+        """Stop a job with a savepoint. The job emits nothing after the savepoint.
 
         Args:
-            job_id: the job.
-            directory: see `take`.
-            drain: its sources end first, so that all windows and timers fire.
-            cancel: it is CANCELED then; else FINISHED.
+            job_id: The ID of the job.
+            directory: See `take`.
+            drain: Whether to end the sources first, so that all windows and timers fire.
+            cancel: Whether the job ends as CANCELED instead of FINISHED.
 
         Returns:
-            the savepoint's directory, when the job is over.
+            The savepoint directory, once the job has terminated.
 
         Raises:
-            FlowyarnError: see `take`: then the job goes on. Or it did not end well.
+            FlowyarnError: If the savepoint fails as in `take`, which leaves the job running, or if
+                the job fails or restarts instead of stopping.
         """
         path = self._directory(job_id, directory)
         master = self._master(job_id)
@@ -112,47 +114,48 @@ class Savepoints:
         return path
 
     async def checkpoint(self, job_id: str) -> int:
-        """Take a checkpoint now; gives its id.
+        """Trigger a checkpoint and return its ID once it completes.
 
         Raises:
-            FlowyarnError: see `take`.
+            FlowyarnError: In the same cases as `take`.
         """
         self._checked(job_id)
         return (await self._ask(job_id, Savepoint(token_hex(8)))).checkpoint_id
 
     async def rescale(self, job_id: str, parallelism: int, reason: str = "") -> None:
-        """Restart a job with another parallelism, from a checkpoint that is taken for it.
+        """Take a checkpoint and restart a job from it with a new parallelism.
 
-        Where TaskManagers have to be started for it, the job goes on until they are there. It is
-        done when all tasks run. Operators that the program gives one keep theirs. A job that
-        waits for slots has no new checkpoint, and begins with the last one.
+        If additional TaskManagers must be started, the job keeps running until they are available.
+        The call returns when all tasks are running. Operators with an explicit parallelism are not
+        rescaled. A job that is waiting for slots takes no new checkpoint and starts from its latest
+        checkpoint.
 
         Args:
-            job_id: the job.
-            parallelism: what it is to have.
-            reason: why, for whoever looks at its restarts; "": it was asked for.
+            job_id: The ID of the job.
+            parallelism: The new parallelism.
+            reason: The reason shown in the job's restart history, or "" for a manual request.
 
         Raises:
-            FlowyarnError: the job cannot have it, and goes on as it was.
+            FlowyarnError: If the job cannot be rescaled. The job then continues unchanged.
         """
         self._checked(job_id)
-        wish = Savepoint(token_hex(8), stop=True, parallelism=parallelism, reason=reason)
+        request = Savepoint(token_hex(8), stop=True, parallelism=parallelism, reason=reason)
         async with self._slots_for(job_id, parallelism):
-            await self._ask(job_id, wish)
+            await self._ask(job_id, request)
 
     async def dispose(self, path: str) -> None:
-        """Delete a savepoint, given by its directory or the `_metadata` in it.
+        """Delete a savepoint. `path` is the savepoint directory or its `_metadata` file.
 
         Raises:
-            FlowyarnError: it is none, or cannot be deleted.
+            FlowyarnError: If `path` is not a savepoint or cannot be deleted.
         """
         directory = absolute(path.rstrip("/").removesuffix("/" + METADATA))
         await asyncio.to_thread(SavepointDirectory(files_of(directory), directory).dispose)
 
     def _directory(self, job_id: str, directory: str | None) -> str:
-        """A new directory's path."""
-        usual = self._checked(job_id)
-        directory = directory or usual
+        """Return the path for a new savepoint directory."""
+        default_directory = self._checked(job_id)
+        directory = directory or default_directory
         if not directory:
             raise ConfigurationError(
                 "nobody says where savepoints go",
@@ -162,7 +165,9 @@ class Savepoints:
         return join(absolute(directory), name)
 
     def _checked(self, job_id: str) -> str:
-        """Where savepoints of a job go that can have some; "": nobody says it."""
+        """Check that a job can take savepoints, and return its savepoint directory ("" if
+        unset).
+        """
         master = self._master(job_id)
         if master.status.is_terminal_state():
             raise StateError(f"job {job_id} is over: it is {master.status.name}")
@@ -176,15 +181,15 @@ class Savepoints:
         return master.checkpoints.settings.savepoints
 
     async def _ask(self, job_id: str, savepoint: Savepoint) -> SavepointEnded:
-        asked = asyncio.get_running_loop().create_future()
-        self._asked[savepoint.request_id] = asked
+        future = asyncio.get_running_loop().create_future()
+        self._asked[savepoint.request_id] = future
         self._want(job_id, savepoint)
-        answer: SavepointEnded = await asked
+        answer: SavepointEnded = await future
         if answer.failure:
-            what = "has no new savepoint" if savepoint.directory else "has no new checkpoint"
+            problem = "has no new savepoint" if savepoint.directory else "has no new checkpoint"
             if savepoint.parallelism:
-                what = "keeps its parallelism"
-            raise ClusterError(f"job {job_id} {what}", detail=answer.failure)
+                problem = "keeps its parallelism"
+            raise ClusterError(f"job {job_id} {problem}", detail=answer.failure)
         return answer
 
     def _not_stopped(self, master: JobMaster, directory: str, what: str) -> ClusterError:

@@ -1,7 +1,7 @@
-"""Jobs whose parallelism follows their load, or the slots there are; on the JobManager's loop.
+"""Automatic rescaling of jobs based on their load or on the available slots.
 
-What is decided is in `autoscaler.py` and `reactive.py`. Here jobs are looked at, and rescaled as
-`flow rescale` does it.
+The decision logic is in `autoscaler.py` and `reactive.py`. This module monitors jobs on the
+JobManager's event loop and rescales them in the same way as `flow rescale`.
 """
 
 from __future__ import annotations
@@ -27,18 +27,18 @@ from flowyarn_engine.jobmanager.settings import autoscaler_settings
 
 logger = logging.getLogger(__name__)
 
-#: The interval at which jobs are checked for another parallelism (s).
+#: The interval between checks of whether a job should be rescaled, in seconds.
 INTERVAL_S: Final = 0.5
 
 
 class Scaling:
-    """Sees to the parallelism of jobs that leave it to the cluster.
+    """Manages the parallelism of jobs that use the autoscaler or reactive mode.
 
     Args:
-        configuration: the cluster's options; jobs may have others.
-        plane: says how jobs are, and which slots there are.
-        rescale: gives a job another parallelism: its id, that, and why.
-        now_ms: the time.
+        configuration: The cluster configuration, which jobs can override.
+        plane: Provides the state of jobs and the available slots.
+        rescale: Rescales a job. Takes the job ID, the new parallelism and the reason.
+        now_ms: Returns the current time.
     """
 
     def __init__(
@@ -55,14 +55,15 @@ class Scaling:
         self._watches: dict[str, asyncio.Task[None]] = {}
 
     def fit(self, graph: graph_pb.JobGraph) -> None:
-        """Give a new job all slots that are free, if it is to have them.
+        """Validate a new job's scaling options, and in reactive mode scale it to all free slots.
 
         Raises:
-            ConfigurationError: its options say what cannot be.
+            ConfigurationError: If the scaling options conflict or are not supported for the job or
+                cluster.
         """
-        both = self._options(graph)
-        reactive = both.get(options.SCHEDULER_MODE) is not None
-        autoscaled = both.get(options.AUTOSCALER_ENABLED)
+        effective = self._options(graph)
+        reactive = effective.get(options.SCHEDULER_MODE) is not None
+        autoscaled = effective.get(options.AUTOSCALER_ENABLED)
         if reactive and autoscaled:
             raise ConfigurationError(
                 f"{options.SCHEDULER_MODE.key} and {options.AUTOSCALER_ENABLED.key} exclude each "
@@ -76,36 +77,36 @@ class Scaling:
                 detail="on YARN there are as many slots as jobs ask for",
                 hint=f"set {options.AUTOSCALER_ENABLED.key} instead",
             )
-        own = Configuration(dict(graph.configuration))
-        if own.get(options.AUTOSCALER_ENABLED) and not _has_checkpoints(graph):
+        job_configuration = Configuration(dict(graph.configuration))
+        if job_configuration.get(options.AUTOSCALER_ENABLED) and not _has_checkpoints(graph):
             raise ConfigurationError(
                 f"{options.AUTOSCALER_ENABLED.key} needs checkpoints",
                 detail="a job is rescaled by a restart, which would begin anew without them",
                 hint=f"set {options.CHECKPOINT_INTERVAL.key}, 1 min say",
             )
         if reactive and not graph.batch:
-            most = parallelism_for(graph, self._plane.free_slots())
-            if most not in (0, parallelism_of(graph)):
-                shape = rescaled(graph, most)
+            parallelism = parallelism_for(graph, self._plane.free_slots())
+            if parallelism not in (0, parallelism_of(graph)):
+                shape = rescaled(graph, parallelism)
                 for vertex in graph.vertices:
                     vertex.parallelism = shape[vertex.id]
 
     def watch(self, job_id: str) -> None:
-        """A job begins: see to its parallelism from now on, if it leaves that to the cluster."""
+        """Start monitoring a new job if it has checkpoints and uses automatic scaling."""
         master = self._plane.dispatcher.job(job_id)
         if master is None or not _has_checkpoints(master.graph):
             return
-        both = self._options(master.graph)
+        effective = self._options(master.graph)
         decide: Callable[[JobMaster], Step | None]
-        if both.get(options.SCHEDULER_MODE) is not None:
-            interval_ms = both.get(options.SCALING_INTERVAL_MIN).to_millis()
+        if effective.get(options.SCHEDULER_MODE) is not None:
+            interval_ms = effective.get(options.SCALING_INTERVAL_MIN).to_millis()
             reactive = Reactive(interval_ms)
 
             def decide(master: JobMaster) -> Step | None:
                 return self._by_slots(reactive, master)
 
-        elif both.get(options.AUTOSCALER_ENABLED):
-            autoscaler = Autoscaler(autoscaler_settings(both))
+        elif effective.get(options.AUTOSCALER_ENABLED):
+            autoscaler = Autoscaler(autoscaler_settings(effective))
 
             def decide(master: JobMaster) -> Step | None:
                 return self._by_load(autoscaler, master)
@@ -117,7 +118,7 @@ class Scaling:
         watch.add_done_callback(lambda _: self._watches.pop(job_id, None))
 
     def close(self) -> None:
-        """Leave all jobs as they are."""
+        """Stop monitoring all jobs, leaving their parallelism unchanged."""
         for watch in self._watches.values():
             watch.cancel()
 
@@ -156,14 +157,14 @@ class Scaling:
         return autoscaler.handle(measured)
 
     def _slots_of(self, master: JobMaster) -> int | None:
-        """How many slots a job has or could have; None: as many as it likes."""
+        """Return the number of slots that a job holds or could acquire, or None if unlimited."""
         free = self._plane.free_slots()
         return None if free is None else self._plane.resources.slots_of(master.job_id) + free
 
     def _options(self, graph: graph_pb.JobGraph) -> Configuration:
-        both = Configuration(self._configuration)
-        both.add_all(Configuration(dict(graph.configuration)))
-        return both
+        effective = Configuration(self._configuration)
+        effective.add_all(Configuration(dict(graph.configuration)))
+        return effective
 
 
 def _has_checkpoints(graph: graph_pb.JobGraph) -> bool:

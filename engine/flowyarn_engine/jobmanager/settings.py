@@ -1,4 +1,4 @@
-"""From configuration to what the control plane is built of."""
+"""Conversion of the configuration into the control plane's settings and restart strategies."""
 
 from __future__ import annotations
 
@@ -22,10 +22,10 @@ from flowyarn_engine.jobmanager.scaling.autoscaler import AutoscalerSettings
 
 
 def settings(configuration: Configuration, workers: WorkerSettings | None = None) -> Settings:
-    """The limits and intervals that a configuration gives.
+    """Read the control plane's limits and intervals from the configuration.
 
     Raises:
-        ConfigurationError: TaskManagers would be given up between two heartbeats.
+        ConfigurationError: If the heartbeat timeout is shorter than the heartbeat interval.
     """
     get = configuration.get
     interval_ms = get(options.HEARTBEAT_INTERVAL).to_millis()
@@ -54,13 +54,13 @@ def settings(configuration: Configuration, workers: WorkerSettings | None = None
 def worker_settings(
     configuration: Configuration, *, minimum: int, prefix: str, adopted: Iterable[str] = ()
 ) -> WorkerSettings:
-    """How TaskManagers are asked for, where a framework brings them.
+    """Return the settings for requesting TaskManagers from a resource provider such as YARN.
 
     Args:
-        configuration: the cluster's options.
-        minimum: how many there are at least.
-        prefix: begins their names.
-        adopted: The IDs of those that the previous JobManager has left running.
+        configuration: The cluster configuration.
+        minimum: The minimum number of TaskManagers.
+        prefix: The prefix of the TaskManager names.
+        adopted: The IDs of the TaskManagers that the previous JobManager left running.
     """
     get = configuration.get
     registration = get(options.WORKER_REGISTRATION_TIMEOUT)
@@ -80,7 +80,7 @@ def worker_settings(
 
 
 def autoscaler_settings(configuration: Configuration) -> AutoscalerSettings:
-    """How a job's parallelism follows its load, by its options and the cluster's."""
+    """Read the autoscaler settings from the merged job and cluster configuration."""
     get = configuration.get
     return AutoscalerSettings(
         window_ms=get(options.AUTOSCALER_WINDOW).to_millis(),
@@ -99,14 +99,15 @@ def autoscaler_settings(configuration: Configuration) -> AutoscalerSettings:
 def restart_strategy(
     cluster: Configuration, graph: graph_pb.JobGraph, rng: Random
 ) -> RestartStrategy:
-    """A job's restart strategy: its own, or else the cluster's.
+    """Return the restart strategy that the job configures, or else the cluster's strategy.
 
-    Where neither says any, jobs with checkpoints are restarted with growing delays, others are not.
+    By default, jobs with checkpoints restart with exponential backoff, and other jobs do not
+    restart.
 
     Args:
-        cluster: the cluster's options; none of them counts where the job names a strategy.
-        graph: the job.
-        rng: spreads the restarts of many jobs.
+        cluster: The cluster configuration, which is ignored entirely if the job sets a strategy.
+        graph: The job graph.
+        rng: The source of jitter, which spreads out the restarts of many jobs.
     """
     job = Configuration(dict(graph.configuration))
     get = (cluster if job.get(options.RESTART_STRATEGY) is None else job).get

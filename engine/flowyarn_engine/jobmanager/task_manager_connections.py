@@ -1,6 +1,7 @@
-"""The connections of TaskManagers: what comes over them, and what TaskManagers are asked for.
+"""TaskManager connections: receives messages from TaskManagers and sends requests to them.
 
-On the JobManager's loop. Who a TaskManager is, and what its messages mean, the control plane knows.
+Runs on the JobManager's event loop. The control plane identifies the TaskManagers and interprets
+their messages.
 """
 
 from __future__ import annotations
@@ -19,20 +20,21 @@ from flowyarn_engine.rpc.link import TaskManagerLink
 
 logger = logging.getLogger(__name__)
 
-#: How long a TaskManager may take to answer (s).
+#: The timeout for a TaskManager's response, in seconds.
 ANSWER_S: Final = 10.0
 
 
 class TaskManagerConnections:
-    """Numbers connections, reads from them, and writes to them.
+    """Assigns numbers to TaskManager connections, and reads and writes their messages.
 
     Args:
-        plane: says which TaskManager is registered on which connection.
-        post: has an event handled by the control plane.
-        profiled: takes what a slot answers that was profiled.
-        call_failed: takes what a function of a job was called with when it failed.
-        now_ms: the time.
-        driver: explains why a TaskManager is gone that it has brought; None: nobody can.
+        plane: Tracks which TaskManager is registered on each connection.
+        post: Posts an event to the control plane.
+        profiled: Receives a slot's response to a profiling request.
+        call_failed: Receives a job ID and a failed call of a function in that job.
+        now_ms: Returns the current time.
+        driver: Provides diagnostics for lost TaskManagers that it started, or None if there is no
+            driver.
     """
 
     def __init__(
@@ -56,7 +58,7 @@ class TaskManagerConnections:
         self._closing = False
 
     async def accept(self, link: TaskManagerLink) -> None:
-        """Serve one TaskManager's connection to its end (`rpc.link.Acceptor`)."""
+        """Serve a TaskManager's connection until it closes (`rpc.link.Acceptor`)."""
         if self._closing:
             link.close("the JobManager shuts down")
             return
@@ -65,7 +67,7 @@ class TaskManagerConnections:
         self._links[connection] = link
         try:
             async for message in link:
-                # At the end of the JobManager, messages could only lead to replacements of slots.
+                # During shutdown, handling messages could only cause slots to be replaced.
                 if not self._closing:
                     await self._receive(connection, message, link)
         finally:
@@ -96,7 +98,7 @@ class TaskManagerConnections:
             logger.exception("a message could not be handled peer=%s", link.peer)
 
     async def _explained(self, connection: int, reason: str) -> str:
-        """Why a TaskManager has gone, with what its driver knows of that."""
+        """Return the reason for a TaskManager's loss, with any diagnostics from the driver."""
         resource_id = self._plane.registered_on(connection)
         if self._driver is None or resource_id is None or self._closing:
             return reason
@@ -104,11 +106,11 @@ class TaskManagerConnections:
         return f"{explanation} ({reason})" if explanation else reason
 
     def link(self, connection: int) -> TaskManagerLink | None:
-        """The link of a connection; None if it has ended."""
+        """Return the link of a connection, or None if the connection is closed."""
         return self._links.get(connection)
 
     def tell(self, resource_id: str, message: pb.ToTaskManager) -> None:
-        """Send a message to a TaskManager, unless it is gone."""
+        """Send a message to a TaskManager if it is still connected."""
         connection = self._plane.connected(resource_id)
         link = self._links.get(connection) if connection is not None else None
         if link is not None:
@@ -117,19 +119,19 @@ class TaskManagerConnections:
     async def log(
         self, resource_id: str, name: str = "", offset: int = 0, length: int = 1 << 20
     ) -> pb.LogChunk:
-        """A piece of a TaskManager's log file; without a name, which files there are.
+        """Fetch a chunk of a TaskManager's log file, or the list of log files if `name` is empty.
 
         Raises:
-            ClusterError: there is no such TaskManager, or it does not answer.
+            ClusterError: If the TaskManager is not registered or does not respond.
         """
         request = pb.LogRequest(name=name, offset=offset, length=length, list=not name)
         return await self._ask(resource_id, request)
 
     async def threads(self, resource_id: str) -> pb.LogChunk:
-        """What a TaskManager's threads are at, as JSON.
+        """Fetch a thread dump of a TaskManager as JSON.
 
         Raises:
-            ClusterError: there is no such TaskManager, or it does not answer.
+            ClusterError: If the TaskManager is not registered or does not respond.
         """
         return await self._ask(resource_id, pb.LogRequest(threads=True))
 
@@ -149,15 +151,18 @@ class TaskManagerConnections:
             ) from error
 
     def stop_listening(self) -> None:
-        """Drop all that TaskManagers say from now on: the JobManager ends."""
+        """Discard all further messages from TaskManagers because the JobManager is shutting
+        down.
+        """
         self._closing = True
 
     def close(self, reason: str, *, shut_down: bool) -> None:
-        """End all connections.
+        """Close all connections.
 
         Args:
-            reason: what the TaskManagers are told.
-            shut_down: they are to end; else they wait for the next JobManager.
+            reason: The reason sent to the TaskManagers.
+            shut_down: Whether the TaskManagers shut down. Otherwise, they wait for the next
+                JobManager.
         """
         self.stop_listening()
         for link in list(self._links.values()):

@@ -1,1 +1,1 @@
-"""From a key to its key group, and to a number that arrays are indexed by."""
+"""Mapping of keys to key groups and to dense array indices."""

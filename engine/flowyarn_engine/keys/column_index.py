@@ -1,8 +1,8 @@
-"""Numbers for the distinct values of Arrow columns, the same from batch to batch.
+"""Assigns dense indices, stable across batches, to the distinct values of Arrow columns.
 
-What goes with a value (its subtask, its sum) can then be kept in arrays instead of dicts. Integers
-and short texts are looked up by numpy, all of a batch at once, and become Python objects only when
-they are new; longer texts cost a dict lookup for each distinct one of a batch.
+Data associated with a value, such as its subtask or its sum, can then be stored in arrays instead
+of dicts. Integers and short strings use a vectorized numpy lookup, and are converted to Python
+objects only when first seen. Longer strings cost one dict lookup per distinct value in a batch.
 """
 
 from __future__ import annotations
@@ -18,19 +18,20 @@ if TYPE_CHECKING:
 
     Numbers = npt.NDArray[np.int32]
 
-#: The longest text, in bytes of UTF-8, that fits two words of 64 bits together with its length.
+#: The maximum size, in UTF-8 bytes, of a string that fits in two 64-bit words with its length.
 SHORT_BYTES_MAX: Final = 15
 
 
 class ColumnIndex:
-    """Numbers values from 0 on, about in the order in which they are first seen.
+    """Assigns consecutive indices from 0 to values, roughly in order of first occurrence.
 
     Args:
-        kind: the type of the columns: strings, integers or booleans, without nulls.
+        kind: The type of the columns, which must contain strings, integers or booleans and no
+            nulls.
 
     Attributes:
-        kind: as above.
-        values: by number, as Python objects.
+        kind: The type of the columns.
+        values: The distinct values as Python objects, ordered by index.
     """
 
     def __init__(self, kind: pa.DataType) -> None:
@@ -41,24 +42,24 @@ class ColumnIndex:
         self.values: list[Any] = []
         self._table = NumberTable()
         self._long: dict[str, int] = {}
-        #: Position of a value in the table -> its number. None while both are equal, that is, until
-        #: a longer text takes a number.
+        #: Position of a value in the table -> its index. None as long as the two are equal, which
+        #: is until the first long string is indexed.
         self._numbers: Numbers | None = None
 
     @staticmethod
     def takes(column: pa.Array) -> bool:
-        """Whether the values of this column can be numbered."""
+        """Return whether the values of a column can be indexed."""
         import pyarrow as pa
 
         is_a, arrow_type = pa.types, column.type
-        takes = (is_a.is_string, is_a.is_large_string, is_a.is_integer, is_a.is_boolean)
-        return not column.null_count and any(one(arrow_type) for one in takes)
+        type_checks = (is_a.is_string, is_a.is_large_string, is_a.is_integer, is_a.is_boolean)
+        return not column.null_count and any(type_check(arrow_type) for type_check in type_checks)
 
     def __len__(self) -> int:
         return len(self.values)
 
     def number(self, column: pa.Array) -> Numbers:
-        """The numbers of a column's values; new values get the next ones."""
+        """Return the index of each value in a column, assigning the next indices to new values."""
         import numpy as np
         import pyarrow as pa
 
@@ -82,13 +83,13 @@ class ColumnIndex:
         numbers, new = self._table.number(low, high)
         if len(new):
             if self._numbers is not None:
-                given = np.arange(len(self), len(self) + len(new), dtype=np.int32)
-                self._numbers = np.append(self._numbers, given)
+                new_indices = np.arange(len(self), len(self) + len(new), dtype=np.int32)
+                self._numbers = np.append(self._numbers, new_indices)
             self.values.extend(column.take(pa.array(new)).to_pylist())
         if self._numbers is None:
             return numbers
-        found: Numbers = self._numbers.take(numbers)
-        return found
+        indices: Numbers = self._numbers.take(numbers)
+        return indices
 
     def _longer(self, column: pa.Array) -> Numbers:
         import numpy as np
@@ -102,15 +103,16 @@ class ColumnIndex:
             if text not in numbers:
                 numbers[text] = len(values)
                 values.append(text)
-        of_distinct = np.array([numbers[text] for text in distinct], np.int32)
-        of_values: Numbers = of_distinct.take(encoded.indices.to_numpy())
-        return of_values
+        distinct_indices = np.array([numbers[text] for text in distinct], np.int32)
+        indices: Numbers = distinct_indices.take(encoded.indices.to_numpy())
+        return indices
 
 
 def _words(column: pa.Array) -> tuple[Any, Any, Any]:
-    """Each text as two words: 8 bytes; up to 7 more, and the length (plus one). And the lengths.
+    """Pack each string into two words, and return the low words, high words and lengths.
 
-    The words of texts that are longer than that are not theirs alone.
+    The low word contains the first 8 bytes. The high word contains up to 7 more bytes and the
+    length plus one. The words do not uniquely identify longer strings.
     """
     import numpy as np
     import pyarrow as pa
@@ -121,8 +123,8 @@ def _words(column: pa.Array) -> tuple[Any, Any, Any]:
         offset_buffer, offset_type, len(column) + 1, column.offset * offset_type().itemsize
     )
     start, end = (int(offsets[0]), int(offsets[-1])) if len(column) else (0, 0)
-    # A word of 64 bits is read from wherever a text starts, so there must be some bytes behind the
-    # last text.
+    # A 64-bit word is read at the start of every string, so the buffer needs padding after the last
+    # string.
     text = np.empty(end - start + 16, np.uint8)
     text[end - start :] = 0
     if end > start:
@@ -135,8 +137,10 @@ def _words(column: pa.Array) -> tuple[Any, Any, Any]:
     low &= masks.take(lengths, mode="clip")
     high = (lengths + 1).astype(np.uint64)
     high <<= np.uint64(56)
-    more = np.flatnonzero(lengths > 8)
-    high[more] |= words[starts[more] + 8] & masks.take(lengths[more] - 8, mode="clip")
+    multiword_rows = np.flatnonzero(lengths > 8)
+    high[multiword_rows] |= words[starts[multiword_rows] + 8] & masks.take(
+        lengths[multiword_rows] - 8, mode="clip"
+    )
     return low, high, lengths
 
 

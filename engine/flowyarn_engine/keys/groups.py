@@ -1,12 +1,13 @@
-"""Key -> key group -> subtask: the one place that knows.
+"""Assignment of keys to key groups and of key groups to subtasks.
 
-A key is encoded to bytes canonically (`encode_key`), the bytes are hashed with murmur3, the hash
-falls into one of `max_parallelism` key groups, and every subtask owns a range of these. The hash is
-the same in every process, version and on either face of a batch, because savepoints store it:
-*an encoding that was released is never changed*, only added to.
+A key is encoded to canonical bytes (`encode_key`), which are hashed with murmur3 into one of
+`max_parallelism` key groups. Each subtask owns a range of key groups. Savepoints depend on the
+hash, so it must be the same in every process and version, and for both row and columnar batches.
+*Never change a released encoding*; only add new encodings.
 
-Rule of the encoding: keys that are equal in Python (1, True, 1.0, Decimal("1.00")) give equal
-bytes. NaN is one key. A type whose equality cannot be known this way is refused by name.
+Keys that are equal in Python (1, True, 1.0, Decimal("1.00")) have the same encoding. All NaNs are
+the same key. A type whose equality cannot be captured this way is rejected with an error that names
+the type.
 """
 
 from __future__ import annotations
@@ -35,13 +36,15 @@ if TYPE_CHECKING:
 
     from flowyarn_engine.keys.column_index import ColumnIndex
 
-#: The most key groups a job can have (Flink's bound: 2 to the 15).
+#: The maximum number of key groups in a job (2**15, as in Flink).
 MAX_PARALLELISM_MAX: Final = 1 << 15
 
-#: The fewest key groups chosen by default, so that a small job can grow without a new savepoint.
+#: The minimum default number of key groups, so that a small job can scale up without a new
+#: savepoint.
 MAX_PARALLELISM_DEFAULT_MIN: Final = 128
 
-#: How many keys a KeyGrouper remembers before it forgets all of them: some 10 MiB of short keys.
+#: The number of keys that a KeyGrouper caches before it clears its cache (about 10 MiB for short
+#: keys).
 MEMO_KEYS_MAX: Final = 65_536
 
 _INT64_MIN, _INT64_MAX = -(2**63), 2**63 - 1
@@ -120,7 +123,7 @@ def _tuple(key: tuple[Any, ...]) -> bytes:
 def _row(key: Row) -> bytes:
     if key._fields is None:
         return _joined(b"R", map(encode_key, key._values))
-    # Rows with the same named values are equal in whatever order the names come.
+    # Rows with the same named values are equal regardless of field order.
     pairs = sorted(zip(key._fields, key._values, strict=True), key=lambda pair: pair[0])
     return _joined(b"r", (part for n, v in pairs for part in (_str(n), encode_key(v))))
 
@@ -156,17 +159,17 @@ _ENCODERS: dict[type, Callable[[Any], bytes]] = {
 
 
 def _find_encoder(key: Any) -> Callable[[Any], bytes]:
-    """The encoder of a type that is none of the plain ones (subclass, numpy scalar, enum ...)."""
+    """Return the encoder for a type not in `_ENCODERS` (subclass, numpy scalar, enum)."""
     key_class = type(key)
     if isinstance(key, enum.Enum) and _equality(key_class) is object.__eq__:
-        return lambda one: _joined(b"e", [_class_name(one), one.name.encode()])
+        return lambda instance: _joined(b"e", [_class_name(instance), instance.name.encode()])
     if key_class.__module__ == "numpy" and hasattr(key, "item"):
         plain = key.item()
         if isinstance(plain, bool | int | float | str | bytes):
             encode = _ENCODERS[type(plain)]
-            return lambda one: encode(one.item())
+            return lambda instance: encode(instance.item())
     for base in (bool, int, float, Decimal, str, bytes, tuple, Row, frozenset, datetime.datetime):
-        # A subclass with its own equality may make keys equal that have different encodings.
+        # A subclass that overrides `__eq__` could have equal keys with different encodings.
         if isinstance(key, base) and _equality(key_class) is _equality(base):
             return _ENCODERS[base]
     parameters = getattr(key_class, "__dataclass_params__", None)
@@ -185,15 +188,15 @@ def _equality(kind: type) -> object:
 
 
 def encode_key(key: Any) -> bytes:
-    """The canonical bytes of a key; equal keys have equal bytes.
+    """Return the canonical encoding of a key. Equal keys have the same encoding.
 
     Raises:
-        TypeMismatchError: the key's type has no encoding.
+        TypeMismatchError: If the key's type has no encoding.
     """
     encode = _ENCODERS.get(type(key))
     if encode is None:
         encode = _find_encoder(key)
-        if len(_ENCODERS) < 1_000:  # the cache has a limit, since types can be created at run time
+        if len(_ENCODERS) < 1_000:  # bounded, because types can be created at run time
             _ENCODERS[type(key)] = encode
     return encode(key)
 
@@ -204,7 +207,7 @@ DECODABLE_KEYS: Final = frozenset((str, int, bytes))
 
 
 def decode_key(encoded: bytes) -> str | int | bytes:
-    """The key that was encoded, which was of one of DECODABLE_KEYS."""
+    """Decode a key whose original type was one of `DECODABLE_KEYS`."""
     kind, data = encoded[:1], encoded[1:]
     if kind == b"s":
         return data.decode("utf-8", "surrogatepass")
@@ -212,7 +215,7 @@ def decode_key(encoded: bytes) -> str | int | bytes:
 
 
 def check_type(key: Any) -> None:
-    """Raise TypeMismatchError if the key's type has no encoding; quick for a type seen before."""
+    """Raise TypeMismatchError if the key's type has no encoding. Fast for cached types."""
     if type(key) not in _ENCODERS:
         encode_key(key)
 
@@ -221,26 +224,26 @@ def check_type(key: Any) -> None:
 
 
 def key_group(key: Any, max_parallelism: int) -> int:
-    """The key group of a key.
+    """Return the key group of a key.
 
     Raises:
-        TypeMismatchError: the key's type has no encoding.
+        TypeMismatchError: If the key's type has no encoding.
     """
     return mmh3.hash(encode_key(key), 0, False) % max_parallelism
 
 
 def key_group_of_encoded(encoded: bytes, max_parallelism: int) -> int:
-    """The key group of a key, given what `encode_key` made of it."""
+    """Return the key group of a key that was encoded with `encode_key`."""
     return mmh3.hash(encoded, 0, False) % max_parallelism
 
 
 def subtask_for_key_group(key_group: int, max_parallelism: int, parallelism: int) -> int:
-    """The subtask that owns a key group."""
+    """Return the index of the subtask that owns a key group."""
     return key_group * parallelism // max_parallelism
 
 
 def key_group_range(subtask: int, max_parallelism: int, parallelism: int) -> range:
-    """The key groups that a subtask owns."""
+    """Return the range of key groups that a subtask owns."""
     assert 0 <= subtask < parallelism <= max_parallelism
     start = -(-subtask * max_parallelism // parallelism)
     end = -(-(subtask + 1) * max_parallelism // parallelism)
@@ -248,9 +251,9 @@ def key_group_range(subtask: int, max_parallelism: int, parallelism: int) -> ran
 
 
 def default_max_parallelism(parallelism: int) -> int:
-    """The max parallelism of a vertex for which none was set: room to grow by half at least."""
-    wanted = parallelism + parallelism // 2
-    power = 1 << max(wanted - 1, 0).bit_length()
+    """Return the default max parallelism of a vertex, with room to scale up by 50%."""
+    target = parallelism + parallelism // 2
+    power = 1 << max(target - 1, 0).bit_length()
     return min(max(power, MAX_PARALLELISM_DEFAULT_MIN), MAX_PARALLELISM_MAX)
 
 
@@ -258,11 +261,12 @@ def default_max_parallelism(parallelism: int) -> int:
 
 
 class KeyGrouper:
-    """Finds the subtasks of many keys at once, for one max parallelism and parallelism.
+    """Maps keys to subtasks in bulk, for a fixed max parallelism and parallelism.
 
     Attributes:
-        known: the subtasks of keys that `subtasks` was asked for lately. It has to be a plain dict:
-            loops over records look into it, and Python does that a quarter faster than for others.
+        known: A cache of the subtask index of each key recently passed to `subtasks`. Must be a
+            plain dict, because per-record loops read it and lookups in a plain dict are about 25%
+            faster than in other mappings.
     """
 
     def __init__(self, max_parallelism: int, parallelism: int) -> None:
@@ -270,20 +274,20 @@ class KeyGrouper:
         self.max_parallelism = max_parallelism
         self.parallelism = parallelism
         self.known: dict[Any, int] = {}
-        #: For keys in columns: numbers of their values, and the subtask for each number.
+        #: For columnar keys: an index that assigns IDs to values, and the subtask of each ID.
         self._index: ColumnIndex | None = None
         self._subtask_of: np.ndarray[Any, Any]
 
     def subtasks(self, keys: Iterable[Any]) -> list[int]:
-        """The subtask of each key.
+        """Return the subtask index of each key.
 
         Raises:
-            TypeMismatchError: a key cannot be hashed, or its type has no encoding.
+            TypeMismatchError: If a key is not hashable or its type has no encoding.
         """
         keys = keys if isinstance(keys, list) else list(keys)
-        known = self.known
+        cache = self.known
         try:
-            return list(map(known.__getitem__, keys))
+            return list(map(cache.__getitem__, keys))
         except (KeyError, TypeError):
             pass  # some keys are new, or not hashable
         try:
@@ -291,21 +295,22 @@ class KeyGrouper:
         except TypeError:
             keys = [usable(key) for key in keys]
             new = set(keys)
-        if len(known) + len(new) > MEMO_KEYS_MAX:
-            known.clear()
-        for key in new.difference(known):
+        if len(cache) + len(new) > MEMO_KEYS_MAX:
+            cache.clear()
+        for key in new.difference(cache):
             group = mmh3.hash(encode_key(key), 0, False) % self.max_parallelism
-            known[key] = group * self.parallelism // self.max_parallelism
-        subtasks = list(map(known.__getitem__, keys))
-        if len(known) > MEMO_KEYS_MAX:
-            known.clear()
+            cache[key] = group * self.parallelism // self.max_parallelism
+        subtasks = list(map(cache.__getitem__, keys))
+        if len(cache) > MEMO_KEYS_MAX:
+            cache.clear()
         return subtasks
 
     def subtasks_of_column(self, column: pa.Array) -> tuple[np.ndarray[Any, Any], KeyIds | None]:
-        """The subtask of each value of a column, as int64; only distinct values are hashed.
+        """Compute the subtask of each value in a column, hashing only distinct values.
 
         Returns:
-            The subtasks, and the values' numbers if they were found by those.
+            The subtask indices as int64, and the key IDs of the values if a `ColumnIndex` was used
+            (otherwise None).
         """
         import numpy as np
         import pyarrow as pa
@@ -331,7 +336,7 @@ class KeyGrouper:
         return table[indices.to_numpy(zero_copy_only=False)], None
 
     def _by_index(self, column: pa.Array) -> tuple[np.ndarray[Any, Any], KeyIds]:
-        """The same by the numbers of the values: most of them are known from batches before."""
+        """Look up subtasks by key ID. Most IDs are already cached from earlier batches."""
         import numpy as np
 
         from flowyarn_engine.keys.column_index import ColumnIndex
@@ -341,8 +346,8 @@ class KeyGrouper:
             index = self._index = ColumnIndex(column.type)
             self._subtask_of = np.zeros(0, np.int64)
         numbers = index.number(column)
-        known = len(self._subtask_of)
-        if len(index) > known:
-            new = np.array(self.subtasks(index.values[known:]), np.int64)
+        cached_count = len(self._subtask_of)
+        if len(index) > cached_count:
+            new = np.array(self.subtasks(index.values[cached_count:]), np.int64)
             self._subtask_of = np.append(self._subtask_of, new)
         return self._subtask_of.take(numbers), KeyIds(index, numbers)

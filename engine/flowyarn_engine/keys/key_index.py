@@ -1,4 +1,4 @@
-"""Numbers for the keys of records, the same from batch to batch."""
+"""Assignment of integer IDs to record keys, stable across batches."""
 
 from __future__ import annotations
 
@@ -18,31 +18,33 @@ Numbers = npt.NDArray[np.int32]
 
 
 class KeyIndex:
-    """Numbers keys from 0 on. A key is the value of one column, or a tuple of those of several.
+    """Assigns consecutive IDs to keys, starting at 0.
+
+    A key is the value of one column, or a tuple of the values of several columns.
 
     Attributes:
-        values: the keys, by number.
+        values: The keys, indexed by ID.
     """
 
     def __init__(self) -> None:
         self._columns: list[ColumnIndex] = []
-        #: For each column but the first, a table that numbers pairs: the number of the key's part
-        #: up to the column before, and that of the column's value.
+        #: One table per column after the first. Each assigns IDs to pairs of the ID of the key
+        #: prefix (the preceding columns) and the ID of this column's value.
         self._joined: list[NumberTable] = []
         self.values: list[Any] = []
-        #: Index of an exchange -> for each number of a key in that exchange, the number here, or
-        #: -1.
+        #: Maps an exchange's key index to an array that translates its key IDs to the IDs of this
+        #: index (-1 if not yet translated).
         self._translations: WeakKeyDictionary[object, Numbers] = WeakKeyDictionary()
 
     def number(self, columns: Sequence[pa.Array], given: KeyIds | None = None) -> Numbers | None:
-        """The number of each record's key.
+        """Look up the ID of each record's key, assigning IDs to new keys.
 
         Args:
-            columns: what the keys are made of.
-            given: the numbers that an exchange gave to the keys, if it did.
+            columns: The key columns.
+            given: The key IDs assigned by an upstream exchange, if any.
 
         Returns:
-            None where a column is not fit for it, or of another type than before.
+            The IDs, or None if a column cannot be indexed or its type has changed.
         """
         columns = [
             column.dictionary_decode() if isinstance(column, pa.DictionaryArray) else column
@@ -74,13 +76,13 @@ class KeyIndex:
         return numbers
 
     def _translated(self, columns: Sequence[pa.Array], given: KeyIds) -> Numbers:
-        """By the numbers of an exchange; only keys that are new are looked at."""
+        """Translate an exchange's key IDs, reading the columns only for new keys."""
         table = self._translations.get(given.given_by)
         total = int(given.numbers.max()) + 1
         if table is None or total > len(table):
-            known, table = table, np.full(2 * total, -1, np.int32)
-            if known is not None:
-                table[: len(known)] = known
+            old_table, table = table, np.full(2 * total, -1, np.int32)
+            if old_table is not None:
+                table[: len(old_table)] = old_table
             self._translations[given.given_by] = table
         numbers: Numbers = table.take(given.numbers)
         new = np.flatnonzero(numbers < 0)

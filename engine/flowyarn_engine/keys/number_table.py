@@ -1,11 +1,11 @@
-"""Numbers for pairs of 64-bit words, by a hash table whose every step is one of numpy's.
+"""A hash table, vectorized with numpy, that assigns IDs to pairs of 64-bit words.
 
-Arrow and dicts look up values one batch at a time or one value at a time; this table stays from
-batch to batch and looks up a whole batch in some 15 passes of numpy, each over all of it. Linear
-probing, at most half full: most values are found where they are looked for first.
+Arrow's lookups cover only one batch, and dicts look up one value at a time. This table persists
+across batches and looks up a whole batch in about 15 numpy passes. It uses linear probing and is at
+most half full, so most lookups succeed on the first probe.
 
-A place holds a number only. The pairs stand apart, in the order of their numbers: those that come
-often come early, as a rule, and so stand together in the processor's cache.
+A bucket stores only an ID. The pairs are stored separately, in ID order. Frequent pairs tend to
+occur early, so they end up close together in the CPU cache.
 """
 
 from __future__ import annotations
@@ -20,21 +20,21 @@ if TYPE_CHECKING:
     Numbers = npt.NDArray[np.int32]
     Places = npt.NDArray[np.int64]
 
-#: A new table has two to the power of this many places.
+#: A new table has 2**_BITS_MIN buckets.
 _BITS_MIN: Final = 12
 
-#: The content of a free place. As an index it means the last pair, which is never used.
+#: Marks an empty bucket. As an index, it refers to the last pair, which is never used.
 _FREE: Final = -1
 
-# Odd numbers with well mixed bits, for hashing: from the golden ratio, and from splitmix64.
+# Odd hash multipliers with well-mixed bits, from the golden ratio and from splitmix64.
 _MIX_HIGH: Final = 0x9E3779B97F4A7C15
 _MIX: Final = 0xBF58476D1CE4E5B9
 
 
 class NumberTable:
-    """Numbers pairs (low, high) from 0 on, new ones about in the order in which they come.
+    """Assigns consecutive IDs from 0 to (low, high) pairs, roughly in arrival order.
 
-    `high` must not be 0: that marks a pair that there is not.
+    `high` must not be 0, which marks an unused entry.
     """
 
     def __init__(self) -> None:
@@ -48,7 +48,7 @@ class NumberTable:
         return self._count
 
     def _make_room(self, bits: int) -> None:
-        """That many places, all free, and room for half as many pairs."""
+        """Allocate 2**bits empty buckets and storage for half as many pairs."""
         import numpy as np
 
         self._bits = bits
@@ -58,29 +58,29 @@ class NumberTable:
         self._pairs = pairs
 
     def number(self, low: Words, high: Words) -> tuple[Numbers, Places]:
-        """The numbers of some pairs, and where among them the new ones stand, by their numbers."""
+        """Return the ID of each pair, and the first position of each new pair in ID order."""
         import numpy as np
 
         numbers = self._numbers.take(self._first_places(low, high))
-        right = self._are_right(numbers, low, high)
-        if right.all():
+        matches = self._are_right(numbers, low, high)
+        if matches.all():
             return numbers, np.zeros(0, np.int64)
         before = self._count
-        self._look_further(low, high, numbers, np.flatnonzero(~right))
+        self._look_further(low, high, numbers, np.flatnonzero(~matches))
         new = np.zeros(self._count - before, np.int64)
         if len(new):
-            # In reverse order, so that the first position of each new number is written last and
-            # stays.
+            # Assign in reverse order, so that the first position of each new ID is written last and
+            # wins.
             fresh = np.flatnonzero(numbers >= before)[::-1]
             new[numbers[fresh] - before] = fresh
         return numbers, new
 
     def _are_right(self, numbers: Numbers, low: Words, high: Words) -> npt.NDArray[np.bool_]:
-        """Which of the numbers are those of the pairs."""
+        """Return a mask of the IDs that match their pairs."""
         pairs = self._pairs.take(numbers, axis=0)
-        right: npt.NDArray[np.bool_] = pairs[:, 0] == low
-        right &= pairs[:, 1] == high
-        return right
+        matches: npt.NDArray[np.bool_] = pairs[:, 0] == low
+        matches &= pairs[:, 1] == high
+        return matches
 
     def _first_places(self, low: Words, high: Words) -> Places:
         import numpy as np
@@ -93,30 +93,30 @@ class NumberTable:
         return mixed.view(np.int64)
 
     def _look_further(self, low: Words, high: Words, numbers: Numbers, left: Places) -> None:
-        """Number the pairs at `left`: one place further each time, and free places are taken."""
+        """Find the IDs of the pairs at `left` by linear probing, inserting new pairs."""
         import numpy as np
 
         low, high = low[left], high[left]
         places = self._first_places(low, high)
         while len(left):
-            held = self._numbers[places]
-            free = np.flatnonzero(held == _FREE)
+            candidates = self._numbers[places]
+            free = np.flatnonzero(candidates == _FREE)
             if len(free):
-                taken, first = np.unique(places[free], return_index=True)
-                if 2 * (self._count + len(taken)) > 1 << self._bits:
-                    self._grow(self._count + len(taken))
+                claimed, first = np.unique(places[free], return_index=True)
+                if 2 * (self._count + len(claimed)) > 1 << self._bits:
+                    self._grow(self._count + len(claimed))
                     places = self._first_places(low, high)
                     continue
-                self._put(taken, low, high, free[first])
-                held = self._numbers[places]
-            right = self._are_right(held, low, high)
-            numbers[left[right]] = held[right]
-            wrong = ~right
-            left, low, high = left[wrong], low[wrong], high[wrong]
-            places = (places[wrong] + 1) & ((1 << self._bits) - 1)
+                self._put(claimed, low, high, free[first])
+                candidates = self._numbers[places]
+            matches = self._are_right(candidates, low, high)
+            numbers[left[matches]] = candidates[matches]
+            mismatches = ~matches
+            left, low, high = left[mismatches], low[mismatches], high[mismatches]
+            places = (places[mismatches] + 1) & ((1 << self._bits) - 1)
 
     def _put(self, places: Places, low: Words, high: Words, at: Places) -> None:
-        """Give the pairs at `at` the next numbers, in their order, and these places."""
+        """Assign the next IDs to the pairs at `at`, in order, and store them in `places`."""
         import numpy as np
 
         order = np.argsort(at)
@@ -128,7 +128,7 @@ class NumberTable:
         self._count = end
 
     def _grow(self, count: int) -> None:
-        """Make room for that many, a quarter of the places, and put those that there are again."""
+        """Resize the table so that `count` pairs fill under a quarter of it, and rehash."""
         import numpy as np
 
         self._make_room((4 * count).bit_length())
@@ -137,8 +137,8 @@ class NumberTable:
         places = self._first_places(low, high)
         while len(left):
             free = np.flatnonzero(self._numbers[places] == _FREE)
-            taken, first = np.unique(places[free], return_index=True)
-            self._numbers[taken] = left[free[first]]
+            claimed, first = np.unique(places[free], return_index=True)
+            self._numbers[claimed] = left[free[first]]
             rest = np.ones(len(left), bool)
             rest[free[first]] = False
             left = left[rest]

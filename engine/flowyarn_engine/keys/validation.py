@@ -1,4 +1,4 @@
-"""What may be a key, and the form in which dicts take it."""
+"""Validation of keys and their normalization for use in dicts."""
 
 from __future__ import annotations
 
@@ -8,18 +8,21 @@ from typing import Any, Final
 from flowyarn.errors import TypeMismatchError
 from flowyarn.system.text import short
 
-#: Types of keys that can be used as they are: hashable, and always equal to themselves.
+#: Key types that need no normalization, because their values are hashable and always equal to
+#: themselves.
 PLAIN_KEYS: Final = frozenset((str, int, bool, bytes, type(None)))
 
-#: NaN is one key, though no two NaNs are equal: they all become this one.
+#: The canonical NaN. No two NaNs are equal, so every NaN key is replaced with this object.
 NAN_KEY: Final = float("nan")
 
 
 def usable(key: Any) -> Any:
-    """A key as dicts take it: NaN is one key, and lists are tuples (PyFlink takes them too).
+    """Normalize a key for use in a dict.
+
+    NaN becomes `NAN_KEY`. Lists become tuples, because PyFlink also accepts lists as keys.
 
     Raises:
-        TypeMismatchError: it holds something that can change, or a type without an encoding.
+        TypeMismatchError: If the key contains a mutable value or a type that has no encoding.
     """
     key_class = type(key)
     if key_class in PLAIN_KEYS:
@@ -43,7 +46,7 @@ def usable(key: Any) -> Any:
 
 
 def usable_of(key: Any, record: Any) -> Any:
-    """`usable` for the key of a record, which an error names."""
+    """Normalize a record's key like `usable`, and include the record in any error."""
     try:
         return usable(key)
     except TypeMismatchError as error:

@@ -1,8 +1,8 @@
-"""The metrics of one operator: what user functions register, and what is read for a report.
+"""Per-operator metrics: registration by user functions and collection for reports.
 
-User code counts on its task's thread and the report reads there too, so nothing is locked.
-A metric's full name is `<group>.<group>.<name>`; the report puts the operator's before it. A group
-that is a key and its value is `<key>:<value>` there.
+User code updates metrics on the task's thread and reports read them on the same thread, so no locks
+are needed. A metric's full name is `<group>.<group>.<name>`, which the report prefixes with the
+operator's name. A key-value group appears in the name as `<key>:<value>`.
 """
 
 from __future__ import annotations
@@ -16,7 +16,7 @@ from flowyarn.metrics import Counter, Distribution, Meter, MetricGroup
 
 
 class OperatorCounter(Counter):
-    """A number that goes up and down."""
+    """A counter that can be incremented and decremented."""
 
     def __init__(self) -> None:
         self._count = 0
@@ -32,13 +32,12 @@ class OperatorCounter(Counter):
 
 
 class Rates:
-    """How much counters grow a second: the mean over a time span, a minute as in Flink.
+    """Per-second rates of counters, averaged over a time span (by default a minute, as in Flink).
 
-    They start at 0 when this is made.
+    All counters are assumed to be 0 when this object is created.
     """
 
-    #: The number of parts that the time span of a rate is divided into: as in Flink, 5 s of a
-    #: minute each.
+    #: The number of intervals in the time span. For one minute, each is 5 s, as in Flink.
     PARTS = 12
 
     def __init__(self, span_s: float = 60, clock_s: Callable[[], float] = time.monotonic) -> None:
@@ -49,14 +48,14 @@ class Rates:
         )
 
     def of(self, counts: Mapping[str, float]) -> dict[str, float]:
-        """The rates of counters that stand so now. Asking is also what moves the span on."""
+        """Return the rates for the current counter values, and advance the time window."""
         now = self._clock_s()
-        marks = self._marks
-        while len(marks) > 1 and now - marks[1][0] >= self._span_s:
-            marks.popleft()
-        since, before = marks[0]
-        if now - marks[-1][0] >= self._span_s / self.PARTS:
-            marks.append((now, counts))
+        samples = self._marks
+        while len(samples) > 1 and now - samples[1][0] >= self._span_s:
+            samples.popleft()
+        since, before = samples[0]
+        if now - samples[-1][0] >= self._span_s / self.PARTS:
+            samples.append((now, counts))
         elapsed = now - since
         if elapsed <= 0:
             return dict.fromkeys(counts, 0.0)
@@ -64,7 +63,7 @@ class Rates:
 
 
 class OperatorMeter(Meter):
-    """Events a second, over the last `time_span_in_seconds`."""
+    """A meter of events per second over the last `time_span_in_seconds`."""
 
     def __init__(
         self, time_span_in_seconds: int = 60, clock_s: Callable[[], float] = time.monotonic
@@ -79,12 +78,12 @@ class OperatorMeter(Meter):
         return self._count
 
     def get_rate(self) -> float:
-        """Events a second. Reading it is also what moves its window on."""
+        """Return the number of events per second, and advance the time window."""
         return self._rates.of({"": self._count})[""]
 
 
 class OperatorDistribution(Distribution):
-    """The values that were reported: how many, least, greatest, sum."""
+    """The count, minimum, maximum and sum of the reported values."""
 
     def __init__(self) -> None:
         self.count = 0
@@ -102,14 +101,14 @@ class OperatorDistribution(Distribution):
 
 
 class OperatorMetricGroup(MetricGroup):
-    """Metrics by name, and groups of them. Asking for a name again gives what is there already."""
+    """Named metrics and subgroups. Requesting a name again returns the existing object."""
 
     def __init__(self) -> None:
         self._metrics: dict[str, Any] = {}
         self._groups: dict[str, OperatorMetricGroup] = {}
 
     def add_group(self, name: str, extra: str | None = None) -> OperatorMetricGroup:
-        """The group of that name below this one; with `extra`, that of a key and its value."""
+        """Return the subgroup `name`, or a key-value subgroup if `extra` is set."""
         scope = plain(name) if extra is None else f"{plain(name)}:{plain(extra)}"
         return self._groups.setdefault(scope, OperatorMetricGroup())
 
@@ -134,10 +133,10 @@ class OperatorMetricGroup(MetricGroup):
         return self._metrics[name]
 
     def values(self, scope: str = "") -> Iterator[tuple[str, float]]:
-        """Every metric's name and number now; a distribution gives several.
+        """Yield the name and current value of each metric. A distribution yields several.
 
         Args:
-            scope: what this group is called, if anything; as `plain` gives it.
+            scope: The name of this group as returned by `plain`, or an empty string.
         """
         prefix = f"{scope}." if scope else ""
         for name, metric in self._metrics.items():
@@ -149,7 +148,7 @@ class OperatorMetricGroup(MetricGroup):
 
 
 def plain(name: str) -> str:
-    """A part of a metric's name as it is asked for, as in Flink: dots and commas part names."""
+    """Replace spaces and separators (`.:,`) in a metric name part with `_`, as in Flink."""
     return name.translate(_REPLACED)
 
 
@@ -171,5 +170,5 @@ def _read(metric: Any) -> Iterator[tuple[str, float]]:
     else:
         try:
             yield "", float(metric())
-        except Exception:  # a gauge is user code; a gauge that fails is left out of the report
+        except Exception:  # gauges are user code; omit a failing gauge from the report
             return

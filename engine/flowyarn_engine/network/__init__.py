@@ -1,1 +1,1 @@
-"""The data plane: batches between slot processes."""
+"""The data plane, which transfers batches between slot processes."""

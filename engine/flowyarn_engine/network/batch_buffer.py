@@ -1,6 +1,6 @@
-"""Collects the small batches of a channel until they are worth sending, and makes them one.
+"""Buffering and merging of a channel's small batches until they are worth sending.
 
-Knows nothing of channels, time or encodings.
+This module does not depend on channels, time or encodings.
 """
 
 from __future__ import annotations
@@ -12,11 +12,11 @@ from typing import Any, Final
 from flowyarn.common.types import Row
 from flowyarn.records.batch import RecordBatch, join
 
-#: A batch of rows is sent when it has about this many: as Python objects they still lie in the
-#: processor's cache when they are encoded, and again when the receiver has decoded them.
+#: A row batch is sent at about this many rows. At this size, the Python objects still fit in the
+#: CPU cache, both during encoding and after the receiver decodes them.
 ROWS_FULL: Final = 1024
 
-#: A batch of columns (or of very wide rows) is sent when it has this many bytes.
+#: A columnar batch (or a batch of very wide rows) is sent when it reaches this many bytes.
 BYTES_FULL: Final = 1024 * 1024
 
 #: The size of a batch is estimated from this many of its rows.
@@ -24,12 +24,15 @@ _SAMPLES: Final = 3
 
 
 def approximate_bytes(batch: RecordBatch) -> int:
-    """About how large a batch is: columns as sent, without dictionaries; rows by samples."""
+    """Estimate the size of a batch in bytes.
+
+    For columns, this is the serialized size without dictionaries. For rows, it is extrapolated from
+    a sample.
+    """
     if batch.has_columns and not batch.has_rows:
         import pyarrow as pa
 
-        # The size that columns have when they are sent. Arrow tells it five times as fast as their
-        # `nbytes`.
+        # Arrow computes the serialized size five times as fast as `nbytes`.
         return int(pa.ipc.get_record_batch_size(batch.columns()))
     rows = batch.rows()
     count = len(rows)
@@ -49,7 +52,7 @@ def _size(row: Any) -> int:
 
 
 class BatchBuffer:
-    """Batches that wait to be sent together. Marks behind the last record are kept apart."""
+    """Batches waiting to be sent together. A trailing watermark is stored separately."""
 
     __slots__ = ("_batches", "_sizes", "_trailing_watermark", "bytes", "rows")
 
@@ -59,24 +62,25 @@ class BatchBuffer:
         self._trailing_watermark: int | None = None
         #: The number of buffered records.
         self.rows = 0
-        #: The size of the buffered records, about.
+        #: The approximate size of the buffered records.
         self.bytes = 0
 
     def __bool__(self) -> bool:
         return bool(self._batches) or self._trailing_watermark is not None
 
     def add(self, batch: RecordBatch, rows_max: int) -> bool:
-        """Put a batch behind the others; True when another like it would not fit.
+        """Append a batch, and return True if another similar batch would not fit.
 
-        rows_max: how many records are enough, whatever they are.
+        Args:
+            rows_max: The record count at which the buffer is full, for both rows and columns.
         """
         if self._trailing_watermark is not None:
-            marks = ((0, self._trailing_watermark), *batch.watermarks)
-            batch = batch.with_watermarks(marks)
+            watermarks = ((0, self._trailing_watermark), *batch.watermarks)
+            batch = batch.with_watermarks(watermarks)
             self._trailing_watermark = None
         if batch.watermarks and batch.watermarks[-1][0] >= len(batch):
             self._trailing_watermark = batch.watermarks[-1][1]
-            inner = tuple(mark for mark in batch.watermarks if mark[0] < len(batch))
+            inner = tuple(watermark for watermark in batch.watermarks if watermark[0] < len(batch))
             batch = batch.with_watermarks(inner)
         self._batches.append(batch)
         size = approximate_bytes(batch)
@@ -89,24 +93,25 @@ class BatchBuffer:
         return rows + count > ROWS_FULL and batch.has_rows
 
     def mark(self, timestamp_ms: int) -> None:
-        """A watermark behind everything that waits; it leaves with it."""
+        """Set the watermark that follows the buffered records and is sent with them."""
         self._trailing_watermark = timestamp_ms
 
     def take(self) -> tuple[list[RecordBatch], int | None]:
-        """Everything that waits, in as few batches as possible, and the mark behind it."""
-        batches, sizes, mark = self._batches, self._sizes, self._trailing_watermark
+        """Remove and return the merged batches and the trailing watermark."""
+        batches, sizes, watermark = self._batches, self._sizes, self._trailing_watermark
         self._batches, self._sizes = [], []
         self._trailing_watermark = None
         self.rows = self.bytes = 0
-        return (batches if len(batches) < 2 else merge(batches, sizes)), mark
+        return (batches if len(batches) < 2 else merge(batches, sizes)), watermark
 
 
 def merge(batches: list[RecordBatch], sizes: list[int]) -> list[RecordBatch]:
-    """The same records in the same order, neighbours of one kind made into one batch.
+    """Merge adjacent compatible batches, preserving record order.
 
-    `sizes` are what `approximate_bytes` says of each.
+    Large columnar batches are not merged, because the copy is not worthwhile.
 
-    Columns that are large by themselves are not worth the copy that would join them with others.
+    Args:
+        sizes: The result of `approximate_bytes` for each batch.
     """
     merged: list[RecordBatch] = []
     run: list[RecordBatch] = []

@@ -1,38 +1,40 @@
-"""Pace: how many records may wait for a task, by how fast it takes them.
+"""Buffer debloating: limits a task's in-flight records according to its throughput.
 
-A checkpoint's barrier comes behind the records that are on their way to a task, however slow that
-is. So they are bounded by time: all channels of a gate together hold what its task took in the last
-HELD_S, and its producers make their batches small enough for that. (Flink calls it buffer
-debloating.) Credit in bytes is the other bound, for memory.
+A checkpoint barrier queues behind the in-flight records, however slow the task is. These records
+are therefore bounded by time. All channels of a gate together hold as many records as the task
+consumed in the last `HELD_S` seconds, and producers size their batches to match. Credit in bytes
+separately bounds memory use.
 
-Pure: records and seconds in, records out.
+This module only computes record limits from record counts and durations, and performs no I/O.
 """
 
 from __future__ import annotations
 
 from typing import Final
 
-#: The task should take whatever waits for it within this time (s).
+#: The target time, in seconds, for a task to consume all its in-flight records.
 HELD_S: Final = 0.2
 
-#: Each channel's part of that time is at least this (s), however many channels there are. It is
-#: long enough for a producer to hear of free room and send more before the task runs out of work.
+#: The minimum share of that time per channel, in seconds, regardless of the number of channels. It
+#: is long enough for a producer to learn of free space and send more before the task runs out of
+#: work.
 SHARE_S_MIN: Final = 0.005
 
-#: The largest number of records that a frame can tell; it means "no limit".
+#: The maximum record count that a frame can report. It means "no limit".
 ROWS_MAX: Final = 1 << 31
 
 
 class BufferDebloater:
-    """What one gate's task takes.
+    """Derives per-channel record limits from the throughput of a gate's task.
 
     Args:
-        channels: how many the gate has.
-        bounded: records are to be bounded by time; else by memory alone.
+        channels: The number of channels in the gate.
+        bounded: Whether to bound in-flight records by time. If false, only memory bounds them.
 
     Attributes:
-        rows: how many records each channel may hold: one, until something was taken.
-        bounded: as given.
+        rows: The number of records that each channel may hold. If `bounded` is true, it is 1 until
+            the first measurement.
+        bounded: The constructor argument.
     """
 
     __slots__ = ("_rows", "_seconds", "_share_s", "bounded", "rows")
@@ -46,11 +48,11 @@ class BufferDebloater:
 
     @property
     def batch_rows(self) -> int:
-        """How many records a batch should have at most: while one is taken another can come."""
+        """The maximum records per batch, so that one can arrive while another is consumed."""
         return self.rows // 2 or 1
 
     def took(self, rows: int, seconds: float) -> None:
-        """The task was busy for that long with that many records, or with none."""
+        """Record that the task spent `seconds` processing `rows` records, which may be 0."""
         if not self.bounded:
             return
         self._rows += rows

@@ -1,9 +1,9 @@
-"""The two ends of a channel, and the link between ends that are in one process.
+"""The two ends of a channel, and the in-process link between them.
 
-An `OutputChannel` belongs to a result partition, an `InputChannel` to an input gate. They meet
-when the consumer's request reaches the producer, whichever of them exists first; until then the
-producer keeps what it sends. What joins them is a `Sink`: `LocalSink` here hands batches over as
-they are, the remote one (`connection.py`) encodes them into frames.
+An `OutputChannel` belongs to a result partition and an `InputChannel` to an input gate. Either can
+be created first. They are connected when the consumer's request reaches the producer, which buffers
+its output until then. A `Sink` links the two ends. `LocalChannel` passes batches unchanged, and
+`RemoteSink` (`connection.py`) encodes them into frames.
 """
 
 from __future__ import annotations
@@ -19,16 +19,18 @@ from flowyarn_engine.network.batch_buffer import approximate_bytes
 from flowyarn_engine.network.buffer_debloater import BufferDebloater
 from flowyarn_engine.network.elements import Element
 
-#: A local channel holds at most this many rows: one full batch. Its consumer still finds it in the
-#: processor's cache, which more rows would have to share with the state.
+#: The maximum number of rows in a local channel: one full batch. The batch is then still in the CPU
+#: cache when it is consumed. More rows would compete with state for the cache.
 LOCAL_ROWS_MAX: Final = 1024
 
 
 class Outgoing:
-    """An element on its way to one channel or, with BROADCAST, to several.
+    """An element being sent to one channel or, with BROADCAST, to several.
 
-    `payload` is a place for the encoded form, so that encoding happens once for all channels.
-    `more`: another element follows soon, or a `flush`: this one may wait to leave with it.
+    Attributes:
+        payload: Caches the encoded form, so that the element is encoded once for all channels.
+        more: Whether another element or a `flush` follows soon, so that sending may be deferred
+            until then.
     """
 
     __slots__ = ("element", "more", "payload", "shared")
@@ -41,47 +43,49 @@ class Outgoing:
 
 
 class Sink(Protocol):
-    """Where an output channel's elements go. Called under the partition's lock."""
+    """The destination of an output channel's elements. Called under the partition's lock."""
 
-    #: Called, from any thread, when the sink takes elements again after refusing some.
+    #: Called from any thread when a full sink can accept elements again.
     on_unblocked: Callable[[], None]
-    #: Called, from any thread, when the consumer is gone.
+    #: Called from any thread when the consumer has released the channel.
     on_released: Callable[[], None]
-    #: Bytes received so far: the size of frames, or that of batches, estimated.
+    #: Bytes passed to this sink so far: frame sizes, or estimated batch sizes.
     bytes_out: int
 
     @property
     def batch_rows(self) -> int:
-        """How many records a batch should have at most, as fast as the consumer takes them."""
+        """The maximum number of records per batch, based on the consumer's throughput."""
         ...
 
     def send(self, outgoing: Outgoing) -> bool:
-        """Take an element, always; False when it should be the last one until `on_unblocked`."""
+        """Accept an element. Return False if the caller should then wait for `on_unblocked`."""
         ...
 
     def flush(self) -> None:
-        """Nothing follows for now: let what was sent leave."""
+        """Send any deferred elements, because no more follow for now."""
         ...
 
     def fail(self, error: FlowyarnError) -> None:
-        """What was to be sent cannot be: let the consumer raise `error`."""
+        """Make the consumer raise `error`, because an element could not be sent."""
         ...
 
     def close(self, *, discard: bool) -> None:
-        """No more elements come; `discard` drops those that have not left."""
+        """End the output. If `discard` is true, drop the elements not yet sent."""
         ...
 
 
 def ignore() -> None:
-    """What a callback is until somebody asks to be called."""
+    """Do nothing. This is the default for callbacks that have not been set."""
 
 
 class OutputChannel:
-    """The producer's end of one channel.
+    """The producer's end of a channel.
 
-    `blocked` is the partition's set of channels that cannot take more; adding and discarding are
-    atomic, so sinks may do it from another thread. `wake` is called, from any thread, when one of
-    them can again, with its sink if that has been full.
+    Args:
+        blocked: The partition's set of channels that cannot accept more elements. Adding and
+            discarding are atomic, so sinks may do both from another thread.
+        wake: Called from any thread when the channel can accept elements again. The argument is the
+            channel's sink if that sink was full.
     """
 
     def __init__(
@@ -95,18 +99,18 @@ class OutputChannel:
         self._backlog: list[Outgoing] = []
         self._closed = False
         self._released = False
-        #: Called when the producer withdraws elements that nobody has asked for yet.
+        #: Called when the producer discards its output before a consumer has requested it.
         self.on_withdrawn: Callable[[], None] = ignore
         #: Bytes sent so far.
         self.bytes_out = 0
 
     def send(self, outgoing: Outgoing) -> None:
-        """Send an element, or keep it until there is a consumer."""
+        """Send an element, or buffer it until a consumer is attached."""
         with self._lock:
             if self._released:
                 return
-            # The channel counts as blocked before it sends: credit that arrives in between must
-            # find it so.
+            # Mark the channel as blocked before sending, so that credit that arrives during the
+            # send can unblock it.
             self._blocked.add(self.index)
             if self._sink is None:
                 self._backlog.append(outgoing)
@@ -114,13 +118,13 @@ class OutputChannel:
                 self._blocked.discard(self.index)
 
     def flush(self) -> None:
-        """Let leave what was sent as if more were to follow."""
+        """Send the elements that were deferred because more were expected."""
         with self._lock:
             if self._sink is not None:
                 self._sink.flush()
 
     def attach(self, sink: Sink) -> None:
-        """The consumer is there. From any thread."""
+        """Attach the consumer's sink and send the backlog. Callable from any thread."""
         with self._lock:
             if self._released:
                 return
@@ -134,8 +138,7 @@ class OutputChannel:
                     takes_more = self._send(sink, outgoing)
                 sink.flush()
             except FlowyarnError as error:
-                # The producer may have finished long ago, so its consumer is the one that fails the
-                # job.
+                # The producer may have finished long ago, so the consumer must fail the job.
                 sink.fail(error)
             if takes_more:
                 self._blocked.discard(self.index)
@@ -144,7 +147,7 @@ class OutputChannel:
         self._wake(None)
 
     def release(self) -> None:
-        """The consumer is gone: what comes is dropped. From any thread."""
+        """Detach the consumer and drop all further elements. Callable from any thread."""
         with self._lock:
             self._released = True
             self._sink = None
@@ -152,7 +155,7 @@ class OutputChannel:
         self._unblock()
 
     def close(self, *, discard: bool) -> None:
-        """The producer sends no more."""
+        """End the output. If `discard` is true, drop the elements not yet sent."""
         with self._lock:
             self._closed = True
             if discard:
@@ -174,33 +177,34 @@ class OutputChannel:
 
 
 class InputChannel(Protocol):
-    """The consumer's end of one channel; made and used by its input gate."""
+    """The consumer's end of a channel, created and used by its input gate."""
 
-    #: Bytes handed out so far: the size of frames, or that of batches, estimated.
+    #: Bytes consumed so far: frame sizes, or estimated batch sizes.
     bytes_in: int
 
     def queued_records(self) -> int:
-        """How many records have arrived and are not taken yet."""
+        """Return the number of records received but not yet consumed."""
         ...
 
     def take(self) -> Element | None:
-        """The next element; None when what was queued is none (a schema). Main thread."""
+        """Return the next element, or None for metadata such as a schema. Main thread only."""
         ...
 
     def release(self) -> None:
-        """The consumer is gone."""
+        """Release the channel, because the consumer has stopped reading."""
         ...
 
 
 class LocalChannel:
-    """A queue between two subtasks of one slot: both its sink and its input channel.
+    """A queue between two subtasks in one slot, acting as both sink and input channel.
 
-    Batches pass as they are, nothing is encoded. Each end belongs to its subtask's thread.
+    Batches are passed without encoding. Each end is used by its own subtask's thread.
 
     Args:
-        bytes_max: what may wait, beside LOCAL_ROWS_MAX; one batch always may.
-        pace: of the task that takes it, which is another bound.
-        on_element: called for every element that is queued.
+        bytes_max: The limit on queued bytes, which applies in addition to `LOCAL_ROWS_MAX`. One
+            batch is always allowed.
+        pace: The consuming task's debloater, which also limits the queue.
+        on_element: Called for each queued element.
     """
 
     def __init__(
@@ -212,8 +216,8 @@ class LocalChannel:
         self._pace = pace
         self._on_element = on_element
         self._lock = Lock()
-        #: Each element with its number of records, the number of those that are Python objects, and
-        #: its bytes.
+        #: Each entry is (element, record count, count of records that are Python objects, size in
+        #: bytes).
         self._queue: deque[tuple[Element, int, int, int]] = deque()
         self._records = 0
         self._rows = 0
@@ -224,7 +228,7 @@ class LocalChannel:
 
     @property
     def batch_rows(self) -> int:
-        """How many records a batch should have at most."""
+        """The maximum number of records per batch."""
         return self._pace.batch_rows
 
     def send(self, outgoing: Outgoing) -> bool:
@@ -251,11 +255,11 @@ class LocalChannel:
         return not full
 
     def queued_records(self) -> int:
-        """How many records wait in it."""
+        """Return the number of queued records."""
         return self._records
 
     def take(self) -> Element | None:
-        """The next element; None when the producer has withdrawn what it had sent."""
+        """Return the next element, or None if the producer has discarded its output."""
         with self._lock:
             if not self._queue:
                 return None
@@ -277,18 +281,18 @@ class LocalChannel:
         return element
 
     def flush(self) -> None:
-        """Nothing waits here but for the consumer."""
+        """Do nothing, because a local channel never defers elements."""
 
     def fail(self, error: FlowyarnError) -> None:
-        """Nothing is encoded here, so nothing fails."""
+        """Raise AssertionError. A local channel encodes nothing, so it cannot fail."""
         raise AssertionError("a local channel cannot fail") from error
 
     def close(self, *, discard: bool) -> None:
-        """The producer sends no more; what it sent is still read, unless it is withdrawn."""
+        """End the output. Queued elements remain readable unless `discard` is true."""
         if discard:
             self._queue.clear()
 
     def release(self) -> None:
-        """The consumer is gone."""
+        """Drop the queued elements and report that the consumer has stopped reading."""
         self._queue.clear()
         self.on_released()

@@ -1,20 +1,20 @@
-"""Frames: what elements look like between two slot processes.
+"""Frames: the wire format of stream elements between slot processes.
 
-A frame is a header of 16 bytes and a payload. Batches keep the face they have: columns travel as an
-Arrow IPC message (the schema once a channel, ahead of the first batch that has it), rows as one
-pickle of protocol 5 whose large buffers follow it uncopied. A batch's keys are pickled together
-with its rows, so that a key which is a field of its row costs a reference.
+A frame consists of a 16-byte header and a payload. A batch keeps its representation. Columns are
+sent as an Arrow IPC message, and the schema is sent once per channel, before the first batch that
+uses it. Rows are sent as one protocol 5 pickle with large buffers out of band, uncopied. Keys are
+pickled together with their rows, so a key that is a field of its row costs only a reference.
 
-A channel has one `Encoder` and one `Decoder`, which remember the schema and the type of the
-batches, and who gives numbers to their keys. Decoding unpickles, which is running code: only frames
-of authenticated peers get here.
+Each channel has one `Encoder` and one `Decoder`, which track the current schema, record type and
+index that assigns key IDs. Decoding unpickles data and can therefore run code, so only frames from
+authenticated peers reach this module.
 
-Payload of a batch, each part a multiple of 8 bytes but the last:
-    timestamps (flag)   int64 for each record
-    marks (flag)        count, then (offset, timestamp), all int64
-    numbers (flag)      of keys, int32 for each record, padded to 8 bytes
-    buffers (flag)      count, then sizes, int64; then the buffers, padded to 8 bytes
-    pickle, or Arrow IPC message, or (flag DICTIONARIES) a piece of an Arrow IPC stream
+Payload of a batch (every part except the last is a multiple of 8 bytes):
+    timestamps (flag): One int64 per record.
+    watermarks (flag): A count, then (offset, timestamp) pairs, all int64.
+    key IDs (flag): One int32 per record, padded to 8 bytes.
+    buffers (flag): A count and the sizes as int64, then the buffers, each padded to 8 bytes.
+    data: A pickle, an Arrow IPC message, or (flag DICTIONARIES) part of an Arrow IPC stream.
 """
 
 from __future__ import annotations
@@ -49,22 +49,22 @@ if TYPE_CHECKING:
 HEADER: Final = struct.Struct("<BBHIII")
 VERSION: Final = 1
 
-#: The longest payload: a single record may be that large.
+#: The maximum payload size. A single record may be this large.
 PAYLOAD_BYTES_MAX: Final = 1 << 30
 
-#: A batch that is half as large again as this is cut. Longer frames make no byte cheaper, and keep
-#: the receiver waiting.
+#: The target frame size. A batch larger than 1.5 times this size is split, because longer frames do
+#: not reduce the cost per byte and keep the receiver waiting.
 FRAME_BYTES: Final = 1 << 20
 
-#: If a batch has more buffers than this, they are small, and cheaper inside the pickle.
+#: If a batch has more buffers than this, they are small and cheaper to pickle in band.
 _BUFFERS_MAX: Final = 64
 
-#: Rows with only these types of values are pickled without memo, as long as no text in them is
-#: longer than the limit: a long text might be the same object in many rows.
+#: Rows that contain only these types are pickled without a memo, unless a string exceeds the length
+#: limit. A long string might be the same object in many rows.
 _PLAIN: Final = frozenset({int, float, bool, str, bytes, type(None)})
 _PLAIN_CHARS_MAX: Final = 64
 
-# The kinds of frames. Those up to END are elements of a channel and cost credit.
+# Frame kinds. The kinds up to END are elements of a channel and consume credit.
 ROWS: Final = 1
 COLUMNS: Final = 2
 SCHEMA: Final = 3
@@ -81,14 +81,14 @@ REQUEST: Final = 16
 GRANT: Final = 17
 RELEASE: Final = 18
 FAIL: Final = 19
-# Frames for columns in memory that both ends have mapped. With MEMORY a sender says where its
-# memory is, and a receiver that it has mapped it; after that a BLOCK may stand for COLUMNS.
+# Frames for columns in shared memory. The sender announces its memory with MEMORY, and the receiver
+# confirms with MAPPED. After that, a BLOCK frame may replace a COLUMNS frame.
 MEMORY: Final = 20
 MAPPED: Final = 21
 BLOCK: Final = 22
 
-# The flags of frames. Bits 8 to 15 are reserved for the kind of row (insert, update, delete) of
-# changelog streams.
+# Frame flags. Bits 8 to 15 are reserved for the row kind (insert, update, delete) of changelog
+# streams.
 TIMESTAMPS: Final = 1
 MARKS: Final = 2
 BUFFERS: Final = 4
@@ -106,7 +106,7 @@ _PADDING: Final = bytes(8)
 
 
 class Frame(NamedTuple):
-    """A frame before it has a channel: `parts` are bytes-like, `length` is their sum."""
+    """A frame not yet assigned to a channel. `length` is the size of its bytes-like `parts`."""
 
     kind: int
     flags: int
@@ -116,12 +116,12 @@ class Frame(NamedTuple):
 
 
 def frame(kind: int, *parts: Any, flags: int = 0, count: int = 0) -> Frame:
-    """A frame of these payload parts (bytes, or memoryviews of bytes)."""
+    """Create a frame from payload parts (bytes or memoryviews of bytes)."""
     return Frame(kind, flags, count, parts, sum(map(len, parts)))
 
 
 def header(one: Frame, channel: int) -> bytes:
-    """The header of a frame on a channel."""
+    """Return the packed header for a frame on a channel."""
     return HEADER.pack(VERSION, one.kind, one.flags, channel, one.length, one.records)
 
 
@@ -138,15 +138,15 @@ class Encoder:
         self._index: object = None
 
     def encode(self, element: Element, cache: list[Frame] | None = None) -> list[Frame]:
-        """The frames of an element.
+        """Encode an element into frames.
 
         Args:
-            element: what to send.
-            cache: the frames of the same batch as another channel's encoder made them; an empty
-                list is filled.
+            element: The element to send.
+            cache: The frames that another channel's encoder produced for the same batch. An empty
+                list is filled with this encoder's frames.
 
         Raises:
-            SerializationError: a record cannot be pickled, or is too large.
+            SerializationError: If a record cannot be pickled or is too large.
         """
         if not isinstance(element, RecordBatch):
             return [encode_control(element)]
@@ -191,10 +191,9 @@ class Encoder:
 
 
 def pieces(batch: RecordBatch) -> list[RecordBatch]:
-    """The batch in parts that make frames of a good size."""
+    """Split a batch into slices that are close to the target frame size."""
     if not batch.has_rows and 2 * batch.columns().get_total_buffer_size() <= 3 * FRAME_BYTES:
-        # The size of a batch's whole buffers is known at once; if even that is small, nothing is
-        # cut.
+        # The total buffer size is a cheap upper bound. If it is small, no split is needed.
         return [batch]
     size = approximate_bytes(batch)
     count = len(batch)
@@ -209,25 +208,25 @@ def pieces(batch: RecordBatch) -> list[RecordBatch]:
 
 
 def encode_rows(batch: RecordBatch) -> Frame:
-    """A batch of rows as one frame."""
+    """Encode a row batch as one frame."""
     flags, parts = _beside(batch)
     rows = batch.rows()
-    what: Any = packed(rows)
+    data: Any = packed(rows)
     if batch.keys is not None:
         flags |= KEYS
-        what = (batch.keys, what)
+        data = (batch.keys, data)
     buffers: list[pickle.PickleBuffer] = []
-    pickled = pickled_plain(what) if batch.keys is None and _are_plain(rows) else None
+    pickled = pickled_plain(data) if batch.keys is None and _are_plain(rows) else None
     if pickled is None:
-        pickled = _pickle(what, buffers)
+        pickled = _pickle(data, buffers)
     if buffers:
         flags |= BUFFERS
         raw: list[Any] = [buffer.raw() for buffer in buffers]
         parts.append(array("q", [len(raw), *map(len, raw)]).tobytes())
-        for one in raw:
-            parts.append(one)
-            if len(one) % 8:
-                parts.append(_PADDING[: 8 - len(one) % 8])
+        for raw_buffer in raw:
+            parts.append(raw_buffer)
+            if len(raw_buffer) % 8:
+                parts.append(_PADDING[: 8 - len(raw_buffer) % 8])
     parts.append(pickled)
     return _checked(frame(ROWS, *parts, flags=flags, count=len(batch)))
 
@@ -242,7 +241,7 @@ def _checked(result: Frame) -> Frame:
 
 
 def _are_plain(rows: list[Any]) -> bool:
-    """Whether the rows look like tuples of short plain values, going by three of them."""
+    """Return whether three sampled rows contain only short primitive values."""
     for row in (rows[0], rows[len(rows) // 2], rows[-1]):
         values = row._values if type(row) is Row else row if type(row) is tuple else (row,)
         for value in values:
@@ -253,14 +252,14 @@ def _are_plain(rows: list[Any]) -> bool:
     return True
 
 
-#: The hint of errors about records that cannot be sent.
+#: The hint for errors about records that cannot be sent.
 _HINT: Final = (
     "records are data: make connections, locks and files in open() of the function that needs them"
 )
 
 
 def _pickle(what: Any, buffers: list[pickle.PickleBuffer]) -> bytes:
-    """Pickle records; those whose class cannot be imported by name take their class along."""
+    """Pickle records. Classes that cannot be imported by name are pickled by value."""
     try:
         pickled = pickle.dumps(what, 5, buffer_callback=buffers.append)
         if len(buffers) > _BUFFERS_MAX:
@@ -274,14 +273,14 @@ def _pickle(what: Any, buffers: list[pickle.PickleBuffer]) -> bytes:
 
 
 def encode_columns(batch: RecordBatch) -> Frame:
-    """A batch of columns without dictionaries as one frame; the schema has gone ahead."""
+    """Encode a columnar batch without dictionaries as one frame, excluding its schema."""
     flags, parts = _beside_columns(batch)
     message = memoryview(batch.columns().serialize())
     return _checked(frame(COLUMNS, *parts, message, flags=flags, count=len(batch)))
 
 
 def encode_control(element: ControlElement) -> Frame:
-    """An element that is no batch."""
+    """Encode a control element as a frame."""
     match element:
         case Watermark(timestamp_ms):
             return frame(WATERMARK, _LONG.pack(timestamp_ms))
@@ -289,8 +288,8 @@ def encode_control(element: ControlElement) -> Frame:
             return frame(STATUS, flags=SET * idle)
         case Barrier(checkpoint_id, timestamp_ms, stop, drain, whole, base_id):
             flags = SET * stop | DRAIN * drain | WHOLE * whole
-            told = _BARRIER.pack(checkpoint_id, timestamp_ms, base_id)
-            return frame(BARRIER, told, flags=flags)
+            payload = _BARRIER.pack(checkpoint_id, timestamp_ms, base_id)
+            return frame(BARRIER, payload, flags=flags)
         case EndOfData():
             return frame(END_OF_DATA)
         case EndOfInput(drain):
@@ -298,7 +297,7 @@ def encode_control(element: ControlElement) -> Frame:
 
 
 def _beside(batch: RecordBatch) -> tuple[int, list[Any]]:
-    """Flags and parts of what stands beside the records."""
+    """Return the flags and payload parts for a batch's timestamps and watermarks."""
     flags = 0
     parts: list[Any] = []
     if batch.timestamps is not None:
@@ -307,14 +306,14 @@ def _beside(batch: RecordBatch) -> tuple[int, list[Any]]:
     if batch.watermarks:
         flags |= MARKS
         flat = array("q", [len(batch.watermarks)])
-        for mark in batch.watermarks:
-            flat.extend(mark)
+        for watermark in batch.watermarks:
+            flat.extend(watermark)
         parts.append(flat.tobytes())
     return flags, parts
 
 
 def _beside_columns(batch: RecordBatch) -> tuple[int, list[Any]]:
-    """The same for columns, whose keys may have numbers."""
+    """Return the result of `_beside` plus the key IDs of a columnar batch, if any."""
     flags, parts = _beside(batch)
     if batch.key_numbers is not None:
         numbers = batch.key_numbers.numbers
@@ -329,7 +328,7 @@ def _beside_columns(batch: RecordBatch) -> tuple[int, list[Any]]:
 
 
 class _Index:
-    """Stands for the index, at the other end, whose key numbers come."""
+    """A token for the sender's key index, which assigned the received key IDs."""
 
 
 class Decoder:
@@ -342,12 +341,14 @@ class Decoder:
         self._index = _Index()
 
     def decode(self, kind: int, flags: int, count: int, payload: Any) -> Element | None:
-        """The element of a frame; None for one that says something about those to come.
+        """Decode a frame into an element, or return None for a metadata frame.
 
         Args:
-            kind, flags, count: from the frame's header.
-            payload: a bytes-like object that nobody changes: columns and large buffers of rows
-                are views of it.
+            kind: The frame kind from the header.
+            flags: The flags from the header.
+            count: The record count from the header.
+            payload: A bytes-like object. It must not be modified afterward, because columns and the
+                large buffers of rows are views of it.
         """
         if kind == ROWS:
             return self._rows(flags, count, memoryview(payload))
@@ -367,7 +368,7 @@ class Decoder:
         return decode_control(kind, flags, memoryview(payload))
 
     def _rows(self, flags: int, count: int, view: memoryview) -> RecordBatch:
-        timestamps, marks, view = _read_beside(flags, count, view)
+        timestamps, watermarks, view = _read_beside(flags, count, view)
         buffers: list[memoryview] = []
         if flags & BUFFERS:
             sizes = _longs(view, 1, view[:8].cast("q")[0])
@@ -380,12 +381,12 @@ class Decoder:
         keys = None
         if flags & KEYS:
             keys, rows = rows
-        return RecordBatch(rows, None, timestamps, keys, self._type, marks)
+        return RecordBatch(rows, None, timestamps, keys, self._type, watermarks)
 
     def _columns(self, flags: int, count: int, view: memoryview) -> RecordBatch:
         import pyarrow as pa
 
-        timestamps, marks, view = _read_beside(flags, count, view)
+        timestamps, watermarks, view = _read_beside(flags, count, view)
         numbers = None
         if flags & NUMBERS:
             import numpy as np
@@ -400,18 +401,18 @@ class Decoder:
             columns = self._stream.decode(view, bool(flags & STREAM_BEGINS))
         else:
             columns = pa.ipc.read_record_batch(pa.py_buffer(view), self._schema)
-        return RecordBatch(None, columns, timestamps, None, self._type, marks, numbers)
+        return RecordBatch(None, columns, timestamps, None, self._type, watermarks, numbers)
 
 
 def decode_control(kind: int, flags: int, view: memoryview) -> ControlElement:
-    """The element that is no batch."""
+    """Decode a frame into a control element."""
     if kind == WATERMARK:
         return Watermark(*_LONG.unpack(view))
     if kind == STATUS:
         return StreamStatus(bool(flags & SET))
     if kind == BARRIER:
         checkpoint_id, timestamp_ms, base_id = _BARRIER.unpack(view)
-        stop, drain, whole = (bool(flags & one) for one in (SET, DRAIN, WHOLE))
+        stop, drain, whole = (bool(flags & flag) for flag in (SET, DRAIN, WHOLE))
         return Barrier(checkpoint_id, timestamp_ms, stop, drain, whole, base_id)
     if kind == END_OF_DATA:
         return EndOfData()
@@ -423,17 +424,17 @@ def decode_control(kind: int, flags: int, view: memoryview) -> ControlElement:
 def _read_beside(
     flags: int, count: int, view: memoryview
 ) -> tuple[array[int] | None, Watermarks, memoryview]:
-    """Timestamps, marks and the rest of a batch's payload."""
+    """Split a batch's payload into timestamps, watermarks and the remaining bytes."""
     timestamps: array[int] | None = None
-    marks: Watermarks = ()
+    watermarks: Watermarks = ()
     if flags & TIMESTAMPS:
         timestamps = array("q", bytes(view[: 8 * count]))
         view = view[8 * count :]
     if flags & MARKS:
         flat = _longs(view, 1, 2 * view[:8].cast("q")[0])
-        marks = tuple(zip(flat[::2], flat[1::2], strict=True))
+        watermarks = tuple(zip(flat[::2], flat[1::2], strict=True))
         view = view[8 + 8 * len(flat) :]
-    return timestamps, marks, view
+    return timestamps, watermarks, view
 
 
 def _longs(view: memoryview, start: int, count: int) -> list[int]:

@@ -1,8 +1,8 @@
-"""A slot's data plane: brings input gates and result partitions together.
+"""A slot's data plane, which connects input gates to result partitions.
 
-One `DataPlane` a slot process. A producer registers the channels of its partitions; a consumer
-asks for the ones it reads, in this process by a call, elsewhere over a connection
-(`transport.py`). Whichever comes first waits for the other.
+Each slot process has one `DataPlane`. A producer registers the channels of its partitions. A
+consumer requests the channels that it reads, by a direct call within the process or otherwise over
+a connection (`transport.py`). Registrations and requests can arrive in either order.
 """
 
 from __future__ import annotations
@@ -35,14 +35,14 @@ from flowyarn_engine.rpc import control_pb2 as pb
 from flowyarn_engine.rpc.auth import SECRET_BYTES_MIN
 from flowyarn_engine.rpc.certificates import Certificates
 
-#: The most credit that a frame can grant.
+#: The maximum credit that a frame can grant, in bytes.
 CREDIT_BYTES_MAX: Final = 1 << 31
 
 
 class Registry:
-    """The output channels of this slot by name, and who asked for those not yet there.
+    """This slot's output channels by key, and pending requests for unregistered channels.
 
-    Called by the tasks' threads and in the I/O loop.
+    Called from task threads and the I/O loop.
     """
 
     def __init__(self) -> None:
@@ -51,7 +51,7 @@ class Registry:
         self._requests: dict[ChannelKey, Sink] = {}
 
     def register(self, key: ChannelKey, channel: OutputChannel) -> None:
-        """A producer is there."""
+        """Register a producer's channel, and attach the sink of a pending request, if any."""
         with self._lock:
             sink = self._requests.pop(key, None)
             if sink is None:
@@ -60,7 +60,7 @@ class Registry:
             channel.attach(sink)
 
     def request(self, key: ChannelKey, sink: Sink) -> None:
-        """A consumer asks; its sink is attached at once or when the producer registers."""
+        """Request a channel. The sink is attached now or when the producer registers."""
         with self._lock:
             channel = self._channels.pop(key, None)
             if channel is None:
@@ -69,24 +69,24 @@ class Registry:
             channel.attach(sink)
 
     def withdraw(self, key: ChannelKey) -> None:
-        """A consumer or a producer that nobody met is gone."""
+        """Remove a registration or request that has not been matched."""
         with self._lock:
             self._requests.pop(key, None)
             self._channels.pop(key, None)
 
 
 class DataPlane:
-    """Input gates and result partitions of one slot.
+    """The input gates and result partitions of one slot.
 
     Args:
-        start: what the TaskManager told the slot.
-        on_error: called, from any thread, with what breaks the slot as a whole. A lost connection
-            does not: the gates that read from it raise.
-        clock: tells the time.
+        start: The slot's startup message from the TaskManager.
+        on_error: Called from any thread with an error that fails the whole slot. A lost connection
+            is instead raised by the gates that read from it.
+        clock: The time source. Defaults to the system clock.
 
     Raises:
-        AuthenticationError: the slot has no secret to prove its connections with.
-        ClusterError: the slot cannot listen where it is told to.
+        AuthenticationError: If the slot has no secret to authenticate its connections.
+        ClusterError: If the slot cannot listen on the configured address.
     """
 
     def __init__(
@@ -105,7 +105,7 @@ class DataPlane:
         self._registry = Registry()
         self._numbers = itertools.count(1)
         self._producers = Producers()
-        #: Remembers the addresses of other slots, before subtasks read from them.
+        #: Records the addresses of other slots before subtasks read from them.
         self.locate = self._producers.locate
         #: The I/O loop of the slot, which the slot's main thread must run.
         self.io = IoLoop("flowyarn-io", on_error)
@@ -116,7 +116,7 @@ class DataPlane:
             self._requested,
             _certificates(start),
         )
-        #: The address at which other slots find this one.
+        #: The address at which other slots reach this slot.
         self.address = pb.DataAddress(slot_id=start.slot_id, task_manager=start.task_manager)
         if not start.in_process:
             if len(start.secret) < SECRET_BYTES_MIN:
@@ -128,29 +128,31 @@ class DataPlane:
             self.address = self._transport.listen(start.bind_host, start.work_dir, ports)
 
     def input_gate(self, deployment: pb.TaskDeployment) -> ChannelInputGate:
-        """The gate of a subtask, its channels asked for."""
+        """Create a subtask's input gate and request its channels."""
         return self.join(self._producers.channels(deployment))
 
     def join(self, inputs: Sequence[InputChannel]) -> ChannelInputGate:
-        """A gate of these channels, which are asked for."""
-        result = ChannelInputGate([one.input_index for one in inputs], self._by_pace)
+        """Create an input gate for `inputs` and request its channels."""
+        result = ChannelInputGate(
+            [input_channel.input_index for input_channel in inputs], self._by_pace
+        )
         credit_bytes = channel_bytes(len(inputs), self._credit_bytes)
         channels: list[LocalChannel | RemoteChannel] = []
-        for index, described in enumerate(inputs):
+        for index, descriptor in enumerate(inputs):
             arrived = partial(result.arrived, index)
-            if described.address is None:
+            if descriptor.address is None:
                 channels.append(LocalChannel(credit_bytes, result.pace, arrived))
             else:
                 number = next(self._numbers)
                 remote = RemoteChannel(number, credit_bytes, result.pace, arrived, result.fail)
                 channels.append(remote)
         result.connect(channels)
-        for described, channel in zip(inputs, channels, strict=True):
+        for descriptor, channel in zip(inputs, channels, strict=True):
             if isinstance(channel, LocalChannel):
-                channel.on_released = partial(self._registry.withdraw, described.key)
-                self._registry.request(described.key, channel)
+                channel.on_released = partial(self._registry.withdraw, descriptor.key)
+                self._registry.request(descriptor.key, channel)
             else:
-                self._transport.request(described, channel)
+                self._transport.request(descriptor, channel)
         return result
 
     def result_partitions(
@@ -159,31 +161,31 @@ class DataPlane:
         specs: Mapping[int, PartitionerSpec] | None = None,
         user_code: AbstractContextManager[None] | None = None,
     ) -> list[ChannelResultPartition]:
-        """The partitions of a subtask, in the order of `deployment.partitions`, registered.
+        """Create and register a subtask's partitions, in `deployment.partitions` order.
 
         Args:
-            deployment: what to run.
-            specs: the unpickled PartitionerSpec of each edge that has a blob, by edge index.
-            user_code: entered where a partitioner calls functions of the user's.
+            deployment: The subtask's deployment descriptor.
+            specs: The unpickled PartitionerSpec of each edge that has a blob, by edge index.
+            user_code: A context manager that is entered while a partitioner calls user functions.
         """
         edges = {edge.index: edge for edge in deployment.edges}
         attempt = deployment.attempt
         partitions = []
-        for described in deployment.partitions:
-            edge = edges[described.edge]
+        for descriptor in deployment.partitions:
+            edge = edges[descriptor.edge]
             spec = (specs or {}).get(edge.index) or PartitionerSpec(
                 PartitionerKind[job_graph_pb2.Partitioner.Name(edge.partitioner)]
             )
             partition = ChannelResultPartition(
                 create_partitioner(
                     spec,
-                    described.num_channels,
+                    descriptor.num_channels,
                     subtask_index=attempt.subtask_index,
-                    max_parallelism=described.consumer_max_parallelism,
+                    max_parallelism=descriptor.consumer_max_parallelism,
                     rng=random.Random(f"{attempt.id}/{edge.index}"),
                     user_code=user_code,
                 ),
-                described.num_channels,
+                descriptor.num_channels,
                 buffer_timeout_ms=edge.buffer_timeout_ms,
                 by_pace=self._by_pace,
                 idle_linger_ms=self._linger_ms,
@@ -197,13 +199,13 @@ class DataPlane:
         return partitions
 
     def close(self) -> None:
-        """Let go of everything: connections, listeners, the I/O loop."""
+        """Close the connections, the listeners and the I/O loop."""
         if not self._start.in_process or self.io.started:
             self.io.call_soon(self._transport.close)
         self.io.close()
 
     def _requested(self, key: ChannelKey, sink: RemoteSink) -> None:
-        """A consumer in another slot asks for a channel (I/O loop)."""
+        """Handle a channel request from a consumer in another slot (I/O loop)."""
         sink.on_released = partial(self._registry.withdraw, key)
         self._registry.request(key, sink)
 
@@ -211,5 +213,7 @@ class DataPlane:
 def _certificates(start: pb.StartSlot) -> Certificates | None:
     if not start.HasField("certificates"):
         return None
-    given = start.certificates
-    return Certificates(given.authority, given.certificate, given.key, given.server_name)
+    certificates = start.certificates
+    return Certificates(
+        certificates.authority, certificates.certificate, certificates.key, certificates.server_name
+    )

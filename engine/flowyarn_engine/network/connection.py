@@ -1,10 +1,10 @@
-"""One connection between two slot processes, all channels of both on it.
+"""A connection between two slot processes that multiplexes all channels between them.
 
-The slot's I/O loop reads: what arrives is cut into frames, which are queued, encoded, at the
-channel they are for. Whoever has a frame writes it itself; what the socket does not take is left to
-the I/O loop.
+The slot's I/O loop reads from the socket, splits the data into frames and queues them, still
+encoded, on their channels. A sending thread writes its frames directly. The I/O loop writes any
+data that the socket does not accept immediately.
 
-Between slots of one machine the payload of large columns lies in memory that both have mapped
+Between slots on the same machine, large columnar payloads are transferred through shared memory
 (`shared_memory.py`).
 """
 
@@ -40,28 +40,28 @@ _log = logging.getLogger(__name__)
 #: buffer of its own.
 STAGING_BYTES: Final = 64 * 1024
 
-#: A socket is read this often before other sockets get their turn.
+#: The maximum number of consecutive reads from a socket before other sockets are served.
 _READS_MAX: Final = 16
 
 #: One write sends at most this many buffers; the system's limit is 1024.
 _BUFFERS_MAX: Final = 256
 
 _REQUEST = struct.Struct("<III")  # the payload of REQUEST: a ChannelKey
-# The payload of GRANT: how many records a batch should have; the granted bytes are in the header.
+# The payload of GRANT: the target number of records per batch. The granted bytes are in the header.
 _GRANT = struct.Struct("<I")
-# The payload of BLOCK: flags of the columns, number of the block, length.
+# The payload of BLOCK: the flags of the COLUMNS frame, the block number and the length.
 _BLOCK = struct.Struct("<HHI")
 
 
 class RemoteChannel:
-    """The consumer's end of a channel that comes over a connection: encoded frames, queued.
+    """The consumer's end of a remote channel, which queues encoded frames.
 
     Args:
-        number: its number on the connection; ours to choose.
-        credit_bytes: what the producer may send ahead at most.
-        pace: of the task that takes it, which is another bound.
-        on_element: called, in the I/O loop, for each frame that is queued.
-        on_lost: called, in the I/O loop, when the producer can no longer be reached.
+        number: The channel's number on the connection, chosen by the consumer.
+        credit_bytes: The maximum number of bytes that the producer may send ahead.
+        pace: The consuming task's debloater, which also limits in-flight data.
+        on_element: Called in the I/O loop for each queued frame.
+        on_lost: Called in the I/O loop when the producer becomes unreachable.
     """
 
     def __init__(
@@ -75,13 +75,13 @@ class RemoteChannel:
         self.number = number
         self.on_lost = on_lost
         self.ended = False
-        #: The connection to the producer's slot, once there is one.
+        #: The connection to the producer's slot, once it is established.
         self.connection: Connection | None = None
         self.on_released: Callable[[], None] = ignore
         self._on_element = on_element
         self._credit_bytes = credit_bytes
         self._pace = pace
-        #: The number of bytes that may be on their way to this channel.
+        #: The number of bytes that may be in flight to this channel.
         self._window = INITIAL_BYTES
         self._credit = ReceiveCredit()
         self._decoder = Decoder()
@@ -97,18 +97,18 @@ class RemoteChannel:
         self._on_element()
 
     def queued_records(self) -> int:
-        """How many records wait in it."""
-        # The queue is copied first, since the I/O loop may append to it meanwhile.
+        """Return the number of queued records."""
+        # Copy the queue first, because the I/O loop may append to it concurrently.
         return sum([count for _, _, count, _ in self._queue.copy()])
 
     def take(self) -> Element | None:
-        """Decode the next frame and give its credit back (its task's thread)."""
+        """Decode the next frame and return its credit to the producer (task thread)."""
         kind, flags, count, payload = self._queue.popleft()
         element = self._decoder.decode(kind, flags, count, payload)
         size = codec.HEADER.size + len(payload)
         self.bytes_in += size
-        # The window covers all records that may wait but the last: one byte of credit lets that
-        # leave.
+        # The window covers all allowed records except the last, which needs only one byte of credit
+        # to be sent.
         if count:
             ahead = (self._pace.rows - 1) * size // count
             self._window = min(ahead + 1, self._credit_bytes)
@@ -118,19 +118,19 @@ class RemoteChannel:
         return element
 
     def begin(self) -> None:
-        """Let the producer send ahead what there is room for, unless the task's pace says it."""
+        """Grant the full credit up front if buffer debloating is disabled."""
         if not self._pace.bounded and self.connection is not None:
             self._window = self._credit_bytes
             amount = self._credit.consumed(0, self._window)
             self.connection.grant(self.number, amount, self._pace.batch_rows)
 
     def release(self) -> None:
-        """The consumer is gone (its task's thread)."""
+        """Release the channel, because the consumer has stopped reading (task thread)."""
         self.on_released()
 
 
 class RemoteSink:
-    """The producer's end of a channel that leaves over a connection."""
+    """The producer's end of a remote channel."""
 
     def __init__(self, connection: Connection, number: int) -> None:
         self.on_unblocked: Callable[[], None] = ignore
@@ -143,7 +143,7 @@ class RemoteSink:
         self._encoder = Encoder()
 
     def send(self, outgoing: Outgoing) -> bool:
-        """Encode an element and write what credit allows."""
+        """Encode an element and write as many frames as the credit allows."""
         cache = None
         if outgoing.shared:
             cache = outgoing.payload = outgoing.payload or []
@@ -152,30 +152,32 @@ class RemoteSink:
         return self._connection.send(self, frames, outgoing.more)
 
     def flush(self) -> None:
-        """Write what waits for more."""
+        """Write any deferred frames."""
         self._connection.flush()
 
     def fail(self, error: FlowyarnError) -> None:
-        """Let the consumer raise `error`."""
+        """Make the consumer raise `error`."""
         self._connection.fail(self, error)
 
     def close(self, *, discard: bool) -> None:
-        """No more elements come. (What was written is on its way and cannot be called back.)"""
+        """End the output. Frames that were already written cannot be discarded."""
         if discard:
             self._connection.forget(self)
 
 
 class Connection:
-    """An authenticated connection.
+    """An authenticated connection to another slot.
 
     Args:
-        sock: connected, non-blocking; closed by `close`.
-        peer: who is at the other end.
-        io: the slot's I/O loop.
-        on_request: called, in the I/O loop, with the sink of a consumer that asks for that channel.
-        on_closed: called once, in the I/O loop, with why the connection ended.
-        staging: where small frames are read to; all connections of an I/O loop may have the same.
-        blocks: gives this slot's memory for large columns, where the peer may be able to map it.
+        sock: A connected, non-blocking socket. It is closed by `lost`.
+        peer: The identity of the remote slot.
+        io: The slot's I/O loop.
+        on_request: Called in the I/O loop with the channel key and a sink when a remote consumer
+            requests a channel.
+        on_closed: Called once in the I/O loop with the reason that the connection ended.
+        staging: The read buffer for small frames. All connections of an I/O loop may share it.
+        blocks: Returns this slot's shared memory for large columnar batches. None if the peer
+            cannot map it.
     """
 
     def __init__(
@@ -206,12 +208,13 @@ class Connection:
         self._lent: LentBlocks | None = None
         self._borrowed: BorrowedBlocks | None = None
         self._staging = staging
-        #: The beginning of a header whose other bytes have not arrived yet. Between two events it
-        #: is kept here, since the staging buffer is shared.
+        #: The bytes of a partially received header. They are stored here between read events,
+        #: because the staging buffer is shared.
         self._rest = b""
         self._staged = 0
-        #: How many bytes are read into the staging buffer. Behind a large frame only the next
-        #: header is read: what follows is usually large, too, and would be copied once more.
+        #: The number of bytes to read into the staging buffer. After a large frame, only the next
+        #: header is read, because the next frame is usually also large and would need an extra
+        #: copy.
         self._ahead = STAGING_BYTES
         self._head: tuple[int, int, int, int] = (0, 0, 0, 0)
         self._payload: memoryview | None = None
@@ -221,30 +224,34 @@ class Connection:
     # ------------------------------------------------------------------------ the channels' side
 
     def request(self, key: ChannelKey, channel: RemoteChannel) -> None:
-        """Ask the peer for a channel (I/O loop)."""
+        """Request a channel from the peer (I/O loop)."""
         self._channels[channel.number] = channel
         channel.connection = self
         self._write_frame(codec.frame(codec.REQUEST, _REQUEST.pack(*key)), channel.number)
         channel.begin()
 
     def release(self, channel: RemoteChannel) -> None:
-        """Tell the peer that nobody reads a channel any more (I/O loop)."""
+        """Notify the peer that a channel no longer has a consumer (I/O loop)."""
         if self._channels.pop(channel.number, None) is not None:
             self._write_frame(codec.frame(codec.RELEASE), channel.number)
 
     def grant(self, number: int, amount: int, batch_rows: int) -> None:
-        """Allow the peer to send `amount` bytes more, in batches of that size. Any thread."""
+        """Grant `amount` more bytes, in batches of `batch_rows` records. Thread-safe."""
         self._write_frame(codec.frame(codec.GRANT, _GRANT.pack(batch_rows), count=amount), number)
 
     def send(self, sink: RemoteSink, frames: list[Frame], more: bool) -> bool:
-        """Write frames of a sink as its credit allows; whether it takes more. Any thread.
+        """Write a sink's frames as its credit allows, and return whether it can accept more.
+
+        This method is thread-safe.
 
         Args:
-            more: others follow soon, or a flush: these may wait, unless credit has run out.
+            more: Whether more frames or a flush follow soon. If so, the write is deferred unless
+                the credit has run out.
         """
         with self._lock:
             if not self._open:
-                # The connection is closed, and the partition will hear that its consumer is gone.
+                # The connection is closed. The partition will be notified that the channel was
+                # released.
                 return True
             for frame in frames:
                 if sink.credit.offer(frame, codec.HEADER.size + frame.length):
@@ -255,17 +262,17 @@ class Connection:
             return takes_more
 
     def flush(self) -> None:
-        """Write what waits for more. Any thread."""
+        """Write any deferred frames. Thread-safe."""
         with self._lock:
             self._flush()
 
     def fail(self, sink: RemoteSink, error: FlowyarnError) -> None:
-        """Tell the consumer why a channel does not go on. Any thread."""
+        """Send the error that failed a channel to its consumer. Thread-safe."""
         text = json.dumps([error.message, error.detail, error.hint])
         self._write_frame(codec.frame(codec.FAIL, text.encode()), sink.number)
 
     def forget(self, sink: RemoteSink) -> None:
-        """Drop what a sink has not written. Any thread."""
+        """Unregister a sink and drop its frames that are waiting for credit. Thread-safe."""
         with self._lock:
             sink.credit.discard()
             self._sinks.pop(sink.number, None)
@@ -287,7 +294,10 @@ class Connection:
             self._sinks.pop(number, None)
 
     def _through_memory(self, one: Frame) -> Frame:
-        """The frame itself, or one that says in which block its payload lies."""
+        """Move the payload to shared memory and return a BLOCK frame, if possible.
+
+        Otherwise, return the frame unchanged.
+        """
         if self._lent is not None:
             block = self._lent.write(one.parts, one.length)
             if block is not None:
@@ -295,8 +305,8 @@ class Connection:
                     codec.BLOCK, _BLOCK.pack(one.flags, block, one.length), count=one.records
                 )
         elif self._blocks is not None and not self._offered:
-            # The peer is offered our shared memory once; until it answers, columns go through the
-            # socket.
+            # Offer our shared memory to the peer once. Until the peer confirms, columns are sent
+            # through the socket.
             self._offered = True
             try:
                 self._enqueue(codec.frame(codec.MEMORY, self._blocks().place.encode()), 0)
@@ -305,7 +315,7 @@ class Connection:
         return one
 
     def _flush(self) -> None:
-        """Write what the socket takes, and have the rest written when it takes more (locked)."""
+        """Write what the socket accepts and leave the rest to the I/O loop (lock held)."""
         outbox = self._outbox
         while outbox and self._open:
             try:
@@ -338,7 +348,7 @@ class Connection:
     # ----------------------------------------------------------------------------------- reading
 
     def start(self, arrived: bytes) -> None:
-        """Begin to read frames; `arrived` came right behind the handshake (I/O loop)."""
+        """Start reading frames. `arrived` holds the bytes after the handshake (I/O loop)."""
         self._staging[: len(arrived)] = arrived
         try:
             self._parse(len(arrived))
@@ -350,7 +360,7 @@ class Connection:
             self._read_on()
 
     def lost(self, why: str) -> None:
-        """The connection is of no more use: close it and tell everyone (I/O loop)."""
+        """Close the connection and notify its sinks, owner and channels (I/O loop)."""
         with self._lock:
             if not self._open:
                 return
@@ -380,8 +390,8 @@ class Connection:
                     space = self._ahead - self._staged
                     count = self._sock.recv_into(self._staging[self._staged : self._ahead])
                 else:
-                    # One system call reads the rest of the frame into its own buffer, and what
-                    # follows into the staging buffer.
+                    # One system call reads the rest of the frame into its own buffer and any
+                    # following bytes into the staging buffer.
                     rest = self._payload[self._filled :]
                     space = len(rest) + self._ahead
                     count = self._sock.recvmsg_into([rest, self._staging[: self._ahead]])[0]
@@ -400,23 +410,23 @@ class Connection:
             self.lost(str(error))
 
     def _read_on(self) -> None:
-        """What TLS has taken from the socket already, the loop does not hear of."""
+        """Schedule a read if TLS has buffered data, which triggers no I/O loop event."""
         if isinstance(self._sock, TlsSocket) and self._sock.pending():
             self._io.call_soon(self._readable)
 
     def _fill(self, count: int) -> int:
-        """Account for `count` bytes in the payload, then in the staging buffer: those there."""
+        """Account for `count` bytes read, and return how many are in the staging buffer."""
         if self._payload is None:
             return count
-        taken = min(count, len(self._payload) - self._filled)
-        self._filled += taken
+        payload_bytes = min(count, len(self._payload) - self._filled)
+        self._filled += payload_bytes
         if self._filled == len(self._payload):
             payload, self._payload = self._payload, None
             self._dispatch(*self._head, payload)
-        return count - taken
+        return count - payload_bytes
 
     def _parse(self, count: int) -> None:
-        """Cut `count` new bytes of the staging buffer into frames."""
+        """Parse `count` new bytes in the staging buffer into frames."""
         staging, at, end = self._staging, 0, self._staged + count
         while end - at >= codec.HEADER.size:
             version, kind, flags, channel, length, records = codec.HEADER.unpack_from(staging, at)
@@ -442,7 +452,7 @@ class Connection:
     def _dispatch(self, kind: int, flags: int, number: int, count: int, payload: Any) -> None:
         if kind <= codec.END:
             channel = self._channels.get(number)
-            if channel is not None:  # a channel that is not known any more was released
+            if channel is not None:  # an unknown channel has already been released
                 channel.arrived(kind, flags, count, payload)
                 if kind == codec.END:
                     del self._channels[number]
@@ -473,7 +483,7 @@ class Connection:
             raise ClusterError(f"a frame of unknown kind {kind} arrived")
 
     def _map(self, place: str) -> None:
-        """Map the peer's memory; without an answer it goes on to use the socket."""
+        """Map the peer's shared memory. On failure, the peer keeps using the socket."""
         try:
             self._borrowed = BorrowedBlocks(place)
         except (OSError, ValueError) as error:
@@ -488,8 +498,8 @@ class Connection:
                 return
             sink.batch_rows = batch_rows
             was_open = sink.credit.open
-            for one in sink.credit.grant(amount):
-                self._enqueue(one, number)
+            for frame in sink.credit.grant(amount):
+                self._enqueue(frame, number)
             self._flush()
             is_open = sink.credit.open
         if is_open and not was_open:
@@ -497,8 +507,11 @@ class Connection:
 
 
 def _room(kind: int, length: int) -> memoryview:
-    """Where a payload is read to. Columns get memory of Arrow's, which is aligned and not zeroed
-    first; whoever sends them makes us import Arrow anyway."""
+    """Allocate a receive buffer for a payload.
+
+    Columns use Arrow's memory, which is aligned and not zeroed. Decoding them requires importing
+    Arrow anyway.
+    """
     if kind != codec.COLUMNS:
         return memoryview(bytearray(length))
     import pyarrow as pa

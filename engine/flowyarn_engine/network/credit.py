@@ -1,17 +1,18 @@
-"""Credit: how many bytes a producer may send to a consumer that has not asked for more.
+"""Credit-based flow control, which limits the bytes that a producer may send ahead.
 
-Pure: amounts in, frames and amounts out. One `SendCredit` and one `ReceiveCredit` a channel; they
-meet only through frames and grants, in order but as late as may be.
+This module performs no I/O. Each channel has one `SendCredit` and one `ReceiveCredit`. They
+interact only through frames and grants, which arrive in order but with any delay.
 
-A channel starts with credit for one frame. A frame may leave while the balance is above zero,
-whatever its size: so a frame larger than the credit passes. The consumer has a *window*, which it
-chooses anew whenever it takes a frame, by its pace and its memory: what was granted and is not
-consumed is at most the window, or what is left of a larger one before; so what it holds is at most
-that and one frame.
+A channel starts with credit for one frame. A frame of any size may be sent while the balance is
+positive, so a frame larger than the credit is not blocked. Each time the consumer takes a frame, it
+chooses a *window* based on its throughput and memory. Granted but unconsumed bytes never exceed the
+window, or the remainder of an earlier, larger window. The consumer therefore buffers at most that
+amount plus one frame.
 
-Nothing stands still: whenever a frame is taken either more than half a window is left of what was
-granted before, or it is filled up to a whole one. A window is never empty. So once everything was
-consumed the balance is above zero, and a frame may leave. (Each grant wakes an idle producer.)
+The protocol cannot stall. Whenever a frame is consumed, either more than half a window of credit
+remains or the credit is topped up to a full window. A window is never empty. Once all frames are
+consumed, the balance is therefore positive and another frame may be sent. Each grant wakes an idle
+producer.
 """
 
 from __future__ import annotations
@@ -23,32 +24,33 @@ from flowyarn.errors import ClusterError
 
 F = TypeVar("F")
 
-#: The credit of a new channel (bytes). It lets one frame leave, by which the consumer's pace is
-#: measured.
+#: The initial credit of a channel, in bytes. It allows one frame, which is used to measure the
+#: consumer's throughput.
 INITIAL_BYTES: Final = 1
 
-#: The limit of what may be on its way to a subtask, over all its channels (bytes). Barriers wait
-#: behind it, and its slot must have room for it. A limit for each channel would make both grow with
-#: the parallelism.
+#: The limit on in-flight bytes to a subtask, across all its channels. Barriers queue behind this
+#: data, and the slot needs memory for it. With a per-channel limit, both costs would grow with the
+#: parallelism.
 GATE_BYTES: Final = 2 << 20
 
-#: Every channel gets at least this part of the limit, however many channels there are: a few
+#: The minimum share of that limit per channel, regardless of the number of channels. It holds a few
 #: thousand small records.
 CHANNEL_BYTES_MIN: Final = 64 << 10
 
 
 def channel_bytes(channels: int, most: int) -> int:
-    """What may be on its way on each of a gate's channels.
+    """Return the limit on in-flight bytes for each channel of a gate.
 
     Args:
-        channels: how many the gate has.
-        most: what a channel gets where there are few (network.channel.credit).
+        channels: The number of channels in the gate.
+        most: The per-channel maximum (network.channel.credit), which applies if there are few
+            channels.
     """
     return min(most, max(GATE_BYTES // max(channels, 1), CHANNEL_BYTES_MIN))
 
 
 class SendCredit(Generic[F]):
-    """The producer's side of one channel: frames leave in order, as far as the credit goes."""
+    """The producer's credit for one channel. Releases frames in order as credit allows."""
 
     __slots__ = ("_balance", "_queue")
 
@@ -58,16 +60,16 @@ class SendCredit(Generic[F]):
 
     @property
     def open(self) -> bool:
-        """Whether another frame could leave at once."""
+        """Whether another frame could be sent immediately."""
         return self._balance > 0 and not self._queue
 
     @property
     def queued_bytes(self) -> int:
-        """What waits for credit."""
+        """The total size of the frames waiting for credit."""
         return sum(size for _, size in self._queue)
 
     def offer(self, frame: F, size: int) -> bool:
-        """Send a frame of `size` bytes: True if it may leave now, else it is kept for `grant`."""
+        """Return True if a frame of `size` bytes may be sent now, else queue it for `grant`."""
         if self.open:
             self._balance -= size
             return True
@@ -75,7 +77,7 @@ class SendCredit(Generic[F]):
         return False
 
     def grant(self, amount: int) -> list[F]:
-        """The consumer took `amount` bytes: the frames that may leave now."""
+        """Add `amount` bytes of credit and return the frames that may now be sent."""
         self._balance += amount
         leaving: list[F] = []
         while self._queue and self._balance > 0:
@@ -85,14 +87,15 @@ class SendCredit(Generic[F]):
         return leaving
 
     def discard(self) -> None:
-        """Drop what waits."""
+        """Drop the frames waiting for credit."""
         self._queue.clear()
 
 
 class ReceiveCredit:
-    """The consumer's side of one channel.
+    """The consumer's credit accounting for one channel.
 
-    `received` and `consumed` may be called by two threads, each by one of them only.
+    `received` and `consumed` may run on different threads, but each must be called from only one
+    thread.
     """
 
     __slots__ = ("_consumed", "_granted", "_received")
@@ -104,14 +107,14 @@ class ReceiveCredit:
 
     @property
     def held_bytes(self) -> int:
-        """What was received and not consumed."""
+        """The number of bytes received but not yet consumed."""
         return self._received - self._consumed
 
     def received(self, size: int) -> None:
-        """A frame of `size` bytes arrived.
+        """Account for a received frame of `size` bytes.
 
         Raises:
-            ClusterError: the producer had no credit for it.
+            ClusterError: If the producer had no credit for the frame.
         """
         if self._received >= self._granted:
             raise ClusterError(
@@ -121,9 +124,10 @@ class ReceiveCredit:
         self._received += size
 
     def consumed(self, size: int, window: int) -> int:
-        """A frame was taken: how many bytes to grant now, 0 for none.
+        """Account for a consumed frame and return the number of bytes to grant, possibly 0.
 
-        window: how many may be on their way from now on, at least 1.
+        Args:
+            window: The number of bytes that may be in flight from now on. Must be at least 1.
         """
         assert window > 0, "a channel needs credit"
         self._consumed += size

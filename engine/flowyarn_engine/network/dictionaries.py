@@ -1,8 +1,8 @@
-"""Dictionary columns between two slot processes: an Arrow IPC stream, cut into frames.
+"""Transfer of dictionary columns between slot processes as a framed Arrow IPC stream.
 
-A stream sends a dictionary ahead of the first batch that refers to it and again only when it has
-changed, which single messages could not. It costs a copy on either side, so only schemas that have
-dictionaries take this way.
+An IPC stream sends a dictionary before the first batch that refers to it, and resends it only when
+it changes. Standalone IPC messages cannot do that. The stream costs an extra copy on each side, so
+it is used only for schemas that contain dictionaries.
 """
 
 from __future__ import annotations
@@ -13,7 +13,7 @@ import pyarrow as pa
 
 
 def has_dictionaries(schema: pa.Schema) -> bool:
-    """Whether batches of this schema refer to dictionaries, at the top level or inside."""
+    """Return whether the schema contains a dictionary type at any nesting level."""
     return any(_has_dictionary(field.type) for field in schema)
 
 
@@ -24,7 +24,7 @@ def _has_dictionary(kind: pa.DataType) -> bool:
 
 
 class DictionaryWriter:
-    """Writes batches as pieces of a stream; is the file that pyarrow writes it to."""
+    """An encoder of batches into IPC stream chunks that also acts as pyarrow's output file."""
 
     closed = False
 
@@ -34,26 +34,26 @@ class DictionaryWriter:
         self._writer: Any = None
 
     def encode(self, columns: pa.RecordBatch) -> tuple[list[bytes], bool]:
-        """The pieces, and whether a new stream begins with them (another schema)."""
-        begins = self._schema is None or not self._schema.equals(columns.schema)
-        if begins:
+        """Return the batch's chunks and whether they start a new stream (for a new schema)."""
+        starts_stream = self._schema is None or not self._schema.equals(columns.schema)
+        if starts_stream:
             self._schema = columns.schema
             self._writer = pa.ipc.new_stream(pa.PythonFile(self, "w"), columns.schema)
         self._writer.write_batch(columns)
         chunks, self._chunks = self._chunks, []
-        return chunks, begins
+        return chunks, starts_stream
 
     def write(self, data: bytes) -> int:
-        """Keep what the stream writes."""
+        """Buffer the bytes that the stream writer produces."""
         self._chunks.append(bytes(data))
         return len(data)
 
     def flush(self) -> None:
-        """Nothing is held back."""
+        """Do nothing; pyarrow's file interface requires this method."""
 
 
 class DictionaryReader:
-    """Reads the batches back; is the file that pyarrow reads the stream from."""
+    """A decoder of IPC stream chunks into batches that also acts as pyarrow's input file."""
 
     closed = False
 
@@ -62,14 +62,14 @@ class DictionaryReader:
         self._reader: Any = None
 
     def decode(self, view: memoryview, begins: bool) -> pa.RecordBatch:
-        """The batch of a frame, which always holds all of it."""
+        """Decode the batch in a frame. A frame always contains a complete batch."""
         self._view = view
         if begins:
             self._reader = pa.ipc.open_stream(pa.PythonFile(self, "r"))
         return self._reader.read_next_batch()
 
     def read(self, size: int = -1) -> bytes:
-        """Give the stream what it asks for."""
-        taken = self._view if size < 0 else self._view[:size]
-        self._view = self._view[len(taken) :]
-        return bytes(taken)
+        """Return the next `size` bytes of the current frame, or the remainder if negative."""
+        chunk = self._view if size < 0 else self._view[:size]
+        self._view = self._view[len(chunk) :]
+        return bytes(chunk)

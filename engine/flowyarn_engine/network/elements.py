@@ -1,11 +1,12 @@
-"""Everything that travels on a channel besides record batches, and the seams of the data plane.
+"""Control elements of channels, and the interfaces of the data plane.
 
-A channel carries, in order: RecordBatch, Watermark, StreamStatus and Barrier, and at last
-EndOfInput. Where the job has checkpoints, EndOfData comes first, with barriers behind it. A task
-reads them from its `InputGate` and writes them to its `ResultPartition`s; neither knows whether the
-other side is in this process, on this host or far away.
+A channel carries an ordered sequence of RecordBatch, Watermark, StreamStatus and Barrier elements,
+terminated by EndOfInput. If the job uses checkpoints, EndOfData is sent before EndOfInput, and
+barriers may follow it. A task reads elements from its `InputGate` and writes them to its
+`ResultPartition`s. Neither interface reveals whether the peer is in the same process, on the same
+host or on another host.
 
-This file knows nothing of sockets or encodings.
+This module is independent of sockets and encodings.
 """
 
 from __future__ import annotations
@@ -25,19 +26,21 @@ class Watermark(Struct, frozen=True):
 
 
 class StreamStatus(Struct, frozen=True):
-    """The channel is idle (to be left out of the watermark's minimum), or active again."""
+    """Marks a channel as idle (excluded from the minimum watermark) or as active again."""
 
     idle: bool
 
 
 class Barrier(Struct, frozen=True):
-    """The cut of a checkpoint.
+    """A checkpoint barrier.
 
     Attributes:
-        stop: the job ends with it: tasks hold still behind their cut.
-        drain: all sources were ended for it: somebody may go on from it with new input.
-        whole: it is for a savepoint, which refers to no files of others.
-        base_id: the checkpoint whose shared files it may refer to.
+        stop: Whether the job stops with this checkpoint. Tasks pause after their snapshot.
+        drain: Whether all sources were ended for this checkpoint. A job may later be restored from
+            it with new input.
+        whole: Whether the snapshot is for a savepoint, which must not refer to files of other
+            snapshots.
+        base_id: The checkpoint whose shared files the snapshot may refer to.
     """
 
     checkpoint_id: int
@@ -49,11 +52,15 @@ class Barrier(Struct, frozen=True):
 
 
 class EndOfData(Struct, frozen=True):
-    """No record or watermark follows on this channel, but its producer still answers barriers."""
+    """Marks the end of a channel's records and watermarks. Barriers may still follow."""
 
 
 class EndOfInput(Struct, frozen=True):
-    """The last element of a channel. `drain`: the input really ended (else: stopped for good)."""
+    """The last element of a channel.
+
+    Attributes:
+        drain: True if the input reached its end, false if it was stopped permanently.
+    """
 
     drain: bool = True
 
@@ -63,92 +70,98 @@ Element = RecordBatch | ControlElement
 
 
 class InputGate(Protocol):
-    """All input channels of one subtask. Used by the task's thread only.
+    """The input channels of one subtask. Only the task thread may use the gate.
 
-    Channels are numbered through, input by input, edge by edge, producer by producer.
+    Channels are numbered consecutively, ordered by input, then by edge, then by producer.
     """
 
     #: For each channel, the operator input (0 or 1) that it feeds.
     input_index: tuple[int, ...]
 
     def poll(self) -> tuple[int, Element] | None:
-        """The next element of some unblocked channel, fairly chosen; None when there is none now.
+        """Return the next element of an unblocked channel, or None if none is available.
 
-        Frames stay encoded until they are polled. Taking an element gives its credit back.
+        Channels are selected fairly. Frames stay encoded until they are polled. Polling an element
+        returns its credit to the producer.
         """
         ...
 
     def took(self, records: int, seconds: float) -> None:
-        """The task has worked so long on so many records: that decides how many may wait."""
+        """Report the time spent processing `records` records, which sets the queue limit."""
         ...
 
     def queued_records(self) -> int:
-        """How many records have arrived on all channels and are not polled yet."""
+        """Return the number of records received on all channels but not yet polled."""
         ...
 
     def block(self, channel: int) -> None:
-        """Leave that channel alone until `unblock` (barrier alignment)."""
+        """Stop reading from a channel until `unblock` is called, for barrier alignment."""
         ...
 
     def unblock(self, channel: int) -> None:
-        """Read from that channel again."""
+        """Resume reading from a blocked channel."""
         ...
 
     def on_available(self, wake: Callable[[], None]) -> None:
-        """Call `wake` (from any thread) whenever `poll` may give something again."""
+        """Register a callback that any thread may call when `poll` may have an element."""
         ...
 
     def close(self) -> None:
-        """Let go of every channel; producers notice and drop what they hold."""
+        """Release all channels, which makes the producers discard their buffered data."""
         ...
 
 
 class ResultPartition(Protocol):
-    """One output edge of one subtask: partitioner, buffers and channels. Main thread only.
+    """One output edge of a subtask, with its partitioner, buffers and channels.
 
-    Emitting never blocks and never loses: what a channel has no credit for is kept. `available` is
-    how back-pressure is felt: when it is False the task stops taking input.
+    Only the main thread may use the partition. Emitting never blocks and never drops data: elements
+    are queued while a channel has no credit. Backpressure is signaled through `available`, and the
+    task stops reading input while that method returns False.
     """
 
-    #: Whether batches are made as small as the pace of the consumers asks for.
+    #: Whether the batch size adapts to the consumers' throughput.
     by_pace: bool
 
     @property
     def records_out(self) -> int:
-        """Records emitted so far, once for each channel they went to."""
+        """The number of records emitted so far, counted once per target channel."""
         ...
 
     def emit(self, batch: RecordBatch) -> None:
-        """Spread the records over the channels and buffer them."""
+        """Partition the records across the channels and buffer them."""
         ...
 
     def broadcast(self, element: ControlElement) -> None:
-        """Send to every channel, behind all records emitted before; flushes what is buffered."""
+        """Flush the buffered records, then send a control element to every channel."""
         ...
 
     def available(self) -> bool:
-        """Whether every channel can take another batch."""
+        """Return whether every channel can accept another batch."""
         ...
 
     def batch_rows(self) -> int:
-        """How many records are to be emitted at once, at most: what is more would only wait."""
+        """Return the maximum number of records to emit at once; any excess would be queued."""
         ...
 
     def flush(self, until_ms: float = 0.0) -> None:
-        """Send what is buffered now (the task is idle, or the buffer timeout has passed).
+        """Send the buffered data, because the task is idle or the buffer timeout has expired.
 
-        until_ms: before that (monotonic) nobody can call this again.
+        Args:
+            until_ms: The earliest monotonic time at which this method can be called again.
         """
         ...
 
     def next_flush_ms(self) -> float | None:
-        """Monotonic ms at which `flush` is due by the buffer timeout; None: nothing waits."""
+        """Return the monotonic time in ms at which the buffer timeout requires a `flush`.
+
+        Return None if no flush is pending.
+        """
         ...
 
     def on_available(self, wake: Callable[[], None]) -> None:
-        """Call `wake` (from any thread) whenever `available` may have become True."""
+        """Register a callback that any thread may call when `available` may have become True."""
         ...
 
     def close(self, *, discard: bool) -> None:
-        """Release the partition; `discard` drops what is unsent, else it is sent first."""
+        """Release the partition. Unsent data is sent first, unless `discard` is true."""
         ...

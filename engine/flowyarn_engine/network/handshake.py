@@ -1,14 +1,15 @@
-"""Who is at the other end of a data connection: the two sides' first bytes.
+"""The authentication handshake at the start of a data connection.
 
-Pure: bytes in, bytes out. Nothing a peer sends is decoded beyond fixed-size fields until it has
-proved that it knows the cluster's secret; the proofs go both ways.
+This module performs no I/O: it consumes and produces bytes. Authentication is mutual. Only
+fixed-size fields are decoded until the peer has proved that it knows the cluster secret.
 
     client                                   server
     hello: versions, nonce            ->
                                       <-     hello: versions, nonce, proof of client's nonce
     proof of server's nonce, identity ->
                                       <-     identity
-At any point the server may answer with a refusal, a short text, instead.
+
+At any point, the server may instead reply with a short rejection message.
 """
 
 from __future__ import annotations
@@ -28,19 +29,20 @@ from flowyarn_engine.rpc.auth import NONCE_BYTES, new_nonce, prove, verify
 DATA_PROTOCOL: Final = 3
 
 _HELLO = struct.Struct("<4sHBB")
-# The header of a text is as long as the beginning of a hello, since either may come first.
+# The header of an identity or rejection message has the same size as a hello header, because either
+# kind may arrive first.
 _TEXT = struct.Struct("<4sHxx")
 _MAGIC, _REFUSED, _IDENTITY = b"FLWY", b"FLWN", b"FLWI"
 _PROOF_BYTES: Final = 32
 _PYTHON = (sys.version_info.major, sys.version_info.minor)
 
-#: The longest refusal or identity: some ids and a sentence.
+#: The maximum size of a rejection message or identity, enough for a few IDs and a sentence.
 _TEXT_BYTES_MAX: Final = 2048
 
 
 @dataclass(frozen=True)
 class Identity:
-    """Which slot an end belongs to."""
+    """The identity of the slot at one end of a connection."""
 
     slot_id: str
     task_manager: str
@@ -52,7 +54,7 @@ class Identity:
 
 
 class Refused(FlowyarnError):
-    """The peer was refused; `reply` tells it why, where it may know."""
+    """Raised when the peer is rejected. `reply` is the rejection message to send to it."""
 
     def __init__(self, error: FlowyarnError, reply: bytes) -> None:
         super().__init__(error.message, detail=error.detail, hint=error.hint)
@@ -60,13 +62,14 @@ class Refused(FlowyarnError):
 
 
 class Handshake:
-    """One side of one connection's beginning.
+    """The handshake state machine for one side of a connection.
 
     Args:
-        own: who we are.
-        secret: what every slot of the cluster knows.
-        is_client: whether we dialled.
-        versions: data protocol, Python major and minor version (tests change them).
+        own: The identity of the local slot.
+        secret: The secret shared by all slots of the cluster.
+        is_client: Whether this side initiated the connection.
+        versions: The data protocol version and the Python major and minor version. Tests override
+            them.
     """
 
     def __init__(
@@ -83,24 +86,27 @@ class Handshake:
         self._nonce = new_nonce()
         self._pending = bytearray()
         self._out = bytearray()
-        #: The identity of the peer, once it has proved itself.
+        #: The identity of the peer, or None until it is authenticated.
         self.peer: Identity | None = None
         self._steps = self._client() if is_client else self._server()
         self._wanted = next(self._steps)
 
     def receive(self, data: bytes | memoryview) -> bytes:
-        """Take bytes, give those to send (also the first ones, for no data).
+        """Consume received bytes and return the bytes to send.
+
+        Pass empty `data` to get the initial message.
 
         Raises:
-            Refused: we refuse the peer: send it `reply`, then close.
-            AuthenticationError, ClusterError: it refused us, or is no slot at all: close.
+            Refused: If this side rejects the peer. Send `reply`, then close the connection.
+            AuthenticationError: If the server fails authentication. Close the connection.
+            ClusterError: If the peer rejected this side or is not a slot. Close the connection.
         """
         self._pending += data
         while self.peer is None and len(self._pending) >= self._wanted:
-            taken = bytes(self._pending[: self._wanted])
+            chunk = bytes(self._pending[: self._wanted])
             del self._pending[: self._wanted]
             try:
-                self._wanted = self._steps.send(taken)
+                self._wanted = self._steps.send(chunk)
             except StopIteration:
                 break
         out, self._out = bytes(self._out), bytearray()
@@ -108,11 +114,11 @@ class Handshake:
 
     @property
     def rest(self) -> bytes:
-        """What arrived behind the handshake: the first frames."""
+        """The bytes received after the handshake, which belong to the first frames."""
         return bytes(self._pending)
 
-    # The generators of the handshake yield how many bytes they need next, and are sent exactly
-    # those.
+    # The handshake generators yield the number of bytes that they need next, and are resumed with
+    # exactly those bytes.
 
     def _client(self) -> Generator[int, bytes, None]:
         self._out += self._hello()
@@ -134,15 +140,15 @@ class Handshake:
                 AuthenticationError("a peer did not prove that it belongs to the cluster")
             )
         peer = yield from self._read_identity()
-        for word, ours, theirs in (
+        for label, expected, actual in (
             ("job", self._own.job_id, peer.job_id),
             ("leader epoch", self._own.epoch, peer.epoch),
         ):
-            if ours != theirs:
+            if expected != actual:
                 raise _refusal(
                     ClusterError(
-                        f"{peer} belongs to another {word}",
-                        detail=f"ours is {ours or '(none)'}, its is {theirs or '(none)'}",
+                        f"{peer} belongs to another {label}",
+                        detail=f"ours is {expected or '(none)'}, its is {actual or '(none)'}",
                     )
                 )
         self._out += _text(_IDENTITY, json.dumps(asdict(self._own)))
@@ -152,7 +158,7 @@ class Handshake:
         return _HELLO.pack(_MAGIC, *self._versions) + self._nonce
 
     def _read_hello(self) -> Generator[int, bytes, bytes]:
-        """The peer's nonce."""
+        """Read and validate the peer's hello, and return its nonce."""
         head = yield _HELLO.size
         yield from self._check_refused(head)
         magic, *versions = _HELLO.unpack(head)
@@ -182,10 +188,10 @@ class Handshake:
         if kind != _REFUSED:
             return
         text = yield min(length, _TEXT_BYTES_MAX)
-        # A stranger may have written this text. It goes into our log, so it is cut to one printable
-        # line.
-        why = shortened(printable(text.decode(errors="replace")))
-        raise ClusterError(f"the other slot refused the connection: {why}")
+        # This text may come from an unauthenticated peer and is logged, so reduce it to one short
+        # printable line.
+        reason = shortened(printable(text.decode(errors="replace")))
+        raise ClusterError(f"the other slot refused the connection: {reason}")
 
 
 def _text(kind: bytes, text: str) -> bytes:

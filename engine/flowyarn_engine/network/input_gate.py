@@ -1,9 +1,10 @@
-"""All input channels of a subtask, joined: what is polled comes in order of arrival.
+"""The input gate, which merges a subtask's input channels in order of arrival.
 
-Whoever fills a channel (this thread for a local one, the I/O loop for a remote one) appends to
-the channel's queue first and then its number to the gate's; both are deques, whose appends are
-atomic, so nothing is locked. A channel's number stands in the gate's queue once for each of its
-elements; while a channel is blocked its turns are counted and given back when it is unblocked.
+The thread that fills a channel (the task thread for a local channel, the I/O loop for a remote
+channel) first appends the element to the channel's queue and then appends the channel's index to
+the gate's queue. Both queues are deques with atomic appends, so no lock is needed. The gate's queue
+contains a channel's index once per queued element. Entries of a blocked channel are counted and
+requeued when the channel is unblocked.
 """
 
 from __future__ import annotations
@@ -18,11 +19,12 @@ from flowyarn_engine.network.elements import Element
 
 
 class ChannelInputGate:
-    """The InputGate of elements.py. `arrived` and `fail` may be called from any thread.
+    """The implementation of `InputGate`. Any thread may call `arrived` and `fail`.
 
     Args:
-        input_index: for each channel, the operator input that it feeds.
-        by_pace: as much may wait as the task takes soon; else as much as there is memory for.
+        input_index: For each channel, the operator input that it feeds.
+        by_pace: Whether to limit the queued data by the task's throughput (buffer debloating)
+            instead of by memory alone.
     """
 
     def __init__(self, input_index: Sequence[int], by_pace: bool = True) -> None:
@@ -35,24 +37,24 @@ class ChannelInputGate:
         self._bytes_of_closed = 0
         #: The number of records polled so far.
         self.records_in = 0
-        #: The pace at which the task takes records, as the task reports it.
+        #: Tracks the throughput that the task reports.
         self.pace = BufferDebloater(len(self.input_index), by_pace)
 
     @property
     def bytes_in(self) -> int:
-        """Bytes polled so far: of frames, or about those of batches of this slot."""
+        """The bytes polled so far: frame sizes, or estimated batch sizes for local channels."""
         return self._bytes_of_closed + sum(channel.bytes_in for channel in self._channels)
 
     def connect(self, channels: Sequence[InputChannel]) -> None:
-        """Give the gate its channels, in the order of `input_index`; once, before `poll`."""
+        """Attach the channels, in the order of `input_index`. Call once, before `poll`."""
         assert len(channels) == len(self.input_index), "a channel for each input index"
         self._channels = list(channels)
 
     def poll(self) -> tuple[int, Element] | None:
-        """The next element of some unblocked channel; None when there is none now.
+        """Return the next element of an unblocked channel, or None if none is available.
 
         Raises:
-            ClusterError: the connection to a producer was lost.
+            ClusterError: If the connection to a producer was lost.
         """
         turns = self._turns
         while True:
@@ -72,29 +74,29 @@ class ChannelInputGate:
                 return channel, element
 
     def took(self, records: int, seconds: float) -> None:
-        """The task has worked so long on so many records."""
+        """Report the time that the task spent processing `records` records."""
         self.pace.took(records, seconds)
 
     def queued_records(self) -> int:
-        """How many records wait in all its channels."""
+        """Return the number of records queued in all channels."""
         return sum([channel.queued_records() for channel in self._channels])
 
     def block(self, channel: int) -> None:
-        """Leave that channel alone until `unblock`."""
+        """Stop reading from a channel until `unblock` is called."""
         self._blocked.setdefault(channel, 0)
 
     def unblock(self, channel: int) -> None:
-        """Read from that channel again."""
+        """Resume reading from a blocked channel."""
         self._turns.extend([channel] * self._blocked.pop(channel, 0))
 
     def on_available(self, wake: Callable[[], None]) -> None:
-        """Call `wake` (from any thread) whenever `poll` may give something again."""
+        """Register a callback that any thread may call when `poll` may have an element."""
         self._woken = wake
         if self._turns or self._error is not None:
             wake()
 
     def close(self) -> None:
-        """Let go of every channel."""
+        """Release all channels."""
         self._bytes_of_closed = self.bytes_in
         channels, self._channels = self._channels, []
         for channel in channels:
@@ -104,12 +106,12 @@ class ChannelInputGate:
         self._woken = ignore
 
     def arrived(self, channel: int) -> None:
-        """An element was queued on that channel."""
+        """Notify the gate that an element was queued on a channel."""
         self._turns.append(channel)
         self._woken()
 
     def fail(self, error: Exception) -> None:
-        """Let the next `poll` raise `error`: the first one counts."""
+        """Make the next `poll` raise `error`, unless an earlier error was recorded."""
         if self._error is None:
             self._error = error
         self._woken()

@@ -1,25 +1,29 @@
-"""The I/O loop of a slot: sockets, timers and calls from other threads.
+"""The I/O loop of a slot, which handles sockets, timers and calls from other threads.
 
-The slot's main thread runs it, between two batches and while it has nothing else to do: records
-that arrive need no second thread to be woken, which would take turns with the main one at the GIL.
-Only while user code keeps the main thread away does a thread in the background stand in, so that
-what others wait for (credit, connections, the rest of a large frame) still comes and goes.
+The slot's main thread runs the loop between batches and while it is idle. Incoming records
+therefore do not have to wake a second thread, which would contend with the main thread for the GIL.
+A background thread takes over only while the main thread is busy in user code. This keeps serving
+the peers that wait for credit, connections or the remainder of a large frame.
 
-Callbacks run on whichever thread runs the loop, never on two at once. They must be short and must
-not block.
+Callbacks run on the thread that currently runs the loop, never concurrently. They must be short and
+must not block.
 
-The threads agree by flags and two locks of `IoLoop`. No flag is guarded by a lock: the order in
-which they are written and read is what counts.
+The threads coordinate through flags and two locks of `IoLoop`. No flag is guarded by a lock, so
+correctness depends on the order of reads and writes.
 
-| field | written by | promises |
-|---|---|---|
-| `_turn` (lock) | who runs the loop | only its holder waits for files and calls back |
-| `_selecting` | who runs the loop | while it is set, `_ring` ends the wait for files |
-| `_woken` | any thread, by `wake` | the main thread does not wait before it has looked for work |
-| `_visiting` | the main thread | it runs the loop or wants to: a thread that stands in gives way |
-| `_visits` | the main thread | grows with every visit: unchanged for `away_s`, it has been away |
-| `_rest` (lock) | the background thread takes it | its release ends the background thread's rest |
-| `_parked` | the background thread | the main thread has to end the rest when it leaves |
+- `_turn` (lock): Held by the thread that runs the loop. Only the holder waits for I/O and runs
+  callbacks.
+- `_selecting`: Written by the thread that runs the loop. While it is set, `_ring` interrupts the
+  wait for I/O.
+- `_woken`: Set by any thread through `wake`. The main thread does not block until it has checked
+  for work.
+- `_visiting`: Set by the main thread while it runs the loop or waits to run it. The background
+  thread then yields the loop.
+- `_visits`: Incremented by the main thread on every run. If it is unchanged for `away_s`, the main
+  thread is busy elsewhere.
+- `_rest` (lock): Acquired by the background thread to sleep. Releasing the lock wakes that thread.
+- `_parked`: Written by the background thread. While it is set, the main thread must wake the
+  background thread on leaving the loop.
 """
 
 from __future__ import annotations
@@ -39,25 +43,25 @@ Callback = Callable[[], None]
 
 _READ, _WRITE = selectors.EVENT_READ, selectors.EVENT_WRITE
 
-#: The default of `IoLoop.away_s`: the main thread may stay away from the loop for this long (s),
-#: and as long again, before the background thread stands in.
+#: The default of `IoLoop.away_s`, in seconds. The background thread takes over after the main
+#: thread has not run the loop for one to two such intervals.
 AWAY_S: Final = 0.05
 
-#: How long `close` waits for the background thread (s), which may be inside a callback.
+#: The time in seconds that `close` waits for the background thread, which may be in a callback.
 _JOIN_S: Final = 5.0
 
-#: Shorter waits than this (s) use `select`: the selector of Linux counts in whole milliseconds.
+#: Shorter waits (in seconds) use `select`, because the Linux selector has millisecond resolution.
 _FINE_WAIT_S: Final = 0.01
 
 
 class IoLoop:
-    """Waits for files to be ready, and for time to pass, and calls back.
+    """An event loop that runs callbacks for ready file descriptors and expired timers.
 
-    `run` belongs to the main thread; every other method may be called from any thread.
+    Only the main thread may call `run`. Any thread may call the other methods.
 
     Args:
-        name: of the thread that stands in. It starts when the loop is first given something to do.
-        on_error: called with what a callback raised; the loop goes on.
+        name: The name of the background thread, which starts when the loop first receives work.
+        on_error: Called with any exception that a callback raises. The loop continues.
     """
 
     def __init__(self, name: str, on_error: Callable[[Exception], None]) -> None:
@@ -76,27 +80,27 @@ class IoLoop:
         #: The lock that a thread holds while it runs the loop, and the identifier of that thread.
         self._turn = threading.Lock()
         self._runner: int | None = None
-        #: Whether a thread waits for files, or is about to: anything new must ring the bell.
+        #: Whether a thread is waiting for I/O or about to. If so, new work must call `_ring`.
         self._selecting = False
-        #: Whether `wake` was called: the main thread must look for work.
+        #: Whether `wake` was called, in which case the main thread must check for work.
         self._woken = False
-        #: Whether the main thread runs the loop or wants to, and how often it has.
+        #: Whether the main thread is running the loop or waiting to, and its number of runs.
         self._visiting = False
         self._visits = 0
-        #: The lock on which the background thread rests: for `away_s`, or, if `_parked`, until the
-        #: main thread leaves the loop.
+        #: The lock on which the background thread sleeps, either for `away_s` or, if `_parked` is
+        #: set, until the main thread leaves the loop.
         self._rest = threading.Lock()
         self._rest.acquire()
         self._parked = False
 
-    # -------------------------------------------------------------------------- the main thread's
+    # --------------------------------------------------------------------------------- main thread
 
     def run(self, timeout_s: float | None) -> None:
-        """Do what is due; if that is nothing, wait for it, for `wake`, or for `timeout_s`."""
+        """Run the due callbacks. If none is due, first wait for one, `wake` or the timeout."""
         if self._selector is None:
             if timeout_s == 0.0:
                 self._woken = False
-                return  # the loop was never given anything to do
+                return  # the loop has never received any work
             self._open()
         self._visiting = True
         try:
@@ -114,20 +118,20 @@ class IoLoop:
             self._visiting = False
             if self._parked:
                 self._stir()
-        # The main thread looks for work right after this, so all earlier calls of `wake` are
-        # answered.
+        # The main thread checks for work right after this, which covers all earlier calls of
+        # `wake`.
         self._woken = False
 
-    # ----------------------------------------------------------------------------- from any thread
+    # ---------------------------------------------------------------------------------- any thread
 
     def wake(self) -> None:
-        """Let the main thread look for work: `run` returns, or does so at once when it is next."""
+        """Make the current or next `run` return at once, so the main thread checks for work."""
         self._woken = True
         if self._selecting and self._visiting:
             self._ring()
 
     def call_soon(self, callback: Callback) -> None:
-        """Run `callback` in the loop, in order of calls. Dropped after `close`."""
+        """Schedule `callback` in the loop, in FIFO order. It is dropped after `close`."""
         if self._thread is None:
             self._start()
         self._soon.append(callback)
@@ -140,32 +144,32 @@ class IoLoop:
         self._in_loop(lambda: heapq.heappush(self._timers, (due, next(self._sequence), callback)))
 
     def add_reader(self, fd: int, callback: Callback) -> None:
-        """Call `callback` whenever `fd` has something to read (or is at its end)."""
+        """Call `callback` whenever `fd` is readable or at end of file."""
         self._in_loop(lambda: self._watch(fd, _READ, callback))
 
     def remove_reader(self, fd: int) -> None:
-        """No longer read from `fd`; to be called before it is closed."""
+        """Stop watching `fd` for readability. Call this before closing `fd`."""
         self._in_loop(lambda: self._watch(fd, _READ, None))
 
     def add_writer(self, fd: int, callback: Callback) -> None:
-        """Call `callback` whenever `fd` takes data."""
+        """Call `callback` whenever `fd` is writable."""
         self._in_loop(lambda: self._watch(fd, _WRITE, callback))
 
     def remove_writer(self, fd: int) -> None:
-        """No longer write to `fd`; to be called before it is closed."""
+        """Stop watching `fd` for writability. Call this before closing `fd`."""
         self._in_loop(lambda: self._watch(fd, _WRITE, None))
 
     @property
     def started(self) -> bool:
-        """Whether the loop was ever given something to do."""
+        """Whether the loop has ever received work."""
         return self._thread is not None
 
     def is_current(self) -> bool:
-        """Whether the caller is called by the loop."""
+        """Return whether the calling thread is currently running the loop."""
         return self._runner == threading.get_ident()
 
     def close(self) -> None:
-        """Run what was called soon before, and end. Not to be called by the loop itself."""
+        """Run pending `call_soon` callbacks and stop the loop. Do not call from a callback."""
         with self._opening:
             if self._closed:
                 return
@@ -174,8 +178,8 @@ class IoLoop:
             self._ring()
             self._stir()
             self._thread.join(_JOIN_S)
-        # The lock is not free if a callback hangs, or if Ctrl-C hit the main thread between two
-        # lines of `run`. Then the files stay open until the process ends.
+        # The lock stays held if a callback hangs or if Ctrl-C interrupted the main thread inside
+        # `run`. In that case the file descriptors stay open until the process exits.
         if self._turn.acquire(timeout=_JOIN_S):
             self._runner = threading.get_ident()
             while self._soon:
@@ -184,8 +188,8 @@ class IoLoop:
             if self._selector is not None:
                 self._selector.close()
                 self._selector = None
-                bell, self._bell = self._bell, (-1, -1)
-                for fd in bell:
+                wakeup_pipe, self._bell = self._bell, (-1, -1)
+                for fd in wakeup_pipe:
                     os.close(fd)
             self._turn.release()
 
@@ -202,10 +206,10 @@ class IoLoop:
             self._watch(self._bell[0], _READ, self._quiet)
 
     def _step(self, timeout_s: float | None) -> None:
-        """Wait for something to do, and do it."""
+        """Run one iteration: wait for events, then run the due callbacks."""
         self._selecting = True
-        # These are read after `_selecting` was set: whatever came before is seen here, and whatever
-        # comes later rings the bell.
+        # Read these only after setting `_selecting`. Earlier work is then seen here, and later work
+        # writes to the wakeup pipe.
         if self._soon or self._closed or (self._visiting and self._woken):
             timeout_s = 0.0
         elif self._timers:
@@ -238,7 +242,7 @@ class IoLoop:
     def _call(self, callback: Callback) -> None:
         try:
             callback()
-        # The loop carries every connection of the slot, so it must survive an error in any of them.
+        # The loop serves every connection of the slot, so it must survive an error in any of them.
         except Exception as error:
             self._on_error(error)
 
@@ -252,27 +256,27 @@ class IoLoop:
         selector = self._selector
         if selector is None:
             return
-        wanted = self._interest.setdefault(fd, {})
-        known = bool(wanted)
+        callbacks = self._interest.setdefault(fd, {})
+        is_registered = bool(callbacks)
         if callback is None:
-            wanted.pop(event, None)
+            callbacks.pop(event, None)
         else:
-            wanted[event] = callback
-        if wanted:
-            change = selector.modify if known else selector.register
-            change(fd, sum(wanted), wanted)
+            callbacks[event] = callback
+        if callbacks:
+            change = selector.modify if is_registered else selector.register
+            change(fd, sum(callbacks), callbacks)
         else:
             del self._interest[fd]
-            if known:
+            if is_registered:
                 selector.unregister(fd)
 
     def _ring(self) -> None:
-        """Let whoever waits for files have a look."""
+        """Interrupt the wait for I/O by writing to the wakeup pipe."""
         self._selecting = False
         try:
             os.write(self._bell[1], b"\0")
         except OSError:
-            pass  # a full pipe rings already; a closed one has no listener
+            pass  # a full pipe already signals a wakeup, and a closed pipe has no reader
 
     def _quiet(self) -> None:
         try:
@@ -280,7 +284,7 @@ class IoLoop:
         except BlockingIOError:
             pass
 
-    # ------------------------------------------------------------------------- the thread's own
+    # --------------------------------------------------------------------------- background thread
 
     def _start(self) -> None:
         self._open()
@@ -290,15 +294,14 @@ class IoLoop:
                 self._thread.start()
 
     def _stand_in(self) -> None:
-        """Run the loop whenever the main thread has not been here for a while."""
-        seen = 0
+        """Run the loop whenever the main thread has not run it for `away_s` seconds."""
+        last_visits = 0
         while not self._closed:
-            if self._visits != seen:
-                seen = self._visits
+            if self._visits != last_visits:
+                last_visits = self._visits
                 self._rest.acquire(timeout=self.away_s)
             elif self._visiting:
-                # The main thread waits for files itself: there is nothing to do here until it
-                # leaves the loop.
+                # The main thread is waiting for I/O itself, so sleep until it leaves the loop.
                 self._parked = True
                 if self._visiting and not self._closed:
                     self._rest.acquire()
@@ -311,8 +314,8 @@ class IoLoop:
                     self._runner = None
 
     def _stir(self) -> None:
-        """End the thread's rest."""
+        """Wake the background thread."""
         try:
             self._rest.release()
         except RuntimeError:
-            pass  # the background thread is not resting
+            pass  # the background thread is not sleeping

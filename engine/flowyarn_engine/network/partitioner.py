@@ -1,13 +1,13 @@
-"""Which channel a record takes: Flink's partitioners, a batch at a time.
+"""Batch-at-a-time implementations of Flink's stream partitioners.
 
-A partitioner gets a batch and gives, for each channel that is to have some of it, the batch of
-those records, in their order. It keeps no records and knows nothing of buffers, sockets or time.
+A partitioner splits a batch into one sub-batch per target channel and preserves the record order.
+It retains no records and is independent of buffers, sockets and time.
 
-Keys. HASH evaluates the key selector here and ships the keys with the rows (`RecordBatch.keys`): a
-function of the user's is called once a record. Only what takes fields is evaluated again by the
-consumer, faster than its keys could be sent; where fields of columns are the key only distinct
-values are hashed and no Python key is made. Keys of an earlier exchange never pass: they belong to
-another key selector.
+HASH evaluates the key selector here and sends the keys with the rows (`RecordBatch.keys`), so a
+user function is called once per record. Only field selectors are evaluated again by the consumer,
+which is faster than sending their keys. If the key consists of fields of a columnar batch, only the
+distinct values are hashed and no per-record Python keys are created. Keys from an earlier exchange
+are never forwarded, because they belong to a different key selector.
 """
 
 from __future__ import annotations
@@ -41,17 +41,18 @@ if TYPE_CHECKING:
 #: A table for `bytes.translate` that swaps the targets 0 and 1.
 _OTHER: Final = bytes([1, *bytes(255)])
 
-#: A channel and its share of a batch, which is never empty.
+#: A channel index and its non-empty share of a batch.
 Share = tuple[int, RecordBatch]
 
 
 class Partitioner(Protocol):
-    """Spreads batches over the channels of one result partition."""
+    """Distributes batches across the channels of one result partition."""
 
     def split(self, batch: RecordBatch) -> Sequence[Share]:
-        """The channels' shares of `batch` (never empty itself); its marks are in every share.
+        """Split a non-empty batch into per-channel shares that each carry its watermarks.
 
-        A channel that gets no records gets no share: its marks are the caller's to send.
+        A channel that receives no records has no share. The caller must send the watermarks to such
+        channels.
         """
         ...
 
@@ -65,15 +66,15 @@ def create_partitioner(
     rng: random.Random | None = None,
     user_code: AbstractContextManager[None] | None = None,
 ) -> Partitioner:
-    """The partitioner that carries out `spec`.
+    """Create the partitioner described by `spec`.
 
     Args:
-        spec: its kind, and its key selector and user function where it has them.
-        num_channels: how many consumers this subtask has.
-        subtask_index: of the producer; where round robins start.
-        max_parallelism: of the consumer: the number of key groups.
-        rng: source of randomness of SHUFFLE.
-        user_code: entered while functions of the user's are called.
+        spec: The partitioner kind, with its key selector and user function, if any.
+        num_channels: The number of consumers of this subtask.
+        subtask_index: The producer's index, which determines where round-robin starts.
+        max_parallelism: The consumer's maximum parallelism, which is the number of key groups.
+        rng: The random number generator for SHUFFLE.
+        user_code: A context manager that is entered while user functions are called.
     """
     if user_code is not None and _calls_user_code(spec):
         return GuardedPartitioner(
@@ -99,44 +100,46 @@ def _calls_user_code(spec: PartitionerSpec) -> bool:
 
 
 class GuardedPartitioner:
-    """One that calls user code, which a cancellation may interrupt: there, and not in the middle of
-    writing what it spread."""
+    """A wrapper that runs a partitioner with user functions inside the user code context.
+
+    A cancellation can thus interrupt the partitioning, but not the writing of the resulting shares.
+    """
 
     def __init__(self, partitioner: Partitioner, user_code: AbstractContextManager[None]) -> None:
         self._partitioner = partitioner
         self._user_code = user_code
 
     def split(self, batch: RecordBatch) -> Sequence[Share]:
-        """See Partitioner."""
+        """Split the batch inside the user code context."""
         with self._user_code:
             return self._partitioner.split(batch)
 
 
 class FirstChannel:
-    """Everything to channel 0: FORWARD, GLOBAL, and whatever has one consumer only."""
+    """Sends all records to channel 0, for FORWARD, GLOBAL and edges with a single consumer."""
 
     def split(self, batch: RecordBatch) -> Sequence[Share]:
-        """The batch as it is, without keys: the consumer evaluates its own."""
+        """Return the whole batch without its keys, which the consumer computes itself."""
         return ((0, batch.with_keys(None)),)
 
 
 class BroadcastPartitioner:
-    """Everything to everybody."""
+    """Sends every record to every channel."""
 
     def __init__(self, num_channels: int) -> None:
         self._channels = range(num_channels)
 
     def split(self, batch: RecordBatch) -> Sequence[Share]:
-        """The same batch for every channel."""
+        """Return the same batch for every channel."""
         batch = batch.with_keys(None)
         return [(channel, batch) for channel in self._channels]
 
 
 class RoundRobinPartitioner:
-    """REBALANCE and RESCALE: an even spread.
+    """Distributes records evenly, for REBALANCE and RESCALE.
 
-    Rows go one by one to the next channel, as in Flink. Columns are dealt in slices, each record's
-    turn counted, so that the channels' totals never differ by more than one.
+    Rows are assigned round-robin, as in Flink. Columnar batches are split into slices of the sizes
+    that round-robin would produce, so the channels' totals never differ by more than one.
     """
 
     def __init__(self, num_channels: int, start: int) -> None:
@@ -144,7 +147,7 @@ class RoundRobinPartitioner:
         self._next = start % num_channels
 
     def split(self, batch: RecordBatch) -> Sequence[Share]:
-        """Every n-th record for each of n channels, or a slice of columns of that length."""
+        """Assign every n-th row, or a column slice of that length, to each of n channels."""
         batch = batch.with_keys(None)
         count, length, first = self._num_channels, len(batch), self._next
         self._next = (first + length) % count
@@ -161,14 +164,14 @@ class RoundRobinPartitioner:
 
 
 class ShufflePartitioner:
-    """Each record to a channel drawn at random."""
+    """Sends each record to a random channel."""
 
     def __init__(self, num_channels: int, rng: random.Random) -> None:
         self._num_channels = num_channels
         self._rng = rng
 
     def split(self, batch: RecordBatch) -> Sequence[Share]:
-        """Shares drawn anew for each record."""
+        """Split the batch by choosing a channel independently for each record."""
         batch = batch.with_keys(None)
         targets = self._rng.choices(range(self._num_channels), k=len(batch))
         if batch.has_rows:
@@ -179,7 +182,7 @@ class ShufflePartitioner:
 
 
 class CustomPartitioner:
-    """The user says: `custom(key, number of channels) -> channel`."""
+    """Routes records with a user function, `custom(key, num_channels) -> channel`."""
 
     def __init__(self, spec: PartitionerSpec, num_channels: int) -> None:
         assert spec.custom is not None and spec.key is not None, "CUSTOM has a key and a function"
@@ -189,13 +192,13 @@ class CustomPartitioner:
         self._num_channels = num_channels
 
     def split(self, batch: RecordBatch) -> Sequence[Share]:
-        """Shares as the user's function says.
+        """Split the batch by the channels that the user function returns.
 
         Raises:
-            ProgramError: it gave something that is not a channel.
+            ProgramError: If the function returns an invalid channel index.
         """
-        # A loop, not `map()`: that would take a StopIteration raised by the user's function for the
-        # end of the batch.
+        # Avoid `map()`, which would treat a StopIteration raised by the user function as the end of
+        # the batch.
         key_of, partition, channels = self._key, self._partition, self._num_channels
         keys = [key_of(row) for row in batch.rows()]
         targets = [partition(key, channels) for key in keys]
@@ -213,7 +216,10 @@ class CustomPartitioner:
 
 
 class HashPartitioner:
-    """A record goes where its key's group lives; several channels (one needs no key)."""
+    """Routes each record to the subtask that owns its key group.
+
+    Used only with several channels, because a single channel needs no key.
+    """
 
     def __init__(self, key: KeySpec, num_channels: int, max_parallelism: int) -> None:
         from flowyarn_engine.keys.groups import KeyGrouper
@@ -223,60 +229,60 @@ class HashPartitioner:
         self._key = key_function(key)
         self._quick_key = itemgetter(key.field) if isinstance(key, FieldSelector) else self._key
         self._takes_fields = isinstance(self._quick_key, itemgetter)
-        #: The index or name of the field that is the key, if a single field is.
+        #: The index or name of the key field, if the key is a single field.
         self._field = key_field(key) if self._takes_fields else None
         self._grouper: KeyGrouper = KeyGrouper(max_parallelism, num_channels)
 
     def split(self, batch: RecordBatch) -> Sequence[Share]:
-        """Shares by key group.
+        """Split the batch by key group.
 
         Raises:
-            TypeMismatchError: a key cannot be hashed, or its type has no encoding.
+            TypeMismatchError: If a key is not hashable or its type has no encoding.
         """
         fields = self._fields or self._taken_from(batch)
         if fields is not None and batch.has_columns and not batch.has_rows:
-            targets, numbers = self._of_columns(batch, fields)
+            targets, key_ids = self._of_columns(batch, fields)
             if targets is not None:
-                return split_columns(batch, targets, self._num_channels, numbers)
+                return split_columns(batch, targets, self._num_channels, key_ids)
         if batch.timestamps is None and not batch.watermarks:
             shares = self._spread(batch)
             if shares is not None:
                 return shares
-        chosen: Sequence[int] | None
+        subtasks: Sequence[int] | None
         if self._fields is not None:
-            # Keys that are fields are not sent along: the consumer reads them from the records as
-            # quickly.
-            chosen = self._grouper.subtasks(reader(self._fields)(batch.rows()))
+            # Field keys are not sent, because the consumer can read them from the records just as
+            # fast.
+            subtasks = self._grouper.subtasks(reader(self._fields)(batch.rows()))
         else:
-            chosen = self._of_quick_keys(batch.rows())
-        if chosen is None:
-            chosen, batch = self._of_rows(batch)
+            subtasks = self._of_quick_keys(batch.rows())
+        if subtasks is None:
+            subtasks, batch = self._of_rows(batch)
         else:
             batch = batch.with_keys(None)
-        return split_rows(batch, chosen, self._num_channels)
+        return split_rows(batch, subtasks, self._num_channels)
 
     def _taken_from(self, batch: RecordBatch) -> tuple[int | str, ...] | None:
-        """The field that the key function takes of records which come as columns."""
+        """Return the field that the key function selects, if the batch's type has it."""
         field = self._field
         return None if field is None or not has_field(batch.type_info, field) else (field,)
 
     def _spread(self, batch: RecordBatch) -> Sequence[Share] | None:
-        """The shares of rows that have nothing beside them: as `_of_quick_keys`, in one loop."""
+        """Split rows without timestamps or watermarks, like `_of_quick_keys` but in one pass."""
         rows = batch.rows()
         if not self._takes_fields or (self._fields is not None and type(rows[0]) is not tuple):
             return None
-        key_of, field, known = self._quick_key, self._field, self._grouper.known
+        key_of, field, subtask_by_key = self._quick_key, self._field, self._grouper.known
         shares: list[list[Any]] = [[] for _ in range(self._num_channels)]
         appends = [share.append for share in shares]
         try:
             if field is not None:
                 for row in rows:
-                    appends[known[row[field]]](row)
+                    appends[subtask_by_key[row[field]]](row)
             else:
                 for row in rows:
-                    appends[known[key_of(row)]](row)
+                    appends[subtask_by_key[key_of(row)]](row)
         except (TypeError, LookupError):
-            return None  # a new key, or an invalid one, which the slower way reports
+            return None  # a new or invalid key, which the slow path handles
         type_info, private = batch.type_info, batch.private
         return [
             (channel, RecordBatch.from_rows(share, type_info=type_info, private=private))
@@ -285,17 +291,17 @@ class HashPartitioner:
         ]
 
     def _of_quick_keys(self, rows: list[Any]) -> list[int] | None:
-        """The subtasks of rows in one go, where no key is shipped; None to look closer."""
+        """Look up each row's subtask by its field key, or return None to use the slow path."""
         if not self._takes_fields:
             return None
-        key_of, known = self._quick_key, self._grouper.known
+        key_of, subtask_by_key = self._quick_key, self._grouper.known
         try:
-            return [known[key_of(row)] for row in rows]
+            return [subtask_by_key[key_of(row)] for row in rows]
         except (TypeError, LookupError):
-            return None  # a new key, or an invalid one, which the slower way reports
+            return None  # a new or invalid key, which the slow path handles
 
     def _of_rows(self, batch: RecordBatch) -> tuple[list[int], RecordBatch]:
-        """The subtasks of rows, and the batch with its keys if they are shipped."""
+        """Return each row's subtask, and the batch with its keys if they are to be sent."""
         rows, key_of = batch.rows(), self._key
         keys = [key_of(row) for row in rows]
         try:
@@ -309,10 +315,9 @@ class HashPartitioner:
     def _of_columns(
         self, batch: RecordBatch, fields: tuple[int | str, ...]
     ) -> tuple[np.ndarray | None, KeyIds | None]:
-        """Each record's channel, and its key's number if it has one.
+        """Return each record's channel and, if available, its key ID.
 
-        Returns:
-            No channels where the key is not in the columns as it is.
+        Both results are None if the columns do not store the key values directly.
         """
         from flowyarn.records.arrow import hold_values
 
@@ -326,7 +331,7 @@ class HashPartitioner:
         return self._of_several(columns, indices), None
 
     def _of_several(self, columns: Any, indices: Sequence[int]) -> np.ndarray:
-        """The subtasks of keys made of several columns: only distinct tuples are hashed."""
+        """Return each record's subtask for a multi-column key, hashing only distinct tuples."""
         import numpy as np
         import pyarrow.compute as pc
 
@@ -345,18 +350,18 @@ class HashPartitioner:
 
 
 def split_rows(batch: RecordBatch, targets: Sequence[int], num_channels: int) -> Sequence[Share]:
-    """The shares of a batch of rows, given each record's channel."""
+    """Split a batch of rows into shares, given each record's channel."""
     if num_channels == 2:
-        chosen = bytes(targets)
-        ones = chosen.count(1)
-        if ones == 0 or ones == len(chosen):
-            return ((int(ones > 0), batch),)
-        return (0, batch.filter(chosen.translate(_OTHER))), (1, batch.filter(chosen))
+        mask = bytes(targets)
+        second_count = mask.count(1)
+        if second_count == 0 or second_count == len(mask):
+            return ((int(second_count > 0), batch),)
+        return (0, batch.filter(mask.translate(_OTHER))), (1, batch.filter(mask))
     used = sorted(set(targets))
     if len(used) == 1:
         return ((used[0], batch),)
     indices: list[list[int]] = [[] for _ in range(num_channels)]
-    appends = [one.append for one in indices]
+    appends = [channel_indices.append for channel_indices in indices]
     for index, target in enumerate(targets):
         appends[target](index)
     return [(channel, batch.take(indices[channel])) for channel in used]
@@ -365,7 +370,7 @@ def split_rows(batch: RecordBatch, targets: Sequence[int], num_channels: int) ->
 def split_columns(
     batch: RecordBatch, targets: np.ndarray, num_channels: int, numbers: KeyIds | None = None
 ) -> Sequence[Share]:
-    """The shares of a batch of columns, given each record's channel and its key's number."""
+    """Split a columnar batch into shares, given each record's channel and key ID."""
     import numpy as np
 
     batch = batch.with_keys(None, numbers)
@@ -373,21 +378,26 @@ def split_columns(
     used = np.flatnonzero(counts).tolist()
     if len(used) == 1:
         return ((used[0], batch),)
-    # The records are sorted by channel once and then cut. To search the batch for each channel
-    # would take time by the number of channels.
-    small = np.uint16 if num_channels <= 1 << 16 else np.int64
-    order = targets.astype(small).argsort(kind="stable")
+    # Sort the records by channel once and then slice them. Scanning the batch for each channel
+    # would take time proportional to the number of channels.
+    dtype = np.uint16 if num_channels <= 1 << 16 else np.int64
+    order = targets.astype(dtype).argsort(kind="stable")
     ends = counts.cumsum().tolist()
-    marks, ordered = batch.watermarks, batch.with_watermarks().take(order)
+    watermarks, ordered = batch.watermarks, batch.with_watermarks().take(order)
     shares: list[Share] = []
     start = 0
     for channel in used:
         end = ends[channel]
         share = ordered.take(range(start, end))
-        if marks:
-            places = order[start:end]
+        if watermarks:
+            positions = order[start:end]
             share = share.with_watermarks(
-                tuple([(bisect_left(places, place), time_ms) for place, time_ms in marks])
+                tuple(
+                    [
+                        (bisect_left(positions, position), time_ms)
+                        for position, time_ms in watermarks
+                    ]
+                )
             )
         shares.append((channel, share))
         start = end

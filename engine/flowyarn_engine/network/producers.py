@@ -1,7 +1,7 @@
-"""Whom a subtask reads from: its channels, and the slots in which they begin.
+"""Resolution of a subtask's input channels and of the slots that produce them.
 
-Pure. A slot's process runs each subtask of its job once at most: so a channel is known there by the
-producer's subtask, the edge and its number.
+This module performs no I/O. A slot process runs each subtask of its job at most once, so the
+producer's subtask index, the edge and the channel index identify a channel within that process.
 """
 
 from __future__ import annotations
@@ -12,17 +12,17 @@ from flowyarn_engine.graph.channels import POINTWISE, channels_of
 from flowyarn_engine.rpc import control_pb2 as pb
 from flowyarn_engine.rpc.slot_addresses import SlotName, unpack
 
-#: Names a channel: the producer's subtask, the edge, and the channel's number in its partition.
+#: Identifies a channel by producer subtask index, edge, and channel index within the partition.
 ChannelKey = tuple[int, int, int]
 
 
 class InputChannel(NamedTuple):
-    """A channel that a subtask reads.
+    """A description of a channel that a subtask reads.
 
     Attributes:
-        input_index: the operator's input that it feeds.
-        address: the producer's slot; None: the subtask's own.
-        mutual: that slot reads from the subtask's too.
+        input_index: The operator input that the channel feeds.
+        address: The address of the producer's slot, or None if it is the subtask's own slot.
+        mutual: Whether the producer's slot also reads from the subtask's slot.
     """
 
     input_index: int
@@ -32,30 +32,30 @@ class InputChannel(NamedTuple):
 
 
 class Producers:
-    """Knows where the other slots of the job are."""
+    """A registry of the addresses of the job's other slots."""
 
     def __init__(self) -> None:
         self._addresses: dict[SlotName, pb.DataAddress] = {}
 
     def locate(self, message: pb.SlotAddresses) -> None:
-        """Take note of where slots are; a restarted job has others."""
+        """Record slot addresses, which may change when the job restarts."""
         self._addresses |= unpack(message)
 
     def channels(self, deployment: pb.TaskDeployment) -> list[InputChannel]:
-        """The input channels of a subtask, in the order of its gates and their producers."""
+        """Return the input channels of a subtask, ordered by gate and then by producer."""
         index, vertex = deployment.attempt.subtask_index, deployment.vertex
         partitioners = {edge.index: edge.partitioner for edge in deployment.edges}
-        own = (vertex.slot_sharing_group, index)
+        local_slot = (vertex.slot_sharing_group, index)
         channels = []
         for gate in deployment.gates:
             pointwise = partitioners[gate.edge] in POINTWISE
             producers = gate.producer_parallelism
-            #: Whether a producer of the edge runs in this slot as well; then all consumers read
-            #: from that one first.
-            produces = gate.producer_group == own[0] and index < producers and not pointwise
+            #: Whether this slot also runs a producer of an all-to-all edge, in which case every
+            #: consumer reads from this slot.
+            produces = gate.producer_group == local_slot[0] and index < producers and not pointwise
             for producer, number in channels_of(index, producers, vertex.parallelism, pointwise):
                 slot = (gate.producer_group, producer)
-                address = None if slot == own else self._addresses[slot]
+                address = None if slot == local_slot else self._addresses[slot]
                 key = (producer, gate.edge, number)
                 mutual = produces and producer < vertex.parallelism
                 channels.append(InputChannel(gate.input_index, key, address, mutual))

@@ -1,12 +1,17 @@
-"""One output edge of a subtask: partitioner, a buffer a channel, channels.
+"""One output edge of a subtask: a partitioner, the channels and one buffer per channel.
 
-When a batch leaves: when it is full (batch_buffer.py; a few such go together), when the edge's
-buffer timeout has passed since its first record, before a control element, and on `flush`, which
-the task calls when it has nothing else to do. A flush right after another waits for the idle linger
-(0.5 ms): a slow trickle of records otherwise becomes a frame each, and frames cost far more than
-records.
+A buffered batch is sent in these cases:
 
-Main thread only, but for the callbacks from channels.
+- The batch is full (see batch_buffer.py). Several full batches may be sent together.
+- The edge's buffer timeout has expired since the batch's first record.
+- A control element is about to be sent.
+- The task is idle and calls `flush`.
+
+A flush that closely follows another is delayed until the idle linger time (0.5 ms) has passed.
+Otherwise a slow stream would produce one frame per record, and a frame costs far more than a
+record.
+
+Only the main thread may use a partition, except for the callbacks from channels.
 """
 
 from __future__ import annotations
@@ -23,16 +28,17 @@ from flowyarn_engine.network.channels import Outgoing, OutputChannel, Sink, igno
 from flowyarn_engine.network.elements import ControlElement, Element, Watermark
 from flowyarn_engine.network.partitioner import BroadcastPartitioner, Partitioner
 
-#: Full batches of rows are sent together when they have this many rows: a write that wakes the
-#: receiver takes a tenth of a millisecond, however much it carries.
+#: Full row batches are accumulated up to this many rows and sent together. A write that wakes the
+#: receiver takes about 0.1 ms regardless of its size.
 ROWS_TOGETHER: Final = 4096
 
-#: The first batch of a channel has this many records, so that its consumer can measure its pace
-#: early. A batch of one would leave at once, and might keep a consumer busy that shares this task's
-#: thread.
+#: The number of records in a channel's first batch. It is small so that the consumer can measure
+#: its throughput early. A batch of one record would be sent immediately and could occupy a consumer
+#: that shares this task's thread.
 FIRST_ROWS: Final = 2
 
-#: A producer that was not held back for this long (ms) may assume that its consumers keep up again.
+#: After this many milliseconds without backpressure, a producer assumes that its consumers have
+#: caught up.
 TOLD_MS: Final = 1000
 
 #: The value of `execution.buffer-timeout.interval` with which only full buffers (and control
@@ -41,16 +47,17 @@ NO_TIMEOUT: Final = -1
 
 
 class ChannelResultPartition:
-    """The ResultPartition of elements.py.
+    """The implementation of `ResultPartition`.
 
     Args:
-        partitioner: spreads the records.
-        num_channels: consumers of this subtask.
-        buffer_timeout_ms: how long a record may wait for company: 0 not at all, NO_TIMEOUT until
-            its batch is full.
-        idle_linger_ms: least time between two flushes of an idle task.
-        clock: tells the time.
-        by_pace: batches are to be as small as its consumers' pace asks for, from the first on.
+        partitioner: Assigns records to channels.
+        num_channels: The number of consumers of this subtask.
+        buffer_timeout_ms: The maximum time that a record is buffered. With 0, records are sent
+            immediately. With `NO_TIMEOUT`, they wait until the batch is full.
+        idle_linger_ms: The minimum time between two flushes of an idle task.
+        clock: The source of monotonic time.
+        by_pace: Whether the batch size adapts to the consumers' throughput, starting with the first
+            batch.
     """
 
     def __init__(
@@ -68,16 +75,15 @@ class ChannelResultPartition:
         self._linger_ms = idle_linger_ms
         self._now_ms = clock.monotonic_ms
         self._blocked: set[int] = set()
-        #: A list with the channel's end that was full last. Each report is a new list, so that
-        #: identity tells whether there is news.
+        #: A one-element list with the channel sink that was most recently full. Each report creates
+        #: a new list, so an identity check detects new reports.
         self._told: list[Sink | None] = [None]
-        #: The report that was handled last; the consumer that it says is slow; and until when that
-        #: counts (None: nothing was emitted since).
+        #: The last handled report, the slow consumer that it names, and the time at which it
+        #: expires (None if nothing has been emitted since the report).
         self._heard = self._told
         self._slow: Sink | None = None
         self._heard_until_ms: float | None = None
-        #: Whether batches adapt to the pace of slow consumers, and how many records make a batch
-        #: now.
+        #: Whether the batch size adapts to slow consumers, and the current batch size in records.
         self.by_pace = by_pace
         self._rows_max = FIRST_ROWS if by_pace else ROWS_MAX
         self._woken: Callable[[], None] = ignore
@@ -85,27 +91,27 @@ class ChannelResultPartition:
         self.channels = [
             OutputChannel(index, lock, self._blocked, self._wake) for index in range(num_channels)
         ]
-        # With BROADCAST all channels carry the same, so they share one buffer, which is encoded
+        # With BROADCAST, all channels carry the same data, so they share one buffer that is encoded
         # once.
         broadcasts = isinstance(partitioner, BroadcastPartitioner)
         self._groups = [self.channels] if broadcasts else [[channel] for channel in self.channels]
         self._buffers = [BatchBuffer() for _ in self._groups]
-        #: For each buffer, the number of rows that were handed to its channels but may still wait
-        #: for more.
+        #: For each buffer, the number of rows that were passed to its channels but may still be
+        #: waiting to be sent together with later rows.
         self._held_rows = [0] * len(self._groups)
         self._waiting: set[int] = set()
         self._due_ms: float | None = None
         self._flushed_ms = float("-inf")
-        #: Records emitted so far, once for each channel they went to.
+        #: The number of records emitted so far, counted once per target channel.
         self.records_out = 0
 
     @property
     def bytes_out(self) -> int:
-        """Bytes sent so far: of frames, or about those of batches that stay in this slot."""
+        """The bytes sent so far: frame sizes, or estimated batch sizes for local channels."""
         return sum(channel.bytes_out for channel in self.channels)
 
     def emit(self, batch: RecordBatch) -> None:
-        """Spread the records over the channels and buffer them."""
+        """Partition the records across the channels and buffer them."""
         if not len(batch):
             return
         shares = self._partitioner.split(batch)
@@ -129,7 +135,7 @@ class ChannelResultPartition:
                 self._due_ms = self._now_ms() + self._timeout_ms
 
     def broadcast(self, element: ControlElement) -> None:
-        """Send to every channel, behind all records emitted before."""
+        """Send a control element to every channel, after all previously emitted records."""
         self._send_waiting()
         for group in self._groups:
             outgoing = Outgoing(element, shared=len(group) > 1)
@@ -137,29 +143,32 @@ class ChannelResultPartition:
                 channel.send(outgoing)
 
     def available(self) -> bool:
-        """Whether every channel can take another batch."""
+        """Return whether every channel can accept another batch."""
         return not self._blocked
 
     def batch_rows(self) -> int:
-        """How many records are to be emitted at once, by what a consumer takes that fell behind.
+        """Return the number of records to emit at once, based on the slow consumer's batch size.
 
-        It is as many for each channel: a consumer that shares its thread with this task may keep it
-        for long, and the others are to have something to do.
+        The batch size is multiplied by the number of channels, up to `ROWS_MAX`. A consumer that
+        shares this task's thread may occupy the thread for a long time, and the other consumers
+        need work meanwhile.
         """
-        told, until_ms = self._told, self._heard_until_ms
-        if told is not self._heard:
-            self._heard, self._slow, self._heard_until_ms = told, told[0], None
+        report, until_ms = self._told, self._heard_until_ms
+        if report is not self._heard:
+            self._heard, self._slow, self._heard_until_ms = report, report[0], None
         elif until_ms is not None and self._now_ms() >= until_ms:
             self._slow, self._rows_max = None, ROWS_MAX
         if self._slow is not None:
-            # Read at each call: the first value, when the consumer was full, may have been a guess.
+            # Read on every call, because the value at the time of the report may have been an
+            # estimate.
             self._rows_max = self._slow.batch_rows
         return min(self._rows_max * len(self.channels), ROWS_MAX)
 
     def flush(self, until_ms: float = 0.0) -> None:
-        """Send what is buffered, or see that `next_flush_ms` says when it may be sent.
+        """Send the buffered data, or defer it to the time that `next_flush_ms` returns.
 
-        until_ms: before that (monotonic) nobody can call this again.
+        Args:
+            until_ms: The earliest monotonic time at which this method can be called again.
         """
         if not self._waiting or self._timeout_ms == NO_TIMEOUT:
             return
@@ -171,15 +180,15 @@ class ChannelResultPartition:
             self._due_ms = self._flushed_ms + self._linger_ms
 
     def next_flush_ms(self) -> float | None:
-        """Monotonic ms at which `flush` is due; None: nothing waits."""
+        """Return the monotonic time in ms at which `flush` is due, or None if none is pending."""
         return self._due_ms
 
     def on_available(self, wake: Callable[[], None]) -> None:
-        """Call `wake` (from any thread) whenever `available` may have become True."""
+        """Register a callback that any thread may call when `available` may have become True."""
         self._woken = wake
 
     def close(self, *, discard: bool) -> None:
-        """Release the partition; what is unsent is sent first unless `discard`."""
+        """Release the partition. Unsent data is sent first, unless `discard` is true."""
         if discard:
             self._waiting.clear()
             self._due_ms = None
@@ -189,7 +198,7 @@ class ChannelResultPartition:
             channel.close(discard=discard)
 
     def _mark_others(self, served: set[int], timestamp_ms: int) -> None:
-        """Channels that got no record of a batch still get the last watermark inside it."""
+        """Buffer a batch's last watermark for the channels that received none of its records."""
         for group, buffer in enumerate(self._buffers):
             if group not in served:
                 buffer.mark(timestamp_ms)
@@ -207,24 +216,24 @@ class ChannelResultPartition:
         self._due_ms = None
 
     def _send_full(self, group: int, has_rows: bool) -> None:
-        held = self._held_rows[group] + self._buffers[group].rows
-        if has_rows and held < ROWS_TOGETHER:
-            self._held_rows[group] = held
+        pending_rows = self._held_rows[group] + self._buffers[group].rows
+        if has_rows and pending_rows < ROWS_TOGETHER:
+            self._held_rows[group] = pending_rows
             self._waiting.add(group)
             self._send(group, more=True)
         else:
             self._send(group)
 
     def _send(self, group: int, more: bool = False) -> None:
-        batches, mark = self._buffers[group].take()
+        batches, watermark = self._buffers[group].take()
         if not more:
             self._waiting.discard(group)
             self._held_rows[group] = 0
         channels = self._groups[group]
         shared = len(channels) > 1
         elements: list[Element] = [*batches]
-        if mark is not None:
-            elements.append(Watermark(mark))
+        if watermark is not None:
+            elements.append(Watermark(watermark))
         for left, element in enumerate(elements, 1 - len(elements)):
             outgoing = Outgoing(element, shared, more=more or left < 0)
             for channel in channels:

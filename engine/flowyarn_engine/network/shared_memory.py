@@ -1,13 +1,14 @@
-"""Large columns between slots of one machine: written once, into memory that both have mapped.
+"""Shared memory transfer of large columnar payloads between slots on the same machine.
 
-A slot that sends has a few blocks of memory; on the socket goes only which block a payload lies in.
-The receiver reads it in place: its columns are views of the block, and when the last of them is
-gone the block is free again. Whoever finds no free block (a window may keep its columns for long)
-sends through the socket as everyone else does, so nothing ever waits for one.
+A sending slot owns a few memory blocks. It writes a payload into a block once and sends only a
+reference to the block over the socket. The receiver reads the payload in place: its columns are
+views of the block, and the block is freed when the last view is released. If no block is free (a
+window may retain its columns for a long time), the sender falls back to the socket, so it never
+waits for a block.
 
-The memory has no name that could outlive a slot which is killed: peers open it by way of /proc. Who
-has the same address is not always on the same machine, nor does a process have one number for all
-(containers): a random mark in the memory tells that it is the right one.
+The memory is anonymous so that it cannot outlive a killed slot. Peers open it through /proc. Peers
+with the same address are not always on the same machine, and process IDs differ between containers,
+so a random token in the memory verifies that the peer opened the right region.
 """
 
 from __future__ import annotations
@@ -18,17 +19,18 @@ import secrets
 import threading
 from typing import Any, Final
 
-#: The number of blocks of a slot, for all its peers: more than two channels can have on their way.
+#: The number of blocks per slot, shared by all peers. It exceeds what two channels can have in
+#: flight.
 BLOCKS: Final = 8
 
-#: The size of a block, and so of the longest payload. Only pages that were written take memory.
+#: The block size, which is also the maximum payload size. Only written pages consume memory.
 BLOCK_BYTES: Final = 2 << 20
 
-#: Shorter payloads go through the socket: there the copies cost less than the block's upkeep.
+#: Smaller payloads are sent over the socket, because copying them costs less than managing a block.
 PAYLOAD_BYTES_MIN: Final = 64 << 10
 
-#: The size of the header in front of the blocks: a byte for each block, which is 1 while the block
-#: is lent, and then the mark.
+#: The size of the header that precedes the blocks. The header has one byte per block (1 while the
+#: block is lent), followed by the verification token.
 _HEAD_BYTES: Final = mmap.PAGESIZE
 _MARK_BYTES: Final = 16
 
@@ -36,62 +38,65 @@ _NAME: Final = "flowyarn-frames"
 
 
 class LentBlocks:
-    """The sender's side. Any thread may write."""
+    """The sender's side of the shared memory. Any thread may write to it."""
 
     def __init__(self) -> None:
         self._file = os.memfd_create(_NAME, os.MFD_CLOEXEC)
         os.ftruncate(self._file, _HEAD_BYTES + BLOCKS * BLOCK_BYTES)
         self._memory = memoryview(mmap.mmap(self._file, 0))
         self._lock = threading.Lock()
-        mark = secrets.token_bytes(_MARK_BYTES)
-        self._memory[BLOCKS : BLOCKS + _MARK_BYTES] = mark
-        #: The path at which peers on this machine find the memory, and the mark that proves it is
-        #: the right one.
-        self.place = f"/proc/{os.getpid()}/fd/{self._file} {mark.hex()}"
+        token = secrets.token_bytes(_MARK_BYTES)
+        self._memory[BLOCKS : BLOCKS + _MARK_BYTES] = token
+        #: The path at which peers on this machine open the memory, followed by the verification
+        #: token.
+        self.place = f"/proc/{os.getpid()}/fd/{self._file} {token.hex()}"
 
     def close(self) -> None:
-        """Let nobody else open the memory; who has mapped it keeps it."""
+        """Prevent further peers from opening the memory. Existing mappings stay valid."""
         os.close(self._file)
 
     def write(self, parts: tuple[Any, ...], length: int) -> int | None:
-        """Copy a payload into a free block, and lend that; None where there is none.
+        """Copy a payload into a free block and mark the block as lent.
 
         Args:
-            parts: bytes-like.
-            length: how many bytes they have together.
+            parts: The bytes-like parts of the payload.
+            length: The total size of the parts in bytes.
+
+        Returns:
+            The block index, or None if no block is free or the payload is too large.
         """
         if length > BLOCK_BYTES:
             return None
         with self._lock:
-            # The first free block is taken: its pages are the most likely to be in the processor's
+            # Use the first free block, because its pages are the most likely to be in the CPU
             # cache.
             block = bytes(self._memory[:BLOCKS]).find(0)
             if block < 0:
                 return None
             self._memory[block] = 1
-        at = _HEAD_BYTES + block * BLOCK_BYTES
+        offset = _HEAD_BYTES + block * BLOCK_BYTES
         for part in parts:
-            end = at + len(part)
-            self._memory[at:end] = memoryview(part).cast("B")
-            at = end
+            end = offset + len(part)
+            self._memory[offset:end] = memoryview(part).cast("B")
+            offset = end
         return block
 
 
 class BorrowedBlocks:
-    """The receiver's side.
+    """The receiver's side of the shared memory.
 
     Args:
-        place: what the sender's `LentBlocks.place` says.
+        place: The value of the sender's `LentBlocks.place`.
 
     Raises:
-        OSError: the memory cannot be opened from here.
-        ValueError: there is something else.
+        OSError: If this process cannot open the memory.
+        ValueError: If the path does not refer to the sender's memory.
     """
 
     def __init__(self, place: str) -> None:
         import pyarrow as pa
 
-        path, mark = place.split()
+        path, token = place.split()
         if _NAME not in os.readlink(path):
             raise ValueError(f"{path} is {os.readlink(path)}")
         file = os.open(path, os.O_RDWR | os.O_CLOEXEC)
@@ -99,16 +104,16 @@ class BorrowedBlocks:
             self._memory = mmap.mmap(file, 0)
         finally:
             os.close(file)
-        if self._memory[BLOCKS : BLOCKS + _MARK_BYTES] != bytes.fromhex(mark):
+        if self._memory[BLOCKS : BLOCKS + _MARK_BYTES] != bytes.fromhex(token):
             raise ValueError(f"{path} is the memory of another slot")
         self._address = pa.py_buffer(self._memory).address
         self._process = os.getpid()
 
     def read(self, block: int, length: int) -> memoryview:
-        """The payload in a block, which is given back when nothing refers to it any more.
+        """Return a view of a block's payload. The block is freed when no references remain.
 
         Raises:
-            ValueError: there is no such place.
+            ValueError: If `block` or `length` is out of range.
         """
         import pyarrow as pa
 
@@ -118,15 +123,15 @@ class BorrowedBlocks:
         return memoryview(pa.foreign_buffer(address, length, _Loan(self, block))).cast("B")
 
     def give_back(self, block: int) -> None:
-        """Nothing of this process refers to a block any more."""
-        # User code may have forked this process. The child has copies of our references to blocks,
-        # but must not give the blocks back.
+        """Free a block that this process no longer refers to."""
+        # User code may have forked this process. The child inherits the references to blocks but
+        # must not free the blocks.
         if os.getpid() == self._process:
             self._memory[block] = 0
 
 
 class _Loan:
-    """Lives as long as somebody refers to a block."""
+    """The owner of a block's buffer, which frees the block when it is garbage collected."""
 
     __slots__ = ("_block", "_blocks")
 

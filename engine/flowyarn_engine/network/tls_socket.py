@@ -1,7 +1,7 @@
-"""A non-blocking TLS socket with the calls that `connection.py` makes on a plain one.
+"""A non-blocking TLS socket with the plain socket methods that `connection.py` uses.
 
-`ssl.SSLSocket` has neither `sendmsg` nor `recvmsg_into`, says in its own way that it would block,
-and must not be read and written by two threads at once.
+`ssl.SSLSocket` supports neither `sendmsg` nor `recvmsg_into`, and it raises its own exceptions
+instead of `BlockingIOError`. It also must not be read and written by two threads concurrently.
 """
 
 from __future__ import annotations
@@ -17,13 +17,13 @@ _RECORD_BYTES: Final = 1 << 14
 
 
 class TlsSocket:
-    """See the module.
+    """A wrapper that makes an `ssl.SSLSocket` behave like a plain non-blocking socket.
 
     Args:
-        sock: connected and non-blocking, or about to be connected.
-        context: proves this end and checks the other.
-        is_client: whether we dialled.
-        server_name: what the server's certificate is called; of use to a client only.
+        sock: A non-blocking socket that is connected or about to be connected.
+        context: The TLS context that authenticates this end and verifies the peer.
+        is_client: Whether this side initiated the connection.
+        server_name: The name in the server's certificate. Used only by clients.
     """
 
     def __init__(
@@ -39,16 +39,21 @@ class TlsSocket:
         self.family = sock.family
 
     def shake_hands(self) -> None:
-        """Go on with TLS's own handshake; it is over when this returns.
+        """Continue the TLS handshake, which is complete when this method returns.
 
         Raises:
-            ssl.SSLWantReadError, ssl.SSLWantWriteError: call again when the socket is ready.
-            OSError: the peer does not belong to the cluster, or speaks no TLS.
+            ssl.SSLWantReadError, ssl.SSLWantWriteError: If the call must be repeated when the
+            socket is ready.
+            OSError: If the peer does not belong to the cluster or does not use TLS.
         """
         self._tls.do_handshake()
 
     def sendmsg(self, buffers: Sequence[Any]) -> int:
-        """Send what fits into a record; how many bytes of the buffers that was."""
+        """Send the first buffer, or small buffers joined into one TLS record.
+
+        Returns:
+            The number of bytes sent.
+        """
         data = buffers[0]
         if len(data) < _RECORD_BYTES and len(buffers) > 1:
             joined = bytearray()
@@ -60,7 +65,7 @@ class TlsSocket:
         return self.send(data)
 
     def send(self, data: Any) -> int:
-        """See socket.send."""
+        """Send data like `socket.send`."""
         with self._lock:
             try:
                 return self._tls.send(data)
@@ -68,17 +73,17 @@ class TlsSocket:
                 raise BlockingIOError from None
 
     def recv(self, size: int) -> bytes:
-        """See socket.recv."""
+        """Receive up to `size` bytes like `socket.recv`."""
         data = bytearray(size)
         return bytes(data[: self.recv_into(data)])
 
     def recv_into(self, buffer: Any) -> int:
-        """Fill the buffer as far as data has arrived; 0 at the end."""
-        room, filled = memoryview(buffer), 0
+        """Read the available data into `buffer` and return the byte count, or 0 at EOF."""
+        view, filled = memoryview(buffer), 0
         with self._lock:
-            while filled < len(room):
+            while filled < len(view):
                 try:
-                    count = self._tls.recv_into(room[filled:])
+                    count = self._tls.recv_into(view[filled:])
                 except (ssl.SSLWantReadError, ssl.SSLWantWriteError):
                     if filled:
                         break
@@ -89,7 +94,7 @@ class TlsSocket:
         return filled
 
     def recvmsg_into(self, buffers: Sequence[Any]) -> tuple[int, None]:
-        """See socket.recvmsg_into: one buffer after the other."""
+        """Fill the buffers in order, like `socket.recvmsg_into`."""
         total = 0
         for buffer in buffers:
             try:
@@ -104,25 +109,25 @@ class TlsSocket:
         return total, None
 
     def pending(self) -> bool:
-        """Whether something was taken from the socket and not yet been read: `select` is silent."""
+        """Return whether decrypted data is buffered, which `select` does not report."""
         return self._tls.pending() > 0
 
     def fileno(self) -> int:
-        """See socket.fileno."""
+        """Return the socket's file descriptor."""
         return self._tls.fileno()
 
     def getsockname(self) -> Any:
-        """See socket.getsockname."""
+        """Return the local address."""
         return self._tls.getsockname()
 
     def getpeername(self) -> Any:
-        """See socket.getpeername."""
+        """Return the peer's address."""
         return self._tls.getpeername()
 
     def getsockopt(self, level: int, name: int) -> int:
-        """See socket.getsockopt."""
+        """Return the value of a socket option."""
         return self._tls.getsockopt(level, name)
 
     def close(self) -> None:
-        """Close it without TLS's farewell: frames say where a stream ends."""
+        """Close the socket without a TLS close_notify, because frames mark the end of a stream."""
         self._tls.close()

@@ -1,13 +1,13 @@
-"""How two slots come to have a connection: listening, dialling, shaking hands.
+"""Connection setup between slots: listening, connecting and the handshake.
 
-A consumer's slot dials its producer's; the connection then carries the channels of both. Where each
-reads from the other, as in every exchange, the one with the lesser id dials: so there is one
-connection for each pair. Everything here runs in the I/O loop but for `listen`, `request` and
-`release`.
+A consumer's slot connects to its producer's slot, and the connection then carries channels in both
+directions. If two slots read from each other, as in every all-to-all exchange, the slot with the
+smaller ID connects, so each pair has one connection. Everything except `listen`, `request` and
+`release` runs in the I/O loop.
 
-Slots of one TaskManager meet on a Unix socket, in a directory that is its owner's alone. So do all
-slots of a cluster that is bound to loopback: it has no data ports at all. Between machines it is
-TCP, and TLS where the slot was given certificates.
+Slots of the same TaskManager use a Unix socket in a directory that only its owner can access. So do
+all slots of a cluster that is bound to loopback, which therefore has no data ports. Connections
+between machines use TCP, with TLS if the slot has certificates.
 """
 
 from __future__ import annotations
@@ -44,44 +44,45 @@ _log = logging.getLogger(__name__)
 
 AnySocket = socket.socket | TlsSocket
 
-#: How long a peer may take to prove itself before its connection is closed (ms).
+#: The time in milliseconds that a peer has to authenticate before its connection is closed.
 HANDSHAKE_TIMEOUT_MS: Final = 10_000
 
-#: The number of peers that may shake hands at once: a job's slots connect in a burst, and strangers
-#: may, too. When there is one more, the connection that has taken longest is closed.
+#: The maximum number of concurrent incoming handshakes. A job's slots connect in a burst, and
+#: unauthenticated clients may too. Beyond this limit, the oldest pending connection is closed.
 HANDSHAKES_MAX: Final = 512
 
 #: The number of connections that may wait to be accepted.
 _BACKLOG: Final = 1024
 
-#: The send buffer of a Unix socket: two large frames. TCP sizes its own buffers, better than we
-#: could (measured: a third less CPU for each record than with any fixed size).
+#: The send buffer size of a Unix socket, enough for two large frames. TCP buffers are left to
+#: autotuning, which was measured to use a third less CPU per record than any fixed size.
 _UNIX_BUFFER_BYTES: Final = 2 << 20
 
-#: The longest path of a Unix socket that we make; Linux accepts 107 bytes.
+#: The maximum length of a Unix socket path that is used directly. Linux accepts 107 bytes.
 _UNIX_PATH_BYTES_MAX: Final = 100
 
-#: How long a listener rests when the process has no file descriptor left.
+#: The time for which a listener pauses after `accept` fails, such as for lack of file descriptors.
 _REST_MS: Final = 100
 
-#: How long to wait before a Unix socket with a full backlog is dialled again (ms).
+#: The delay in milliseconds before retrying a connection to a Unix socket with a full backlog.
 _REDIAL_MS: Final = 5
 
 _HANDSHAKE_READ_BYTES: Final = 4096
 
-#: The least time between two log lines about refused connections (s).
+#: The minimum time in seconds between two log lines about refused connections.
 REFUSALS_PAUSE_S: Final = 10.0
 
 
 class Transport:
-    """The connections of one slot.
+    """Manages the data connections of one slot.
 
     Args:
-        own: which slot this is.
-        secret: what proves connections.
-        io: the slot's I/O loop.
-        on_request: a consumer elsewhere asks for a channel of ours.
-        certificates: encrypt what leaves this machine; None: it is only authenticated.
+        own: The identity of this slot.
+        secret: The secret that authenticates connections.
+        io: The slot's I/O loop.
+        on_request: Called when a remote consumer requests a channel of this slot.
+        certificates: The certificates for encrypting TCP connections. If None, connections are
+            authenticated but not encrypted.
     """
 
     def __init__(
@@ -102,22 +103,23 @@ class Transport:
         self._listeners: list[socket.socket] = []
         self._unix_path: Path | None = None
         self._own_directory: str | None = None
-        #: Connections that are shaking hands, oldest first -> whether the peer dialled us.
+        #: Maps pending handshakes, oldest first, to whether the peer initiated the connection.
         self._opening: dict[_Opening, bool] = {}
         self._refused = _Refusals()
         self._connections: set[Connection] = set()
         self._by_slot: dict[str, Connection] = {}
         self._waiting: dict[str, list[tuple[ChannelKey, RemoteChannel]]] = {}
-        #: The ids of the slots that are being dialled.
+        #: The IDs of the slots to which a connection attempt is in progress.
         self._dialled: set[str] = set()
 
     def listen(self, bind_host: str, work_dir: str, ports: Sequence[int] = (0,)) -> pb.DataAddress:
-        """Open the slot's doors; where they are (the TaskManager puts a name for a wildcard).
+        """Open the slot's listening sockets and return their address.
 
-        On a loopback host there is no port unless it is encrypted: the Unix socket serves all.
+        The TaskManager replaces a wildcard host with a host name. On a loopback host, no TCP port
+        is opened unless TLS is configured, and all peers use the Unix socket.
 
         Raises:
-            ClusterError: the host, or the directory, cannot be listened on.
+            ClusterError: If the slot cannot listen on the host or in the directory.
         """
         address = pb.DataAddress(slot_id=self._own.slot_id, task_manager=self._own.task_manager)
         try:
@@ -132,27 +134,27 @@ class Transport:
                 unix.bind(name)
             unix.listen(_BACKLOG)
         except OSError as error:
-            for one in self._listeners:
-                one.close()
+            for server_socket in self._listeners:
+                server_socket.close()
             port = f"{ports[0]}-{ports[-1]}" if len(ports) > 1 else ports[0]
             raise ClusterError(
                 f"slot {self._own.slot_id} cannot listen on {bind_host}:{port} or in {work_dir}",
                 detail=str(error),
                 hint="see taskmanager.bind-host, taskmanager.data.port and io.tmp.dirs",
             ) from error
-        for one in self._listeners:
-            one.setblocking(False)
-            self._io.add_reader(one.fileno(), partial(self._accept, one))
+        for server_socket in self._listeners:
+            server_socket.setblocking(False)
+            self._io.add_reader(server_socket.fileno(), partial(self._accept, server_socket))
         address.unix_path = str(self._unix_path)
         return address
 
     def request(self, source: InputChannel, channel: RemoteChannel) -> None:
-        """Ask another slot for a channel. Any thread."""
+        """Request a channel from another slot. Any thread may call this method."""
         channel.on_released = partial(self._io.call_soon, partial(self._release, channel))
         self._io.call_soon(partial(self._request, source, channel))
 
     def close(self) -> None:
-        """Close everything (I/O loop)."""
+        """Close all listeners, connections and shared memory. Must run in the I/O loop."""
         for listener in self._listeners:
             self._io.remove_reader(listener.fileno())
             listener.close()
@@ -178,8 +180,8 @@ class Transport:
             connection.request(key, channel)
             return
         self._waiting.setdefault(address.slot_id, []).append((key, channel))
-        comes = source.mutual and address.slot_id < self._own.slot_id
-        if not comes and address.slot_id not in self._dialled:
+        peer_connects = source.mutual and address.slot_id < self._own.slot_id
+        if not peer_connects and address.slot_id not in self._dialled:
             self._dialled.add(address.slot_id)
             self._dial(address)
 
@@ -187,27 +189,27 @@ class Transport:
         if channel.connection is not None:
             channel.connection.release(channel)
         for waiting in self._waiting.values():
-            waiting[:] = [one for one in waiting if one[1] is not channel]
+            waiting[:] = [entry for entry in waiting if entry[1] is not channel]
 
     def _dial(self, address: pb.DataAddress) -> None:
-        near = address.task_manager == self._own.task_manager or not address.port
-        family = socket.AF_UNIX if near else _family(address.host)
+        use_unix_socket = address.task_manager == self._own.task_manager or not address.port
+        family = socket.AF_UNIX if use_unix_socket else _family(address.host)
         failed = partial(self._failed, address)
         try:
             sock = socket.socket(family, socket.SOCK_STREAM)
             sock.setblocking(False)
-            if near:  # a Unix socket connects at once or not at all
+            if use_unix_socket:  # a Unix socket connects or fails immediately
                 with _short(address.unix_path) as name:
                     code = sock.connect_ex(name)
             else:
                 code = sock.connect_ex((address.host, address.port))
         except OSError as error:
-            why = error.strerror or str(error)
-            if near and address.task_manager != self._own.task_manager:
-                why += "; it listens on its own machine only (see taskmanager.bind-host)"
-            failed(why)
+            reason = error.strerror or str(error)
+            if use_unix_socket and address.task_manager != self._own.task_manager:
+                reason += "; it listens on its own machine only (see taskmanager.bind-host)"
+            failed(reason)
             return
-        if code == errno.EAGAIN and near:
+        if code == errno.EAGAIN and use_unix_socket:
             sock.close()
             self._io.call_later(_REDIAL_MS, partial(self._dial, address))
         elif code in (0, errno.EINPROGRESS):
@@ -217,7 +219,7 @@ class Transport:
             failed(os.strerror(code))
 
     def _failed(self, address: pb.DataAddress, why: str) -> None:
-        """A dialled slot cannot be reached, or did not shake hands."""
+        """Fail the channels that wait for a slot whose connection or handshake failed."""
         slot = f"slot {address.slot_id} (task manager {address.task_manager})"
         error = ClusterError(f"cannot connect to {slot}", detail=why)
         self._dialled.discard(address.slot_id)
@@ -237,9 +239,9 @@ class Transport:
             self._io.call_later(_REST_MS, partial(self._accept_again, listener))
             return
         sock.setblocking(False)
-        strangers = [opening for opening, dialled_us in self._opening.items() if dialled_us]
-        if len(strangers) >= HANDSHAKES_MAX:
-            strangers[0].close()
+        incoming = [opening for opening, is_incoming in self._opening.items() if is_incoming]
+        if len(incoming) >= HANDSHAKES_MAX:
+            incoming[0].close()
         self._open(sock, None, on_failed=self._refused)
 
     def _accept_again(self, listener: socket.socket) -> None:
@@ -276,7 +278,7 @@ class Transport:
 
     @cached_property
     def _contexts(self) -> tuple[ssl.SSLContext, ssl.SSLContext]:
-        """For a client, for a server."""
+        """The client and server TLS contexts."""
         assert self._certificates is not None
         return self._certificates.client_context(), self._certificates.server_context()
 
@@ -300,11 +302,11 @@ class Transport:
 
     @cached_property
     def _staging(self) -> memoryview:
-        """A slot has a connection to each other one of its job, and reads from one at a time."""
+        """The receive buffer, shared by all connections because only one is read at a time."""
         return memoryview(bytearray(STAGING_BYTES))
 
     def _blocks(self) -> LentBlocks:
-        """This slot's memory for large columns, made when the first are sent. Any thread."""
+        """Return this slot's shared memory blocks, creating them on first use. Thread-safe."""
         with self._lock:
             if self._lent is None:
                 self._lent = LentBlocks()
@@ -326,10 +328,10 @@ class Transport:
 
 @contextlib.contextmanager
 def _short(path: str) -> Iterator[str]:
-    """A name of a path, for as long as it is asked for, that fits the address of a Unix socket.
+    """Yield an alias of `path` that fits a Unix socket address and is valid in the context.
 
-    A socket has to stand in its slot's own directory, however deep that is (YARN's are): a
-    directory elsewhere would outlive a slot that is killed.
+    The socket must be in the slot's own directory, even if that path is long, as it is on YARN. A
+    directory elsewhere would outlive a killed slot.
     """
     if len(os.fsencode(path)) <= _UNIX_PATH_BYTES_MAX:
         yield path
@@ -343,7 +345,7 @@ def _short(path: str) -> Iterator[str]:
 
 
 class _Opening:
-    """A socket whose two ends are shaking hands (I/O loop)."""
+    """A connection whose handshake is in progress. Used only in the I/O loop."""
 
     def __init__(
         self,
@@ -368,7 +370,7 @@ class _Opening:
         self._over = False
 
     def start(self, *, wait_connected: bool) -> None:
-        """Begin; a dialled socket says first that it is connected."""
+        """Start the handshake, after the socket has connected if `wait_connected` is true."""
         self._io.call_later(HANDSHAKE_TIMEOUT_MS, self._timed_out)
         self._io.add_reader(self._fd, self._readable)
         if wait_connected:
@@ -377,7 +379,7 @@ class _Opening:
             self._begin()
 
     def close(self) -> None:
-        """Give up."""
+        """Abort the handshake and close the socket, unless the handshake has already ended."""
         if not self._over:
             self._detach()
             self._sock.close()
@@ -391,7 +393,7 @@ class _Opening:
             self._begin()
 
     def _begin(self) -> None:
-        """The socket is connected: encrypt it first where it is to be."""
+        """Start the handshake on the connected socket, preceded by TLS if configured."""
         if self._encrypt is None:
             self._advance(b"")
             return
@@ -419,7 +421,8 @@ class _Opening:
         self._encrypting = None
         self._advance(b"")
         if not self._over:
-            # Data that came with the last bytes of the TLS handshake is no longer in the socket.
+            # Data that arrived with the end of the TLS handshake is already buffered, so `select`
+            # would not report it.
             self._readable()
 
     def _readable(self) -> None:
@@ -440,8 +443,8 @@ class _Opening:
 
     def _advance(self, data: bytes) -> None:
         try:
-            # The reply is a few hundred bytes into an empty socket buffer: it is sent at once,
-            # unless the peer is gone.
+            # The reply is a few hundred bytes and the socket buffer is empty, so one send suffices
+            # unless the peer has disconnected.
             reply = self._handshake.receive(data)
             if reply:
                 self._sock.send(reply)
@@ -449,7 +452,7 @@ class _Opening:
             try:
                 self._sock.send(refused.reply)
             except OSError:
-                pass  # the refused peer may be gone already
+                pass  # the rejected peer may have disconnected already
             self._fail(str(refused))
             return
         except (FlowyarnError, ValueError, TypeError, OSError) as error:
@@ -486,7 +489,7 @@ def _family(host: str) -> socket.AddressFamily:
 
 
 def _on_this_machine(sock: AnySocket) -> bool:
-    """Whether the peer is, as far as addresses tell."""
+    """Return whether the socket addresses indicate that the peer is on this machine."""
     try:
         return sock.family == socket.AF_UNIX or sock.getsockname()[0] == sock.getpeername()[0]
     except OSError:
@@ -502,7 +505,7 @@ def _tune(sock: socket.socket) -> None:
 
 
 class _Refusals:
-    """Logs why data connections are refused; a stranger may have any number of them refused."""
+    """A rate-limited log of refused connections, which any client can trigger at will."""
 
     def __init__(self) -> None:
         self._silent_until = 0.0

@@ -1,1 +1,1 @@
-"""What runs inside a task."""
+"""The operators that run inside a task."""

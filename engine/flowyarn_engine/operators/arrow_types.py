@@ -1,4 +1,4 @@
-"""What records of Arrow columns are in Python, where nobody declared it."""
+"""Inference of record types from Arrow schemas, for streams without a declared type."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ if TYPE_CHECKING:
 
 
 def type_from_schema(schema: pa.Schema) -> TypeInformation:
-    """A Row of the columns; a single column named `f0` stands for plain values."""
+    """Return a Row type for the schema, or the value type of a single column named `f0`."""
     from flowyarn.common.typeinfo import Types
 
     types: list[TypeInformation] = [type_of(field.type) for field in schema]
@@ -22,7 +22,7 @@ def type_from_schema(schema: pa.Schema) -> TypeInformation:
 
 
 def type_of(kind: pa.DataType) -> Any:
-    """The type of one column's values."""
+    """Return the type information for the values of an Arrow type."""
     import pyarrow as pa
 
     from flowyarn.common.typeinfo import Types

@@ -1,16 +1,16 @@
-"""A vertex's tree of operators, as one thing that a task feeds.
+"""Operator chain: the tree of operators of one vertex, driven by a task as a unit.
 
-The chain builds the operators of a `JobVertex` from their blobs, joins them by their outputs and
-passes on what the task gives it. What lies between two operators happens here, once a batch:
+The chain builds the operators of a `JobVertex` from their blobs, connects their outputs and
+forwards the task's calls. Between two operators, it does the following once per batch:
 
-* records are converted to the declared output type where somebody needs it (see `conversion`);
-* a batch with watermark marks is cut before an operator that does not handle marks itself;
-* what is emitted to a suspended operator waits in front of it, in order; a full one takes it;
-* where an operator wants its input sorted (BATCH mode), it is given nothing before all is there;
-* an operator that may change records gets such as nobody else has;
-* whichever operator raised is remembered (`failed_operator`).
+* Converts records to the declared output type where required (see `conversion`).
+* Splits a batch at its inline watermarks, unless the operator handles them itself.
+* Queues input for a suspended operator, in order. A full operator still accepts input.
+* Holds back input that must be sorted (BATCH mode) until all of it has arrived.
+* Ensures that an operator that may mutate records receives unshared records.
+* Records which operator raised an exception (`failed_operator`).
 
-The chain knows nothing of threads, mailboxes or sub-batches: the task cuts those.
+The chain is unaware of threads, mailboxes and sub-batches. The task creates the sub-batches.
 """
 
 from __future__ import annotations
@@ -33,28 +33,28 @@ from flowyarn_engine.operators.operator import (
 )
 from flowyarn_engine.state.snapshot import Piece
 
-#: Columns are turned into this many rows at once, until the task knows better: more rows than that
-#: fall out of the processor's cache.
+#: The number of rows converted from columns at once, until the task adapts it. More rows would not
+#: fit in the CPU cache.
 PIECE_ROWS = 1024
 
-#: Makes the context of one operator: (its descriptor, its blob) -> context.
+#: Creates an operator's context from its descriptor and blob.
 ContextFactory = Callable[[OperatorDescriptor, OperatorBlob], OperatorContext]
 
-#: An output edge of the vertex: (index of the operator that emits, side-output tag or "", edge).
+#: An output edge of the vertex: (index of the emitting operator, side output tag or "", edge).
 PartitionBinding = tuple[int, str, ResultPartition]
 
 
 class Chain:
-    """The operators of one subtask.
+    """The chained operators of one subtask.
+
+    While `suspended` is true, the task passes no input to the chain and only calls `resume()`,
+    whenever `available()` is true. `finish()` can also suspend the chain.
 
     Args:
-        vertex: the tree, parents before children; operator 0 is the head.
-        load_blob: gives the bytes of a blob by its digest.
-        make_context: makes each operator's context; called once an operator, head first.
-        partitions: the vertex's output edges, each with the operator and the tag that feeds it.
-
-    After `suspended` turned True the task gives the chain nothing but `resume()` (when
-    `available()`) until it is False again. `finish()` may suspend too: see there.
+        vertex: The operator tree, parents before children. Operator 0 is the head.
+        load_blob: Returns the bytes of a blob for its digest.
+        make_context: Creates an operator's context. Called once per operator, head first.
+        partitions: The vertex's output edges, each with the operator and tag that feed it.
     """
 
     def __init__(
@@ -64,15 +64,15 @@ class Chain:
         make_context: ContextFactory,
         partitions: Sequence[PartitionBinding],
     ) -> None:
-        #: How many rows an operator gets at once where columns become rows; the task adapts it.
+        #: The number of rows per call when columns are converted to rows. Adapted by the task.
         self.piece_rows = PIECE_ROWS
         #: Whether a checkpoint was triggered whose barrier has not arrived yet; set by the task.
         self.expects_barrier = False
         self._nodes: list[ChainNode] = []
         self._blamed: ChainNode | None = None
         self._finishing: Iterator[None] | None = None
-        #: The checkpoint whose barrier is about to pass, and the steps by which operators prepare
-        #: for it.
+        #: The ID of the checkpoint whose barrier is about to pass, and the remaining preparation
+        #: steps.
         self._preparing: tuple[int, Iterator[None]] | None = None
         contexts = []
         for descriptor in vertex.operators:
@@ -97,7 +97,7 @@ class Chain:
         self._head = self._nodes[0]
         self._by_id = {node.id: node for node in self._nodes}
 
-    # -------------------------------------------------------------------- what the task asks
+    # ------------------------------------------------------------------------- status for the task
 
     @property
     def operators(self) -> dict[str, Operator[Any]]:
@@ -106,7 +106,7 @@ class Chain:
 
     @property
     def source(self) -> SourceOperator[Any] | None:
-        """The head, where it is a source."""
+        """The head operator if it is a source, otherwise None."""
         head = self._head.operator
         return head if isinstance(head, SourceOperator) else None
 
@@ -117,21 +117,21 @@ class Chain:
 
     @property
     def failed_step(self) -> tuple[str, Operator[Any]] | None:
-        """That operator with its id."""
+        """The ID and instance of the operator that raised the first exception, if any."""
         return None if self._blamed is None else (self._blamed.id, self._blamed.operator)
 
     @property
     def suspended(self) -> bool:
-        """Whether some operator holds unfinished work: only `resume` may be called."""
+        """Whether any operator has unfinished work, so that only `resume` may be called."""
         return any([node.stuck for node in self._nodes])
 
     @property
     def completes(self) -> bool:
-        """Whether closing it completes results that would be lost."""
+        """Whether closing the chain finalizes results that would otherwise be lost."""
         return any([node.operator.completes for node in self._nodes])
 
     def available(self) -> bool:
-        """Whether every output edge and every operator has room."""
+        """Return whether every output edge and every operator can accept more records."""
         if any([node.operator.full for node in self._nodes]) and any(
             [node.full for node in self._nodes]
         ):
@@ -140,9 +140,9 @@ class Chain:
 
     @property
     def settles(self) -> bool:
-        """Whether what is half done is brought to an end, for a barrier or as the last thing.
+        """Whether the chain is flushing pending work before a barrier or at the end of input.
 
-        It is not much: full operators take it.
+        The amount of pending work is small, so even full operators accept it.
         """
         return self._preparing is not None or self._finishing is not None
 
@@ -159,35 +159,38 @@ class Chain:
 
     @property
     def records_of_source(self) -> int:
-        """Records that the head emitted so far."""
+        """The number of records that the head operator has emitted."""
         return self._head.output.records_out
 
     def records(self) -> dict[str, tuple[int, int]]:
-        """Operator id -> (records taken, records emitted) so far."""
+        """Return (records in, records out) by operator ID."""
         return {node.id: (node.records_in, node.output.records_out) for node in self._nodes}
 
     def records_by_name(self) -> dict[str, tuple[int, int]]:
-        """The same by name; of operators that share one, the last (Flink keeps one too)."""
+        """Return (records in, records out) by operator name.
+
+        If operators share a name, the last operator wins. Flink also keeps only one entry.
+        """
         return {node.name: (node.records_in, node.output.records_out) for node in self._nodes}
 
     def watermarks_by_name(self) -> dict[str, int]:
-        """Operator name -> the last watermark that it sent, NO_TIMESTAMP before the first."""
+        """Return the last emitted watermark by operator name (NO_TIMESTAMP if there is none)."""
         return {node.name: node.output.watermark for node in self._nodes}
 
     def output_watermark(self) -> tuple[int, bool]:
-        """The least watermark that the vertex sent last, and whether all its outputs are idle.
+        """Return the vertex's minimum output watermark and whether all outputs are idle.
 
-        One that is idle holds nobody back, and does not count beside others.
+        Idle outputs are excluded from the minimum unless all outputs are idle.
         """
         active = [output.watermark for output in self._last if not output.idle]
         return min(active or [output.watermark for output in self._last]), not active
 
     def awaits_event_time(self) -> bool:
-        """Whether an operator keeps what ends by a watermark."""
+        """Return whether any operator holds state that is waiting for a watermark."""
         return any(node.operator.awaits_event_time() for node in self._nodes)
 
     def unfinished(self) -> tuple[tuple[int, int, int, bool], ...]:
-        """How far suspended work has come: not equal to what it was before, if it moved at all."""
+        """Return a value that changes whenever suspended work makes progress."""
         return tuple(
             (
                 node.records_in + node.sorting_steps,
@@ -199,38 +202,38 @@ class Chain:
         )
 
     def blame(self, node: ChainNode) -> None:
-        """Remember where an exception came from; the innermost operator says it first."""
+        """Record the operator that raised. The first report, from the innermost operator, wins."""
         if self._blamed is None:
             self._blamed = node
 
     def blame_owner(self, action: Callable[[], None]) -> None:
-        """Remember whose method has raised, which an operator had asked to be called."""
+        """Record the operator that owns `action`, a bound-method callback that has raised."""
         owner = getattr(action, "__self__", None)
         for node in self._nodes:
             if node.operator is owner:
                 self.blame(node)
 
     def pardon(self) -> str | None:
-        """Forget the failed operator, as the task goes on after all; gives its name."""
+        """Clear the failed operator so that the task can continue, and return its name."""
         name, self._blamed = self.failed_operator, None
         return name
 
-    # ------------------------------------------------------------------------------ its life
+    # ----------------------------------------------------------------------------------- lifecycle
 
     def restore(self, states: Mapping[str, Iterable[Piece]]) -> None:
-        """Give operators their state back, by operator id."""
+        """Restore the operators from `states`, which is keyed by operator ID."""
         for operator_id, pieces in states.items():
             node = self._by_id[operator_id]
             node.guard(node.operator.restore, pieces)
 
     def open(self) -> None:
-        """Open the operators, last first, so that nothing is emitted to a closed one."""
+        """Open the operators in reverse order, so that none receives records before it is open."""
         for node in reversed(self._nodes):
             node.guard(node.operator.open)
 
     def close(self) -> None:
-        """Close every operator, whatever the others do; then raise the first error."""
-        first: BaseException | None = None
+        """Close every operator, even if some fail, then raise the first error."""
+        first_error: BaseException | None = None
         for node in self._nodes:
             if node.closed:
                 continue
@@ -238,53 +241,53 @@ class Chain:
             try:
                 node.guard(node.operator.close)
             except BaseException as error:
-                first = first or error
-        if first is not None:
-            raise first
+                first_error = first_error or error
+        if first_error is not None:
+            raise first_error
 
     # ------------------------------------------------------------------------------- records
 
     def process_batch(self, batch: RecordBatch, input_index: int = 0) -> None:
-        """Process records of one input of the head."""
+        """Process a batch from one input of the head operator."""
         self._head.take(batch, input_index)
 
     def give(self, operator_id: str, batch: RecordBatch, input_index: int = 0) -> None:
-        """Process records as if they came from the operator before this one."""
+        """Pass a batch directly to an operator, as if its upstream operator had emitted it."""
         self._by_id[operator_id].take(batch, input_index)
 
     def process_watermark(self, timestamp_ms: int) -> None:
-        """Event time (the minimum over the head's inputs) reached `timestamp_ms`."""
+        """Advance event time to `timestamp_ms`, the minimum over the head operator's inputs."""
         self._head.take_watermark(timestamp_ms)
 
     def process_status(self, idle: bool) -> None:
-        """All inputs became idle, or one active again."""
+        """Notify the chain that all inputs became idle or that an input is active again."""
         self._head.take_status(idle)
 
     def poll(self, max_rows: int) -> str:
-        """Ask the source at the head for records; a `PollStatus`."""
+        """Poll the source at the head for records and return a `PollStatus`."""
         source = self.source
         assert source is not None, "polled without a source"
         status: str = self._head.guard(source.poll, max_rows)
         return status
 
     def stop(self) -> None:
-        """Tell the source to end as if its input had ended."""
+        """Stop the source as if its input had ended."""
         source = self.source
         assert source is not None, "stopped without a source"
         self._head.guard(source.stop)
 
     def advance_processing_time(self, operator_id: str, now_ms: int) -> None:
-        """A processing-time timer that this operator asked for is due."""
+        """Notify an operator that a processing-time timer that it registered is due."""
         node = self._by_id[operator_id]
         node.guard(node.operator.advance_processing_time, now_ms)
 
     def handle_event(self, operator_id: str, payload: bytes) -> None:
-        """An event from this operator's coordinator."""
+        """Deliver a coordinator event to an operator."""
         node = self._by_id[operator_id]
         node.guard(node.operator.handle_event, payload)
 
     def resume(self) -> None:
-        """Continue suspended work as far as the outputs have room, last operator first."""
+        """Resume suspended work, last operator first, while the outputs have capacity."""
         for node in reversed(self._nodes):
             if node.stuck:
                 if not node.output.available():
@@ -296,13 +299,13 @@ class Chain:
     # --------------------------------------------------------------------------- checkpoints
 
     def prepare_barrier(self, checkpoint: CheckpointRequest) -> bool:
-        """Let operators emit what must be before the barrier, first operator first.
+        """Let the operators emit the records that must precede the barrier, head first.
 
-        What one emits has reached the others before they are asked.
+        An operator's output reaches the downstream operators before they prepare.
 
         Returns:
-            True when done: `snapshot` is next. False when the chain is suspended: resume it, then
-            call this again.
+            True if `snapshot` can be called next. False if the chain is suspended, in which case
+            the caller must resume it and call this method again.
         """
         if self._preparing is None or self._preparing[0] != checkpoint.checkpoint_id:
             self._preparing = checkpoint.checkpoint_id, self._barrier_steps(checkpoint)
@@ -311,8 +314,9 @@ class Chain:
     def _barrier_steps(self, checkpoint: CheckpointRequest) -> Iterator[None]:
         waited = True
         while waited:
-            # Mail that is handled during a wait may make an operator emit records to one that has
-            # prepared already: so all are asked again after a wait.
+            # A mailbox action that runs during a wait may make an operator emit records to an
+            # operator that has already prepared. All operators therefore prepare again after a
+            # wait.
             waited = False
             for node in self._nodes:
                 node.guard(node.operator.prepare_barrier, checkpoint)
@@ -320,7 +324,7 @@ class Chain:
                 yield
 
     def snapshot(self, checkpoint: CheckpointRequest) -> dict[str, Iterator[Piece]]:
-        """Take the state of every operator, by operator id; its pieces are made when asked for."""
+        """Snapshot every operator and return the lazily produced pieces by operator ID."""
         self._preparing = None
         return {
             node.id: self._guarded(node, node.guard(node.operator.snapshot, checkpoint))
@@ -333,7 +337,10 @@ class Chain:
             yield piece
 
     def notify_checkpoint(self, checkpoint_id: int, completed: bool) -> None:
-        """A checkpoint is complete, or was aborted, perhaps before its barrier has passed."""
+        """Notify the operators that a checkpoint completed or was aborted.
+
+        An abort may arrive before the checkpoint's barrier has passed.
+        """
         if not completed:
             self._preparing = None
         for node in self._nodes:
@@ -342,14 +349,15 @@ class Chain:
     # ----------------------------------------------------------------------------------- end
 
     def end_input(self, input_index: int) -> None:
-        """No more records come on that input of the head."""
+        """Signal the end of one input of the head operator."""
         self._head.guard(self._head.operator.end_input, input_index)
 
     def finish(self) -> bool:
-        """All inputs ended: let operators emit what they hold, first operator first.
+        """Let the operators emit their remaining records, head first, after all inputs have ended.
 
         Returns:
-            True when done; False when the chain is suspended: resume it, then call this again.
+            True when done. False if the chain is suspended, in which case the caller must resume it
+            and call this method again.
         """
         if self._finishing is None:
             self._finishing = self._finish_steps()

@@ -1,6 +1,6 @@
-"""An operator in a chain, and its output: what batches, watermarks and marks meet between two.
+"""Nodes and outputs of an operator chain, which pass batches and watermarks between operators.
 
-Whatever comes to an operator that is suspended waits in front of it, in order.
+Input for a suspended operator is queued in arrival order.
 """
 
 from __future__ import annotations
@@ -22,19 +22,19 @@ if TYPE_CHECKING:
 
 
 class Target(Protocol):
-    """Whoever takes what an output emits."""
+    """A consumer of an operator's output."""
 
     def take(self, batch: RecordBatch) -> None:
-        """Take records, and the watermarks that are marked among them."""
+        """Accept a batch, including its inline watermarks."""
 
     def take_watermark(self, timestamp_ms: int) -> None:
-        """Take a watermark that comes by itself."""
+        """Accept a watermark that is not part of a batch."""
 
     def take_status(self, idle: bool) -> None:
-        """Hear that the output became idle, or active again."""
+        """Accept a change of the output's status to idle or active."""
 
     def available(self) -> bool:
-        """Whether more can be taken now."""
+        """Return whether the target can accept more input now."""
         ...
 
 
@@ -69,7 +69,7 @@ class ChainOutput:
 
     def __init__(self, operator_name: str, blob: OperatorBlob, warn: Warn) -> None:
         self.records_out = 0
-        #: How often something was emitted, also what nobody reads.
+        #: The number of emit calls, including calls for outputs without consumers.
         self.emitted = 0
         self._main: list[Target] = []
         self._side: dict[str, list[Target]] = {}
@@ -85,11 +85,11 @@ class ChainOutput:
         self._all.append(target)
 
     def chained(self) -> list[Operator[Any]]:
-        """The operators that take the main output directly."""
+        """Return the operators that are chained directly to the main output."""
         return [target.operator for target in self._main if isinstance(target, ChainNode)]
 
     def fields_read(self) -> frozenset[int | str] | None:
-        """The fields of Rows that their consumers may look at; None: any."""
+        """Return the `Row` fields that consumers may read, or None if they may read any field."""
         fields_read: set[int | str] = set()
         for target in self._all:
             if not isinstance(target, ChainNode):
@@ -97,10 +97,10 @@ class ChainOutput:
             fields = [target.operator.fields_read()]
             if target.operator.passes_on:
                 fields.append(target.output.fields_read())
-            for of_consumer in fields:
-                if of_consumer is None:
+            for consumer_fields in fields:
+                if consumer_fields is None:
                     return None
-                fields_read |= of_consumer
+                fields_read |= consumer_fields
         return frozenset(fields_read)
 
     def emit(self, batch: RecordBatch) -> None:
@@ -108,8 +108,8 @@ class ChainOutput:
         self.emitted += 1
         if batch.watermarks:
             if self._side:
-                # Side outputs emit apart from the batch, so watermarks within the batch are sent
-                # apart, too.
+                # Side outputs are emitted separately from the batch, so its inline watermarks must
+                # be sent separately, too.
                 for piece in batch.split_at_watermarks():
                     if isinstance(piece, int):
                         self.emit_watermark(piece)
@@ -118,12 +118,12 @@ class ChainOutput:
                 return
             self.watermark = max(self.watermark, batch.watermarks[-1][1])
         if not self._main:
-            # The operator is a sink: its records are counted and go nowhere.
+            # The operator is a sink, so its records are counted but not forwarded.
             self.records_out += len(batch)
         self._send(self._main, self._convert.main, batch)
 
     def emit_side(self, tag: str, batch: RecordBatch) -> None:
-        """Send records on a side output; dropped when nobody reads it."""
+        """Send records on a side output, or drop them if it has no consumer."""
         self.emitted += 1
         targets = self._side.get(tag)
         if targets is not None:
@@ -142,7 +142,7 @@ class ChainOutput:
         if not targets:
             return
         batch = convert(batch)
-        # Computed keys belong to the exchange before this operator, not to the operators behind it.
+        # Precomputed keys belong to the upstream exchange and do not apply to downstream operators.
         batch = batch.with_keys(None)
         self.records_out += len(batch)
         if len(targets) > 1:
@@ -151,26 +151,26 @@ class ChainOutput:
             target.take(batch)
 
     def emit_watermark(self, timestamp_ms: int) -> None:
-        """Send a watermark to every consumer; one that does not advance says nothing new."""
+        """Send a watermark to every consumer if it is greater than the previous watermark."""
         if timestamp_ms > self.watermark:
             self.watermark = timestamp_ms
             for target in self._all:
                 target.take_watermark(timestamp_ms)
 
     def emit_status(self, idle: bool) -> None:
-        """Tell every consumer that this output became idle, or active again."""
+        """Notify every consumer that this output became idle or active."""
         if idle != self.idle:
             self.idle = idle
             for target in self._all:
                 target.take_status(idle)
 
     def available(self) -> bool:
-        """Whether every consumer can take more."""
+        """Return whether every consumer can accept more input."""
         return all(target.available() for target in self._all)
 
 
 class ChainNode(Target):
-    """An operator in its place in a chain."""
+    """An operator in a chain, with its output and its queue of deferred input."""
 
     def __init__(
         self, chain: Chain, descriptor: OperatorDescriptor, operator: Operator[Any]
@@ -184,13 +184,13 @@ class ChainNode(Target):
         self.closed = False
         #: Calls that arrived while the operator was suspended: (method, argument).
         self.waiting: deque[tuple[Callable[[Any], None], Any]] = deque()
-        #: The steps that are left of sorting the operator's input, and the watermark to send after
-        #: them.
+        #: The number of input sorting steps executed so far, and the watermark to deliver after
+        #: sorting.
         self.sorting_steps = 0
         self.held_watermark = NO_TIMESTAMP
 
     def guard(self, call: Callable[..., Any], *arguments: Any) -> Any:
-        """Call into the operator; remember it if it raises."""
+        """Call an operator method, and record this node as failed if it raises."""
         try:
             return call(*arguments)
         except BaseException:
@@ -199,18 +199,20 @@ class ChainNode(Target):
 
     @property
     def stuck(self) -> bool:
-        """Unfinished work in the operator, or in front of it."""
+        """Whether the operator has unfinished work or queued input."""
         return self.busy or bool(self.waiting)
 
     @property
     def busy(self) -> bool:
-        """Unfinished work in the operator, or in sorting its input."""
+        """Whether the operator is suspended or sorting steps are pending."""
         order = self.operator.sorted_input
         return self.operator.suspended or (order is not None and order.busy)
 
     def take(self, batch: RecordBatch, input_index: int = 0) -> None:
         if self.stuck:
-            self.waiting.append((lambda later: self.take(later, input_index), batch))
+            self.waiting.append(
+                (lambda deferred_batch: self.take(deferred_batch, input_index), batch)
+            )
         elif batch.watermarks and not self.operator.handles_watermarks:
             for piece in batch.split_at_watermarks():
                 if isinstance(piece, int):
@@ -221,26 +223,28 @@ class ChainNode(Target):
             self.records_in += len(batch)
         elif (rows := self.rows_at_once(batch)) < len(batch):
             rest = batch.slice(rows, len(batch) - rows)
-            self.waiting.append((lambda later: self.take(later, input_index), rest))
+            self.waiting.append(
+                (lambda deferred_batch: self.take(deferred_batch, input_index), rest)
+            )
             self.feed(batch.slice(0, rows), input_index)
         else:
             self.feed(batch, input_index)
 
     def rows_at_once(self, batch: RecordBatch) -> int:
-        """How many records of a batch the operator gets now; `resume` goes on with the rest."""
+        """Return the number of records to pass to the operator now. `resume` passes the rest."""
         operator = self.operator
         if operator.takes_columns:
             return len(batch)
         if operator.single_record_mode and operator.calls_functions:
             return 1
         if batch.has_columns and not batch.has_rows:
-            # Columns become rows a piece at a time. All at once they would fall out of the
-            # processor's cache, and a slow function would hold the task for thousands of them.
+            # Convert columns to rows in slices. A whole batch would not fit in the CPU cache, and a
+            # slow function would block the task for thousands of rows.
             return self.chain.piece_rows
         return len(batch)
 
     def processes_columns_of(self, batch: RecordBatch, input_index: int) -> bool:
-        """Let the operator do without rows, if it can."""
+        """Try to process a columnar batch without creating rows, and return whether it worked."""
         operator = self.operator
         if not (operator.tries_columns and batch.has_columns and not batch.has_rows):
             return False
@@ -249,7 +253,7 @@ class ChainNode(Target):
         return self.guard(operator.process_columns, batch, input_index)  # type: ignore[no-any-return]
 
     def feed(self, batch: RecordBatch, input_index: int) -> None:
-        """Give the operator records now, or put them in order first."""
+        """Pass a batch to the operator, or buffer it for sorting."""
         self.records_in += len(batch)
         if not (batch.private or self.operator.only_reads):
             batch = batch.own_records(self.operator.takes_columns)
@@ -279,7 +283,7 @@ class ChainNode(Target):
 
     @property
     def full(self) -> bool:
-        """Whether the operator is to be spared."""
+        """Whether the operator should receive no more input for now."""
         operator, chain = self.operator, self.chain
         if not operator.full or chain.settles:
             return False
@@ -289,7 +293,7 @@ class ChainNode(Target):
         return not (self.full or self.stuck) and self.output.available()
 
     def resume(self) -> None:
-        """Go on a bit: finish the operator's own work, then take one thing that waits for it."""
+        """Continue the operator's unfinished work, then process one queued call if possible."""
         if self.operator.suspended:
             self.guard(self.operator.resume)
         elif self.busy:
@@ -302,7 +306,7 @@ class ChainNode(Target):
             self.waiting.extend(waiting)
 
     def sort(self) -> None:
-        """Do the next step of sorting the input; give the operator what came of it."""
+        """Execute the next sorting step and pass any resulting records to the operator."""
         order = self.operator.sorted_input
         assert order is not None, "nothing is sorted"
         self.sorting_steps += 1

@@ -1,8 +1,8 @@
-"""Records become what was declared: once a batch, where they leave an operator.
+"""Conversion of an operator's output to its declared type, once per batch.
 
-Only a type that the *user* declared is looked at, and what comes of it is decided with the graph
-(`OperatorBlob.conversions`); a derived one is merely noted on the batch, for whoever asks for
-columns.
+Only types declared by the *user* are checked. The conversion mode is chosen when the graph is built
+(`OperatorBlob.conversions`). An inferred type is only attached to the batch, for consumers that
+request columns.
 """
 
 from __future__ import annotations
@@ -19,7 +19,7 @@ if TYPE_CHECKING:
 
     from flowyarn.common.typeinfo import TypeInformation
 
-#: At most this many records of a column batch are turned into rows for a check of their types.
+#: The maximum number of records of a batch that are converted to rows for a type check.
 _LOOKED_AT: Final = 1024
 
 Convert = Callable[[RecordBatch], RecordBatch]
@@ -27,12 +27,12 @@ Warn = Callable[[str], None]
 
 
 class OutputConverter:
-    """Converts what one operator emits.
+    """The converter for the main and side outputs of one operator.
 
     Args:
-        operator_name: the operator's.
-        blob: says which types were declared, by whom, and what is to be done about them.
-        warn: takes a text for the user.
+        operator_name: The name of the operator.
+        blob: Specifies the declared types, the declaring operator and the conversion modes.
+        warn: Reports a warning to the user.
     """
 
     def __init__(self, operator_name: str, blob: OperatorBlob, warn: Warn) -> None:
@@ -44,7 +44,7 @@ class OutputConverter:
         self.main: Convert = self._make("", blob.output_type)
 
     def side(self, tag: str) -> Convert:
-        """The conversion of a side output."""
+        """Return the conversion function for a side output."""
         convert = self._side.get(tag)
         if convert is None:
             convert = self._side[tag] = self._make(tag, self._blob.side_output_types.get(tag))
@@ -80,7 +80,7 @@ def _as_it_is(batch: RecordBatch) -> RecordBatch:
 
 
 class _Note:
-    """Notes the type on a batch that has none."""
+    """A conversion that only sets the type on a batch that has none."""
 
     def __init__(self, type_info: TypeInformation) -> None:
         self._type_info = type_info
@@ -92,7 +92,7 @@ class _Note:
 
 
 class _Look(_Note):
-    """Looks whether the first records are of the type, for the warning alone."""
+    """A conversion that checks the first records against the type, only to warn of a mismatch."""
 
     def __init__(self, type_info: TypeInformation, look: Callable[[list[Any]], Any]) -> None:
         super().__init__(type_info)
@@ -106,7 +106,7 @@ class _Look(_Note):
 
 
 class _Enforce:
-    """Makes the records of a batch what was declared; `convert_rows` says what else happens."""
+    """A conversion to the declared type, with mismatches handled by `convert_rows`."""
 
     def __init__(
         self, name: str, type_info: TypeInformation, convert_rows: Callable[..., list[Any]]
@@ -128,7 +128,7 @@ class _Enforce:
             ) from error
 
     def _conform(self, batch: RecordBatch) -> RecordBatch:
-        """Columns: cast where the schema differs in more than names."""
+        """Convert a columnar batch, casting columns whose types differ from the declared types."""
         from flowyarn.records.arrow import arrow_schema
 
         if batch.type_info is not None and batch.type_info == self._type_info:
@@ -153,10 +153,10 @@ class _Enforce:
 
 
 def _cast(columns: pa.RecordBatch, schema: pa.Schema) -> pa.RecordBatch | None:
-    """The columns in the types of a schema; None where rows have to tell whether all is right.
+    """Cast columns to `schema`, or return None if they must be checked row by row.
 
-    That is so where a value does not fit, and where types are of different kinds: Arrow would make
-    a text of a number.
+    The row-based check is needed if a value does not fit or the type categories differ. Arrow would
+    otherwise cast a number to a string, for example.
     """
     import pyarrow as pa
 
@@ -182,7 +182,7 @@ def _cast(columns: pa.RecordBatch, schema: pa.Schema) -> pa.RecordBatch | None:
 
 
 def _kind(column_type: pa.DataType) -> str | None:
-    """What values of a column are, whatever their size; None for nested ones and the like."""
+    """Return a type's category, ignoring its width, or None for nested and other types."""
     import pyarrow as pa
 
     if pa.types.is_integer(column_type) or pa.types.is_floating(column_type):

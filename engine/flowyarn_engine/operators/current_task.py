@@ -1,4 +1,4 @@
-"""Whose code each thread of a slot runs: its log records and profiles say so."""
+"""Tracking of the task that each thread of a slot runs, for log records and profiles."""
 
 from __future__ import annotations
 
@@ -8,8 +8,8 @@ from typing import TYPE_CHECKING, Any, Final
 if TYPE_CHECKING:
     from flowyarn_engine.operators.operator import TaskInfo
 
-#: The attributes of `current` for each thread. Those of a thread that has ended stay until a new
-#: thread gets the same identifier.
+#: The attributes of `current` by thread ID. The entry of a terminated thread remains until a new
+#: thread reuses the ID.
 _by_thread: Final[dict[int, dict[str, Any]]] = {}
 
 
@@ -21,12 +21,12 @@ class _Current(threading.local):
         _by_thread[threading.get_ident()] = vars(self)
 
 
-#: The task whose code runs on this thread, set by the task loop. Where one process runs several
-#: jobs, it also has the tag that marks the job's output.
+#: The task running on this thread, set by the task loop. If the process runs several jobs, this
+#: also holds the tag that labels the job's output.
 current: Final = _Current()
 
 
 def task_of(thread_id: int) -> TaskInfo | None:
-    """The task whose code another thread runs now, if it does."""
+    """Return the task that a thread is currently running, or None."""
     task: TaskInfo | None = _by_thread.get(thread_id, {}).get("task")
     return task

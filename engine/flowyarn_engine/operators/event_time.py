@@ -1,9 +1,9 @@
-"""Timestamps and watermarks of one sequence of records, by a WatermarkStrategy.
+"""Timestamp assignment and watermark generation according to a `WatermarkStrategy`.
 
-Used by the operator behind `assign_timestamps_and_watermarks` and, one a split, by sources. The
-built-in strategies need no call per record: only the greatest timestamp of a batch counts. A
-generator of the user's is called with every record; what it emits at once becomes marks in the
-batch, so that it does not make batches of one.
+Used by the `assign_timestamps_and_watermarks` operator and, once per split, by sources. The
+built-in strategies need no call per record because only the maximum timestamp of a batch matters. A
+user-defined generator is called for every record. The watermarks that it emits from `on_event` are
+stored inline in the batch, which avoids single-record batches.
 """
 
 from __future__ import annotations
@@ -26,27 +26,27 @@ from flowyarn.records.batch import RecordBatch
 from flowyarn.system.clock import Clock
 from flowyarn.system.text import short
 
-#: With this many timestamps or more numpy finds the greatest one faster than Python.
+#: The number of timestamps from which numpy finds the maximum faster than Python.
 _NUMPY_ROWS_MIN: Final = 512
 
-#: A periodic call that is late by more than this (ms) shows that the task was busy or
-#: back-pressured. Smaller delays come from timers and from other tasks' slices.
+#: A periodic call delayed by at least this many ms indicates that the task was busy or
+#: backpressured. Smaller delays are caused by timers and by other tasks' time slices.
 _LATE_MS_MIN: Final = 100
 
 
 class EventTime:
-    """Assigns timestamps, and says how far event time has come.
+    """The timestamp assigner and watermark generator for one sequence of records.
 
-    Calls user code: to be called inside `context.user_code()`.
+    Its methods run user code and must be called inside `context.user_code()`.
 
     Args:
-        strategy: the user's.
-        clock: processing time, for idleness.
-        watermarks: False: assign timestamps only (batch mode).
+        strategy: The user's watermark strategy.
+        clock: The processing-time clock, used to detect idleness.
+        watermarks: If false, only timestamps are assigned (batch mode).
 
     Attributes:
-        watermark: the greatest watermark so far; NO_TIMESTAMP before the first.
-        idle: nothing came for longer than the strategy's idle timeout, or its generator said so.
+        watermark: The highest watermark so far, or NO_TIMESTAMP before the first.
+        idle: Whether the idle timeout expired or the generator marked the input as idle.
     """
 
     def __init__(
@@ -63,8 +63,8 @@ class EventTime:
         self._greatest = NO_TIMESTAMP
         self._idle_timeout_ms = strategy.idle_timeout_ms if watermarks else None
         self._clock = clock
-        #: Whether records came since the last periodic call; if not, the time since which there are
-        #: none.
+        #: Whether records arrived since the last periodic call and, if not, when the inactivity
+        #: began.
         self._active = False
         self._quiet_since_ms: int | None = None
         self._generator: Any = None
@@ -79,29 +79,29 @@ class EventTime:
 
     @property
     def silent(self) -> bool:
-        """Whether it never has anything to say: no timer is needed."""
+        """Whether neither watermarks nor idleness are ever reported, so no timer is needed."""
         return self._bound_ms is None and self._generator is None and not self._idle_timeout_ms
 
     @property
     def fields_read(self) -> frozenset[int | str] | None:
-        """The fields that it looks at; None: whole records."""
+        """The fields that the strategy reads, or None if it needs whole records."""
         if self._extract is not None or self._generator is not None:
             return None
         return frozenset() if self._batch_times is None else frozenset(self._batch_times.fields)
 
     @property
     def reached(self) -> int:
-        """How far event time has come, though it may not have been said yet."""
+        """The current event time, which may not have been emitted as a watermark yet."""
         if self._bound_ms is None or self._greatest == NO_TIMESTAMP:
             return self.watermark
         return max(self.watermark, self._greatest - self._bound_ms - 1)
 
     def stay_active(self) -> None:
-        """Nothing comes because nothing is asked for: that is not idleness."""
+        """Prevent idleness while records are absent only because none are requested."""
         self._active = True
 
     def assign(self, batch: RecordBatch) -> RecordBatch:
-        """The batch with its timestamps, and with marks where the generator emitted."""
+        """Return the batch with its timestamps and any generated inline watermarks."""
         timestamps = batch.timestamps
         if self._extract is not None:
             timestamps = self._timestamps(batch)
@@ -120,41 +120,43 @@ class EventTime:
     def _timestamps(self, batch: RecordBatch) -> array[int]:
         assert self._extract is not None, "no timestamp assigner"
         if batch.has_columns and not batch.has_rows:
-            field, taken = self._field, self._taken
+            field, accessed_field = self._field, self._taken
             # A negative field counts from the end, as in `record[-1]`.
-            if type(taken) is int and taken < 0:
-                taken += batch.columns().num_columns
-            if taken is not None and has_field(batch.type_info, taken):
-                field = taken
-            of_column = None if field is None else _timestamps_of_column(batch, field)
-            if of_column is not None:
-                return of_column
+            if type(accessed_field) is int and accessed_field < 0:
+                accessed_field += batch.columns().num_columns
+            if accessed_field is not None and has_field(batch.type_info, accessed_field):
+                field = accessed_field
+            column_timestamps = None if field is None else _timestamps_of_column(batch, field)
+            if column_timestamps is not None:
+                return column_timestamps
         extracted = self._extracted(batch)
         try:
             return _times(extracted)
         except (TypeError, OverflowError):
             rows = zip(extracted, batch.rows(), strict=True)
-            wrong, row = next((one, row) for one, row in rows if not _is_time(one))
+            invalid, row = next(
+                (timestamp, row) for timestamp, row in rows if not _is_time(timestamp)
+            )
             raise ProgramError(
-                f"a timestamp assigner returned {short(wrong)}, which is no time in ms",
+                f"a timestamp assigner returned {short(invalid)}, which is no time in ms",
                 detail=f"the record: {short(row)}",
                 hint="return an int: milliseconds since the epoch",
             ) from None
 
     def _extracted(self, batch: RecordBatch) -> list[Any]:
-        """What the assigner gives for each record."""
+        """Return the timestamp assigner's result for each record."""
         if self._read is not None:
             return self._read(batch.rows())
         if self._taken is not None:
             try:
                 return list(map(itemgetter(self._taken), batch.rows()))
             except (TypeError, ValueError, LookupError):
-                pass  # the assigner is called for its own error message
+                pass  # call the assigner below so that it raises its own error
         before = repeat(NO_TIMESTAMP) if batch.timestamps is None else batch.timestamps
         extract = self._extract
         assert extract is not None, "no timestamp assigner"
-        # A loop, not `map()`: that would take a StopIteration raised by the user's function for the
-        # end of the batch.
+        # Avoid `map()`, which would mistake a StopIteration from the user's function for the end of
+        # the batch.
         return [extract(row, time) for row, time in zip(batch.rows(), before)]  # noqa: B905
 
     def _generate(self, batch: RecordBatch, timestamps: array[int] | None) -> list[tuple[int, int]]:
@@ -169,7 +171,7 @@ class EventTime:
         return marks
 
     def _marks(self, times: array[int], bound_ms: int) -> list[tuple[int, int]]:
-        """A watermark behind each record that brings time forward."""
+        """Return an inline watermark after each record that advances event time."""
         marks, greatest = [], self._greatest
         for index, time_ms in enumerate(times, 1):
             if time_ms > greatest:
@@ -180,10 +182,10 @@ class EventTime:
         return marks
 
     def periodic(self, late_ms: int = 0) -> bool:
-        """Look how far event time has come, and whether the input became idle.
+        """Update the watermark and check whether the input has become idle.
 
         Args:
-            late_ms: how much later than asked for the call comes.
+            late_ms: The delay of this call relative to its scheduled time.
 
         Returns:
             Whether `watermark` advanced.
@@ -200,7 +202,7 @@ class EventTime:
         return self.watermark > before
 
     def _quiet_ms(self, late_ms: int) -> int:
-        """For how long no record came, though one could have been read."""
+        """Return the time in ms during which records could have been read but none arrived."""
         now_ms = self._clock.now_ms()
         if self._active:
             self._active, self._quiet_since_ms = False, None
@@ -214,17 +216,17 @@ class EventTime:
     # --------------------------------------------------- the WatermarkOutput of the generator
 
     def emit_watermark(self, timestamp_ms: int) -> None:
-        """The generator says how far event time has come; only news makes it active again."""
+        """Accept a watermark from the generator. Only an advancing watermark ends idleness."""
         if timestamp_ms > self.watermark:
             self.watermark = timestamp_ms
             self.idle = False
 
     def mark_idle(self) -> None:
-        """The generator says that nothing will come for now."""
+        """Mark the input as idle."""
         self.idle = True
 
     def mark_active(self) -> None:
-        """The generator says that something will come again."""
+        """Mark the input as active."""
         self.idle = False
 
 
@@ -232,7 +234,7 @@ def _times(values: list[Any]) -> array[int]:
     try:
         return array("q", values)
     except TypeError:
-        # Floats are cut off, as in PyFlink: `datetime.timestamp() * 1000` is a float.
+        # Truncate floats, as PyFlink does, because `datetime.timestamp() * 1000` is a float.
         return array("q", [int(value) if _is_finite(value) else value for value in values])
 
 
@@ -245,7 +247,7 @@ def _is_time(value: Any) -> bool:
 
 
 def _timestamps_of_column(batch: RecordBatch, field: int | str) -> array[int] | None:
-    """A column of integers as timestamps; None where it is none, or has nulls."""
+    """Return an integer column as timestamps, or None for nulls, uint64 and other types."""
     import numpy as np
     import pyarrow as pa
 
@@ -256,7 +258,7 @@ def _timestamps_of_column(batch: RecordBatch, field: int | str) -> array[int] | 
     if column.null_count or not pa.types.is_integer(column.type):
         return None
     if pa.types.is_uint64(column.type):
-        return None  # a time may be out of range: the batch is read row by row instead
+        return None  # values may be out of range, so read the batch row by row
     timestamps = array("q")
     timestamps.frombytes(
         column.to_numpy(zero_copy_only=False).astype(np.int64, copy=False).tobytes()

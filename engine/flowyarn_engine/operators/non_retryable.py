@@ -1,4 +1,4 @@
-"""Errors of user code that come of the program itself, and not of the world around it."""
+"""Detection of user code errors that are caused by the program rather than its environment."""
 
 from __future__ import annotations
 
@@ -9,14 +9,14 @@ from flowyarn.errors import StateError
 
 
 def is_mistake(error: Exception) -> bool:
-    """Whether an error is one of Python's own, as TypeError, that no server or disk causes."""
+    """Return whether `error` is a built-in exception unrelated to I/O or memory, like TypeError."""
     from_outside = isinstance(error, OSError | EOFError | MemoryError)
     return type(error).__module__ == "builtins" and not from_outside
 
 
 @contextmanager
 def persistent_mistakes() -> Iterator[None]:
-    """What user code raises within it always will, if it does so again and again."""
+    """Flag programming errors raised in the block as permanent if they keep recurring."""
     try:
         yield
     except Exception as error:
@@ -27,10 +27,11 @@ def persistent_mistakes() -> Iterator[None]:
 
 @contextmanager
 def restoring(source: str) -> Iterator[None]:
-    """A source takes up the state that a checkpoint has under its uid.
+    """Convert programming errors to `StateError` while a source restores its state.
 
     Raises:
-        StateError: it cannot: no restart helps.
+        StateError: If the source cannot use the state that the checkpoint stores under its uid. A
+            restart does not help.
     """
     try:
         yield

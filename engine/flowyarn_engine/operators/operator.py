@@ -1,45 +1,46 @@
-"""The operator contract: what the engine asks of everything that processes records.
+"""The operator contract: the interface between the engine and all record processing.
 
-Who calls. A task owns a tree of operators (a chain) and calls them on one thread, the same
-from `open` to `close`, one call at a time: an operator needs no lock. Its life:
+Threading. A task owns a tree of operators (a chain). It calls them one at a time, on the same
+thread from `open` to `close`, so operators need no locks. The lifecycle is:
 
-    setup(context, output)          once; no user code yet
-    restore(pieces)                 only when there is state to restore, before `open`
-    open()                          once: user functions are opened here, last operator first
-    process_batch(batch, input)     for each sub-batch, in order of arrival per channel
-    process_watermark(ms, input)    after every record before it, never going back per input
-    process_status(idle, input)     the input became idle, or active again
-    advance_processing_time(ms)     when a processing-time timer that the operator asked for is due
-    prepare_barrier(checkpoint)     emit what is in no snapshot and must be before the barrier
-    snapshot(checkpoint)            between two batches: takes the state, to be written in pieces
+    setup(context, output)          once; runs no user code
+    restore(pieces)                 before `open`, only if there is state to restore
+    open()                          once, last operator first; opens user functions
+    process_batch(batch, input)     for each sub-batch, in arrival order per channel
+    process_watermark(ms, input)    after all preceding records; monotonic per input
+    process_status(idle, input)     when the input becomes idle or active
+    advance_processing_time(ms)     when a registered processing-time timer is due
+    prepare_barrier(checkpoint)     emits pending records that no snapshot covers
+    snapshot(checkpoint)            between batches; captures state, written in pieces
     notify_checkpoint(id, completed)    at any time
-    end_input(input)                no more records on that input (MAX_WATERMARK came before it)
-    finish()                        all inputs ended: emit what is left; first operator first
-    close()                         always, exactly once, also after failure or cancellation
+    end_input(input)                when an input ends, after its MAX_WATERMARK
+    finish()                        after all inputs end, head first; emits remaining output
+    close()                         exactly once, even after failure or cancellation
 
-In BATCH mode an operator may have a `sorted_input`. Whoever calls it then keeps the records that
-this takes, and watermarks, until the input has ended, and hands them over sorted by key:
+In BATCH mode, an operator may have a `sorted_input`. The caller then holds back watermarks and the
+records that `sorted_input` accepts until the input ends, and delivers the records sorted by key:
 
-    process_sorted(batch, input)    in place of process_batch, before finish
+    process_sorted(batch, input)    instead of process_batch, before finish
 
-Time. A call must return within the task's time slice (10 ms); the task cuts sub-batches (1 to 1,024
-rows) to make it so. An operator that can emit much for one record must look at
-`output.available()` between records and, when it is False, keep the rest and return with
-`suspended` set; the task calls `resume()` before it gives the chain anything else, until
-`suspended` is False again. A barrier waits for that. An operator whose work is all data that it can
-write down, as records that a server is asked about, sets `full` instead: no barrier waits for it.
+Time slices. A call must return within the task's time slice (10 ms). The task sizes sub-batches (1
+to 1,024 rows) accordingly. An operator that can emit many results per record must check
+`output.available()` between records. If it is false, the operator must retain the remaining work,
+set `suspended` and return. The task then calls `resume()` until `suspended` is false before it
+passes anything else to the chain. Barriers wait for that, too. If all pending work can be stored in
+a snapshot, such as records awaiting a server's response, the operator sets `full` instead, which
+does not delay barriers.
 
-Checkpoints. Before a barrier passes, each operator is asked to `prepare_barrier`, when those before
-it have nothing left to emit. One that cannot pass it yet sets `suspended`, and goes on in `resume`.
-After a wait all are asked once more, for the same checkpoint: one that has nothing new must not
-wait again. Right after that, `snapshot` takes the state of all.
+Checkpoints. Before a barrier passes, `prepare_barrier` is called on each operator once its upstream
+operators have nothing left to emit. An operator that is not ready sets `suspended` and continues in
+`resume`. After a wait, all operators are called again for the same checkpoint. An operator without
+new work must not suspend again. Immediately afterward, `snapshot` is called on all operators.
 
-Errors. Whatever user code raises passes through untouched: the task wraps it, with the operator's
-name. User code is called inside `with context.user_code():` (once a batch), which is where
-cancellation may interrupt.
+Errors. Exceptions from user code propagate unchanged, and the task wraps them with the operator's
+name. User code runs inside `with context.user_code():`, entered once per batch, where cancellation
+may interrupt it.
 
-The usual mistakes: keeping a reference to a batch's `rows()` and changing it; emitting a batch
-whose timestamps are not parallel to its rows; calling user code outside `user_code()`.
+Common mistakes are retaining and mutating a batch's `rows()`, emitting a batch whose timestamps are
+not aligned with its rows, and calling user code outside `user_code()`.
 """
 
 from __future__ import annotations
@@ -64,9 +65,9 @@ S = TypeVar("S", bound=OperatorSpec)
 
 
 class Output(Protocol):
-    """Where an operator sends what it makes: operators chained behind it, and result partitions.
+    """The destination of an operator's results: chained operators and result partitions.
 
-    Nothing is returned and nothing blocks; see `available`.
+    The emit methods never block. Use `available` to detect backpressure.
     """
 
     def emit(self, batch: RecordBatch) -> None:
@@ -74,44 +75,45 @@ class Output(Protocol):
         ...
 
     def emit_side(self, tag: str, batch: RecordBatch) -> None:
-        """Send records on a side output; dropped when nobody reads that tag."""
+        """Send records on a side output, or drop them if the tag has no consumer."""
         ...
 
     def emit_watermark(self, timestamp_ms: int) -> None:
-        """Send a watermark to every consumer, side outputs too."""
+        """Send a watermark to every consumer, including those of side outputs."""
         ...
 
     def emit_status(self, idle: bool) -> None:
-        """Say that no watermark is to be expected from here for now, or again."""
+        """Mark this output as idle (no watermarks are expected for now) or active."""
         ...
 
     def available(self) -> bool:
-        """Whether more can be emitted now; False: stop as soon as the contract allows."""
+        """Return whether more can be emitted. If not, stop as soon as the contract allows."""
         ...
 
 
 class Mailbox(Protocol):
-    """Runs things on the task's thread, between two batches."""
+    """A queue of actions that run on the task's thread between batches."""
 
     def post(self, action: Callable[[], None]) -> None:
-        """Run `action` soon. From any thread; wakes the task's."""
+        """Schedule `action` and wake the task's thread. May be called from any thread."""
         ...
 
 
 class TaskInfo(Struct, frozen=True):
-    """Which subtask this is.
+    """The identity and execution attempt of a subtask.
 
     Attributes:
-        vertex_name: the name of its vertex ("Source: x -> Map").
-        subtask_index: 0-based.
-        attempt_number: 0 for the first try.
-        attempt_id: id of the execution attempt.
-        has_run: an earlier attempt has come to its records.
-        function_failed: the last attempt ended because a function of the user's failed.
-        checkpointed: the job takes checkpoints regularly, so that results can wait for the next.
-        restored_checkpoint_id: the checkpoint that it goes on from; None: it begins anew.
-        restored_watermark: how far event time had come there (ms); None: not known. The task says
-            it again behind `open`.
+        vertex_name: The name of the vertex, such as "Source: x -> Map".
+        subtask_index: The 0-based index of the subtask.
+        attempt_number: The number of the attempt, starting at 0.
+        attempt_id: The ID of the execution attempt.
+        has_run: Whether an earlier attempt started processing records.
+        function_failed: Whether the previous attempt ended because a user function failed.
+        checkpointed: Whether the job checkpoints periodically, so that results can wait for the
+            next checkpoint.
+        restored_checkpoint_id: The ID of the restored checkpoint, or None for a fresh start.
+        restored_watermark: The watermark at that checkpoint in ms, or None if unknown. The task
+            re-emits it after `open`.
     """
 
     job_id: str
@@ -131,7 +133,7 @@ class TaskInfo(Struct, frozen=True):
 
     @property
     def name_with_subtasks(self) -> str:
-        """`Map (1/2)#0`: name, 1-based subtask, parallelism, attempt, as Flink writes it."""
+        """The name, 1-based subtask, parallelism and attempt in Flink's format: `Map (1/2)#0`."""
         return (
             f"{self.vertex_name} ({self.subtask_index + 1}/{self.parallelism})"
             f"#{self.attempt_number}"
@@ -139,13 +141,13 @@ class TaskInfo(Struct, frozen=True):
 
 
 class OperatorContext(Protocol):
-    """What the engine offers an operator.
+    """The engine services that are available to an operator.
 
     Attributes:
-        operator_id: 32 hex digits.
-        configuration: the job's effective options, flat strings.
-        batch: RuntimeExecutionMode.BATCH: final results only.
-        work_dir: the slot's own directory, removed when it ends; "" where it has none.
+        operator_id: The operator's ID, as 32 hex digits.
+        configuration: The job's effective options, as a flat mapping of strings.
+        batch: Whether the job runs in BATCH mode, which emits only final results.
+        work_dir: The slot's private directory, removed when the slot ends, or "" if it has none.
     """
 
     task: TaskInfo
@@ -160,34 +162,34 @@ class OperatorContext(Protocol):
     work_dir: str
 
     def user_code(self) -> AbstractContextManager[None]:
-        """Entered around calls of user code: here, and only here, cancellation interrupts."""
+        """Return the context manager for user code. Cancellation interrupts only inside it."""
         ...
 
     def register_timer(self, when_ms: int) -> None:
-        """Ask for one `advance_processing_time` call at or after `when_ms` (processing time).
+        """Request one `advance_processing_time` call at or after processing time `when_ms`.
 
-        Earlier requests of this operator that are later than `when_ms` are kept.
+        Timers that this operator has already registered for later times remain in effect.
         """
         ...
 
     def send_event(self, payload: bytes) -> None:
-        """Send an event to this operator's coordinator; it arrives in order, or the task fails."""
+        """Send an event to this operator's coordinator. It arrives in order, or the task fails."""
         ...
 
     def cached_file(self, name: str) -> str:
-        """The local path of a file registered with `env.register_cached_file`."""
+        """Return the local path of a file registered with `env.register_cached_file`."""
         ...
 
     def dead_letter(self, operator: Operator[Any], checkpoint_id: int, error: Exception) -> bool:
-        """Keep the record on which a function has just failed, for somebody to look at.
+        """Store the record on which a function has just failed as a dead letter.
 
         Args:
-            operator: whose function it is.
-            checkpoint_id: the last one that it was cut for.
-            error: what was raised.
+            operator: The operator whose function failed.
+            checkpoint_id: The ID of the operator's latest snapshot or restored checkpoint.
+            error: The exception that the function raised.
 
         Returns:
-            False if the task has to fail: so many records are not to be put aside.
+            False if the task must fail because the dead letter limit does not allow another record.
         """
         ...
 
@@ -196,17 +198,18 @@ class OperatorContext(Protocol):
         ...
 
     def warn(self, text: str) -> None:
-        """Warn the user of something about the program: of one thing a job, the first."""
+        """Warn the user about the program. Only the first such warning of a job is logged."""
         ...
 
 
 class CheckpointRequest(Struct, frozen=True):
-    """What a barrier says.
+    """The checkpoint parameters that a barrier passes to operators.
 
     Attributes:
-        timestamp_ms: when the checkpoint was triggered.
-        ended: the operator has finished: only what is still to be committed counts.
-        as_files: state that is in files may be taken as those.
+        timestamp_ms: The time at which the checkpoint was triggered.
+        ended: Whether the operator has finished, so that only pending commits matter.
+        as_files: Whether file-based state may be snapshotted as its files (incremental
+            checkpoints).
     """
 
     checkpoint_id: int
@@ -216,46 +219,46 @@ class CheckpointRequest(Struct, frozen=True):
 
 
 class Operator(ABC, Generic[S]):
-    """Base of all operators: see the module's text for who calls what, when.
+    """The base class of all operators. The module docstring describes the lifecycle.
 
-    Defaults: watermarks are forwarded (for several inputs the task has combined them already: it
-    calls `process_watermark` with the minimum), everything else does nothing.
+    By default, watermarks are forwarded and most other methods do nothing. With several inputs, the
+    task calls `process_watermark` with the minimum of their watermarks.
     """
 
     context: OperatorContext
     output: Output
-    #: Whether the operator holds unfinished work of the last call, which `resume` continues.
+    #: Whether the last call left unfinished work, which `resume` continues.
     suspended: bool = False
-    #: Whether the operator takes no more input for now, while all that it holds is data and in its
-    #: snapshot. The task polls no input for it; barriers pass, and records that other operators
-    #: emit to it are still accepted. When there is room again, the operator posts to the mailbox.
+    #: Whether the operator wants no more input for now, although its snapshot covers all pending
+    #: work. The task stops polling input for it. Barriers still pass, and records from chained
+    #: operators are still accepted. The operator posts to the mailbox when it has capacity again.
     full: bool = False
-    #: Whether a full operator gets room only by a complete checkpoint. If so, once a barrier is on
-    #: its way, the operator is given all input before that barrier.
+    #: Whether a full operator regains capacity only when a checkpoint completes. If so, once a
+    #: barrier is expected, the operator receives all input that precedes the barrier.
     awaits_checkpoint: bool = False
-    #: Whether the operator itself splits batches that carry watermark marks; otherwise the chain
-    #: does.
+    #: Whether the operator handles the inline watermarks of a batch. Otherwise the chain splits
+    #: batches at their watermarks.
     handles_watermarks: bool = False
-    #: Whether the operator works on columns. Sources in front of it then make large batches of
-    #: columns.
+    #: Whether the operator is vectorized. If so, upstream sources produce large columnar batches.
     takes_columns: bool = False
-    #: Whether the operator can sometimes do without rows: `process_columns` is called first, with
-    #: columns. Sources in front of it then make large batches.
+    #: Whether the operator is vectorized for some batches. If so, `process_columns` is tried first
+    #: for columnar batches, and upstream sources produce large batches.
     tries_columns: bool = False
-    #: The operator neither changes the records it is given nor calls functions that may change or
-    #: keep them. Any other is given records of its own. What it emits may share parts with them:
-    #: such batches are not `private`.
+    #: Whether the operator neither mutates its input records nor calls functions that may mutate or
+    #: retain them. All other operators receive unshared records. The output of a read-only operator
+    #: may share objects with its input, so such batches are not `private`.
     only_reads: bool = False
-    #: It calls functions of the user's for each record.
+    #: Whether the operator calls user functions for each record.
     calls_functions: bool = False
-    #: Its functions get one record at a time, and what they give is emitted at once: the next call
-    #: may take long. Set by the task.
+    #: Whether functions receive one record at a time and their results are emitted immediately,
+    #: because the next call may be slow. Set by the task.
     single_record_mode: bool = False
-    #: It emits records that it was given, as they are, and nothing else.
+    #: Whether the operator emits only unchanged input records.
     passes_on: bool = False
-    #: Closing it completes results that would be lost: it gets its time, also when cancelled.
+    #: Whether `close` finalizes results that would otherwise be lost. If so, `close` is allowed to
+    #: finish even on cancellation.
     completes: bool = False
-    #: In BATCH mode: holds and sorts the records until the input has ended; see the module's
+    #: In BATCH mode, the buffer that sorts the records until the input ends. See the module
     #: docstring.
     sorted_input: SortedInput | None = None
 
@@ -263,12 +266,14 @@ class Operator(ABC, Generic[S]):
         self.spec = spec
 
     def setup(self, context: OperatorContext, output: Output) -> None:
-        """Take what the engine offers. No user code runs here."""
+        """Store the context and the output. No user code runs here."""
         self.context = context
         self.output = output
 
     def restore(self, pieces: Iterable[Piece]) -> None:
-        """Take back state: what may have something for this subtask, from any number of others."""
+        """Restore state from the pieces, of any number of subtasks, that may concern this
+        subtask.
+        """
         for _ in pieces:
             raise AssertionError(f"{type(self).__name__} has no state to restore")
 
@@ -280,87 +285,87 @@ class Operator(ABC, Generic[S]):
         """Process records of one input."""
 
     def fields_read(self) -> frozenset[int | str] | None:
-        """The fields of Rows that it may look at; None: any."""
+        """Return the `Row` fields that the operator may read, or None if it may read any field."""
         return None
 
     def process_columns(self, batch: RecordBatch, input_index: int) -> bool:
-        """Process a batch on its columns, if that gives what its rows would.
+        """Process a batch vectorized, if the result is the same as with row-based processing.
 
         Returns:
-            False when nothing was done: then the records come again, by `process_batch`.
+            False if nothing was processed. The records are then passed to `process_batch`.
         """
         return False
 
     def process_sorted(self, batch: RecordBatch, input_index: int) -> None:
-        """Process records that `sorted_input` gave back: those of a key, then the next key's."""
+        """Process records from `sorted_input`, which arrive grouped by key."""
         self.process_batch(batch, input_index)
 
     def process_watermark(self, timestamp_ms: int) -> None:
-        """Event time reached `timestamp_ms` on all inputs: fire timers, then forward it."""
+        """Fire the timers due at the combined input watermark, then forward the watermark."""
         self.output.emit_watermark(timestamp_ms)
 
     def process_status(self, idle: bool) -> None:
-        """All inputs became idle, or one active again."""
+        """Handle all inputs becoming idle or an input becoming active again."""
         self.output.emit_status(idle)
 
     def awaits_event_time(self) -> bool:
-        """Whether it keeps what ends by a watermark: timers, open windows."""
+        """Return whether any timers or open windows are waiting for a watermark."""
         return False
 
     def advance_processing_time(self, now_ms: int) -> None:
-        """Processing time reached a registered timer."""
+        """Handle a processing-time timer that is due."""
 
     def resume(self) -> None:
-        """Continue what was suspended."""
+        """Continue the suspended work."""
         raise AssertionError(f"{type(self).__name__} never suspends")
 
     def prepare_barrier(self, checkpoint: CheckpointRequest) -> None:
-        """A barrier is about to pass: emit what must be before it; see the module's text."""
+        """Emit the records that must precede the barrier. See the module docstring."""
 
     def snapshot(self, checkpoint: CheckpointRequest) -> Iterator[Piece]:
-        """Take the state as it is now, at once; none for an operator without.
+        """Capture the current state immediately and return its pieces (none if stateless).
 
-        Its pieces are made as they are asked for, on the task's thread between two batches, until a
-        checkpoint is notified.
+        The pieces are produced lazily, on the task's thread between batches, until the next
+        checkpoint notification.
         """
         return iter(())
 
     def notify_checkpoint(self, checkpoint_id: int, completed: bool) -> None:
-        """A checkpoint is complete, or was aborted."""
+        """Handle the completion or abort of a checkpoint."""
 
     def handle_event(self, payload: bytes) -> None:
-        """An event from this operator's coordinator."""
+        """Handle an event from this operator's coordinator."""
         raise AssertionError(f"{type(self).__name__} has no coordinator")
 
     def end_input(self, input_index: int) -> None:
-        """No more records come on that input."""
+        """Handle the end of one input."""
 
     def finish(self) -> None:
-        """No more records come at all: emit what is left."""
+        """Emit the remaining records after all inputs have ended."""
 
     def close(self) -> None:
-        """Release everything. Called once, whatever happened; may be called without `open`."""
+        """Release all resources. Called exactly once, even after a failure or without `open`."""
 
 
 class PollStatus:
-    """What a source's `poll` says."""
+    """The possible results of a source's `poll`."""
 
-    MORE = "MORE"  # there are more records at once
-    NOTHING = "NOTHING"  # there are no records now; the source posts to the mailbox when there are
+    MORE = "MORE"  # more records are available immediately
+    NOTHING = "NOTHING"  # no records now; the source posts to the mailbox when some arrive
     END = "END"  # the input has ended
 
 
 class SourceOperator(Operator[S]):
-    """An operator without input: it is asked for records.
+    """An operator without input, which the task polls for records.
 
-    `poll` is called again and again while the chain behind has room. It must not block: a source
-    that has to wait returns NOTHING and calls `context.mailbox.post(wake)` (any callable) when
-    there is something again. Its state is the position after the last *emitted* record.
+    `poll` is called repeatedly while the downstream chain has capacity, and must not block. A
+    source that has to wait returns NOTHING and posts any callable with `context.mailbox.post` when
+    records become available. Its state is the position after the last *emitted* record.
     """
 
     @abstractmethod
     def poll(self, max_rows: int) -> str:
-        """Emit up to `max_rows` records (it may be a little more) and say how it stands."""
+        """Emit up to `max_rows` records (or slightly more) and return a `PollStatus`."""
 
     def process_batch(self, batch: RecordBatch, input_index: int = 0) -> None:
         """Sources have no input."""

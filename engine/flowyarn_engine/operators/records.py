@@ -1,4 +1,4 @@
-"""Copies of records with a field replaced, whatever kind of record they are."""
+"""Copying of records of any type with one field replaced."""
 
 from __future__ import annotations
 
@@ -13,13 +13,13 @@ _names_of_row = attrgetter("_fields")
 
 
 class ResolvedField:
-    """A field given by position or name, as a position where records have positions."""
+    """A field reference that resolves to a position for records with positional fields."""
 
     def __init__(self, field: int | str | None) -> None:
         self._field = field
 
     def position(self, row: Any) -> int | str:
-        """The position in such a record, or the name for records without positions."""
+        """Return the field's position in `row`, or its name if `row` has no positional fields."""
         field = self._field
         assert field is not None, "a field"
         if isinstance(field, int):
@@ -36,7 +36,7 @@ class ResolvedField:
 
 
 def replace_fields(rows: list[Any], field: int | str, values: list[Any]) -> list[Any]:
-    """Copies of records with one field replaced; no Python call of ours a record."""
+    """Return copies of `rows` with one field replaced, avoiding a helper call per record."""
     if not rows:
         return []
     kinds = set(map(type, rows))
@@ -57,7 +57,7 @@ def replace_fields(rows: list[Any], field: int | str, values: list[Any]) -> list
         changed = _replace_in_tuples(rows, at, values)
         if record_class is tuple:
             return changed
-        # `_replace` of a named tuple makes copies the same way, past the class's own `__new__`.
+        # Bypass the class's own `__new__`, as the `_replace` method of a named tuple does.
         if names:
             return list(map(tuple.__new__, repeat(record_class, len(changed)), changed))
     return [
@@ -103,12 +103,11 @@ def _assign(rows: list[Any], position: int | str, values: list[Any]) -> list[Any
 
 
 def replace_field(record: Any, field: int | str, value: Any) -> Any:
-    """A copy of a record with one field, given by position or name, replaced."""
+    """Return a copy of `record` with one field, specified by position or name, replaced."""
     return _with_field(record, ResolvedField(field).position(record), value)
 
 
 def _with_field(row: Any, position: int | str, value: Any) -> Any:
-    """A copy of one record with one field replaced."""
     if type(row) is Row:
         return _replace_in_rows([row], position, [value])[0]
     if isinstance(row, Row):

@@ -1,8 +1,8 @@
-"""Which operator carries out which spec.
+"""Registry that maps operator specs to their implementations.
 
-Each operator module registers its classes, or functions that make operators, with
-`@implements(Spec)`. Modules are imported when a spec of theirs is first asked for, so a slot loads
-only what its job uses.
+Each operator module registers its classes or factory functions with `@implements(Spec)`. A module
+is imported when one of its specs is first requested, so a slot loads only the modules that its job
+uses.
 """
 
 from __future__ import annotations
@@ -54,7 +54,7 @@ _MODULES = {
 
 
 def implements(spec: type[OperatorSpec]) -> Callable[[T], T]:
-    """Decorates an operator class, or a function that makes an operator: it carries out `spec`."""
+    """Return a decorator that registers an operator class or factory function for `spec`."""
 
     def register(operator: T) -> T:
         assert spec not in _operators, f"{spec.__name__} is implemented twice"
@@ -65,10 +65,10 @@ def implements(spec: type[OperatorSpec]) -> Callable[[T], T]:
 
 
 def create(spec: OperatorSpec) -> Operator[Any]:
-    """The operator for a spec, not yet set up."""
+    """Create the operator for `spec`, without calling `setup`."""
     spec_class = type(spec)
     if (
         spec_class.__name__ in _MODULES
-    ):  # an import waits for one of the same module on another thread
+    ):  # import_module waits if another thread is importing the same module
         importlib.import_module(f"flowyarn_engine.operators.{_MODULES[spec_class.__name__]}")
     return _operators[spec_class](spec)

@@ -1,9 +1,9 @@
-"""What functions give, as it was when they gave it, whatever they change afterwards.
+"""Protection of function results against later mutation.
 
-A function is called with many records before its results are passed on. One that gives a list and
-keeps it, to fill it anew for the next record, would change what it gave. So every result is made to
-last (`own`) before the function runs again, unless the function cannot do such a thing: the facts
-about it say so (`flowyarn_engine.functions`).
+A function is called for many records before its results are forwarded. A function that returns a
+list and refills it for the next record would change its earlier result. Each result is therefore
+detached with `own` before the function runs again, unless analysis shows that the function cannot
+mutate its results (see `flowyarn_engine.functions`).
 """
 
 from __future__ import annotations
@@ -22,22 +22,24 @@ if TYPE_CHECKING:
 
 
 def reuses_objects(context: OperatorContext) -> bool:
-    """Whether the user promised that no function changes what it was given, or gave."""
+    """Return whether object reuse is enabled, meaning that no function mutates inputs or
+    results.
+    """
     return Configuration(context.configuration).get(options.OBJECT_REUSE)
 
 
 def lasting(made: Any, made_of: Any) -> Iterable[Any]:
-    """The records that a function gave, each as it is when it comes: a generator goes on later."""
+    """Return a function's output records, detaching each before a generator can resume."""
     if type(made) is list:
         return own_all(made)
     return map(own, records_of(made, made_of))
 
 
 def records_of(made: Any, made_of: Any) -> Iterator[Any]:
-    """The records that a function gave, one by one.
+    """Return an iterator over a function's output records.
 
     Raises:
-        ProgramError: it gave one instead of several, most likely.
+        ProgramError: If the result is not iterable, most likely because it is a single record.
     """
     try:
         records: Iterator[Any] = iter(made)

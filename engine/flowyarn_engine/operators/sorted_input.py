@@ -1,12 +1,12 @@
-"""The input of a keyed operator in BATCH mode: held until it ends, then given key by key.
+"""Sorted input of a keyed operator in BATCH mode: buffered until it ends, then emitted by key.
 
-Of each key the records come by time; those of equal time as they came, the first input's first. So
-an operator has the state and the timers of one key at a time. Keys come in the order of their
-canonical encoding, whatever the order of arrival.
+The records of a key are ordered by timestamp, then by input index, then by arrival. An operator
+therefore needs the state and timers of only one key at a time. Keys are ordered by their canonical
+encoding, regardless of arrival order.
 
-Records are kept as they come, each with the number of its key. When they are more than the memory
-allows they are sorted and written to disk, and what was written is merged in the end
-(`sorted_runs.py`). Whoever holds the operator works all this off in steps.
+Records are buffered in arrival order, each with the number of its key. When they exceed the memory
+limit, they are sorted and spilled to disk. The spilled runs are merged at the end
+(`sorted_runs.py`). The operator's owner executes this work in steps.
 """
 
 from __future__ import annotations
@@ -30,12 +30,11 @@ from flowyarn_engine.state.backends import local_directory
 if TYPE_CHECKING:
     from flowyarn_engine.operators.operator import OperatorContext
 
-#: Stands for the index of an input where a batch has records of both inputs, each as `(input,
-#: record)`.
+#: The input index of a batch that has records from both inputs, each as `(input, record)`.
 BOTH: Final = 2
 
-#: A sorted run has at most this many records, and one step sorts at most this many keys: a slot
-#: must notice a cancellation within a second.
+#: The maximum number of records per sorted run and of keys sorted per step. The limits let a slot
+#: notice a cancellation within a second.
 _RUN_ROWS_MAX: Final = 1 << 20
 _KEYS_AT_ONCE: Final = 1 << 16
 
@@ -43,16 +42,16 @@ _KEYS_AT_ONCE: Final = 1 << 16
 _BLOCK_ROWS_MAX: Final = 1024
 _BLOCK_BYTES: Final = 256 * 1024
 
-#: Bytes that are needed for a record beside the record itself (its place in a list, its time, the
-#: number of its key), and for a key in the table of numbers.
+#: The memory overhead in bytes per record (list entry, timestamp and key number) and per entry in
+#: the table of key numbers.
 _RECORD_BYTES: Final = 20
 _KEY_BYTES: Final = 100
 
-#: With this many records or more numpy sorts faster than Python, even if it must be imported first.
+#: The number of records from which numpy sorts faster than Python, even including its import.
 _NUMPY_ROWS_MIN: Final = 16_384
 
-#: The factor by which pieces grow at first. They begin small, since a function may take a second
-#: for a record.
+#: The growth factor for the size of output batches. They start small because a function may take a
+#: second per record.
 _GROWTH: Final = 8
 
 _NO_TIME: Final = array("q", [NO_TIMESTAMP])
@@ -63,7 +62,7 @@ Piece = tuple[RecordBatch, int]
 
 
 class _Numbers(dict[Any, int]):
-    """Key -> its number, by the order in which keys came."""
+    """A mapping that numbers keys in order of first appearance."""
 
     def __missing__(self, key: Any) -> int:
         number = self[key] = len(self)
@@ -71,13 +70,14 @@ class _Numbers(dict[Any, int]):
 
 
 class SortedInput:
-    """See the module's text.
+    """A buffer that sorts an operator's input by key and timestamp.
 
     Args:
-        context: the operator's.
-        readers: how the keys of each input are computed; None for an input that is not sorted.
-        marks_ends: put MAX_WATERMARK behind the last record of every key, as marks.
-        timed_only: take only batches with timestamps: all that the operator wants is their order.
+        context: The operator's context.
+        readers: The key extractor for each input, or None for an input that is not sorted.
+        marks_ends: Whether to add an inline MAX_WATERMARK after the last record of each key.
+        timed_only: Whether to accept only batches with timestamps, for an operator that needs only
+            timestamp order.
     """
 
     def __init__(
@@ -105,19 +105,19 @@ class SortedInput:
     def _begin(self) -> None:
         self._numbers = _Numbers()
         self._count = self._bytes = 0
-        #: For each input: its records, their times, and the numbers of their keys.
+        #: The records, timestamps and key numbers of each input.
         self._rows: list[list[Any]] = [[] for _ in self._readers]
         self._times = [array("q") for _ in self._readers]
         self._key_numbers = [array("i") for _ in self._readers]
 
     def takes(self, batch: RecordBatch, input_index: int) -> bool:
-        """Whether records have to wait here; else the operator gets them at once."""
+        """Return whether the batch must be buffered instead of being processed immediately."""
         if self._timed_only and batch.timestamps is None:
             return False
         return self._readers[input_index] is not None
 
     def add(self, batch: RecordBatch, input_index: int) -> None:
-        """Keep records. After that there may be steps to be done before any more."""
+        """Buffer a batch. If `busy` is then true, call `step` until done before adding more."""
         rows = batch.rows()
         if not rows:
             return
@@ -136,16 +136,16 @@ class SortedInput:
             self._work = self._spill()
 
     def end(self) -> None:
-        """No more records come: steps give them back now."""
+        """Mark the end of input, after which `step` returns the sorted records."""
         self._work = self._pieces()
 
     @property
     def busy(self) -> bool:
-        """Whether there are steps to be done."""
+        """Whether steps are pending."""
         return self._work is not None
 
     def step(self, rows_max: int) -> Piece | None:
-        """Do the next step; gives the next records, at most `rows_max`, if it came to any."""
+        """Do one unit of pending work and return up to `rows_max` records, or None."""
         assert self._work is not None, "nothing to do"
         self._rows_max = rows_max
         for piece in self._work:
@@ -154,7 +154,7 @@ class SortedInput:
         return None
 
     def close(self) -> None:
-        """Forget everything."""
+        """Discard all buffered and spilled records."""
         self._work = None
         self._begin()
         self.runs.close()
@@ -162,7 +162,7 @@ class SortedInput:
     # -------------------------------------------------------------------------------- sorting
 
     def _sorted(self) -> Iterator[Block | None]:
-        """What is in memory, in order; None after each step on the way."""
+        """Yield the in-memory records as sorted blocks, and None after each intermediate step."""
         size, count = self._bytes, self._count
         keys = list(self._numbers)
         codes: list[bytes] = []
@@ -171,7 +171,7 @@ class SortedInput:
             codes += map(encode_key, keys[first : first + _KEYS_AT_ONCE])
             by_code += sorted(range(first, len(codes)), key=codes.__getitem__)
             yield None
-        by_code.sort(key=codes.__getitem__)  # Python's sort merges parts that are in order already
+        by_code.sort(key=codes.__getitem__)  # Python's sort merges the presorted runs
         yield None
         times = _joined(self._times)
         numbers = _joined(self._key_numbers)
@@ -181,13 +181,13 @@ class SortedInput:
         yield None
         step = max(1, min(_BLOCK_ROWS_MAX, _BLOCK_BYTES * count // max(size, 1)))
         for first in range(0, len(order), step):
-            chosen = order[first : first + step]
-            own = [numbers[i] for i in chosen]
+            indices = order[first : first + step]
+            block_key_numbers = [numbers[i] for i in indices]
             yield Block(
-                [codes[number] for number in own],
-                [keys[number] for number in own],
-                array("q", [times[i] for i in chosen]),
-                [rows[i] for i in chosen],
+                [codes[number] for number in block_key_numbers],
+                [keys[number] for number in block_key_numbers],
+                array("q", [times[i] for i in indices]),
+                [rows[i] for i in indices],
             )
 
     def _tagged(self, input_index: int) -> Any:
@@ -195,14 +195,14 @@ class SortedInput:
         return zip(repeat(input_index), rows) if self._input_index == BOTH else rows
 
     def _spill(self) -> Iterator[None]:
-        """Write what is in memory to disk."""
+        """Write the in-memory records to disk as a sorted run."""
         self.runs.begin()
         for block in self._sorted():
             if block is not None:
                 self.runs.write(block)
             yield None
 
-    # ----------------------------------------------------------------------------- giving back
+    # -------------------------------------------------------------------------------------- output
 
     def _blocks(self) -> Iterator[Block | None]:
         if not self.runs:
@@ -213,19 +213,19 @@ class SortedInput:
         yield from self.runs.merged()
 
     def _pieces(self) -> Iterator[Piece | None]:
-        before: Block | None = None
+        previous: Block | None = None
         for block in self._blocks():
             if block is None:
                 yield None
                 continue
-            if before is not None:
-                yield from self._cut(before, block.codes[0])
-            before = block
-        if before is not None:
-            yield from self._cut(before, None)
+            if previous is not None:
+                yield from self._cut(previous, block.codes[0])
+            previous = block
+        if previous is not None:
+            yield from self._cut(previous, None)
 
     def _cut(self, block: Block, following: bytes | None) -> Iterator[Piece]:
-        """A block in pieces; `following` is the encoding of the key that comes next, if any."""
+        """Split a block into batches. `following` is the next block's first encoded key, if any."""
         codes, keys, times, records = block
         count = len(codes)
         ends: list[int] = []
@@ -245,7 +245,7 @@ class SortedInput:
 
 
 def _joined(parts: list[array[int]]) -> array[int]:
-    """The arrays as one."""
+    """Concatenate the arrays."""
     joined = parts[0]
     for part in parts[1:]:
         joined = joined + part
@@ -253,23 +253,23 @@ def _joined(parts: list[array[int]]) -> array[int]:
 
 
 def _order(keys: list[int], numbers: array[int], times: array[int] | None) -> Sequence[int]:
-    """The records' positions in order: by the place of their key in `keys`, then by time."""
+    """Return the record indices, sorted by their key's position in `keys`, then by timestamp."""
     count = len(numbers)
     if count < _NUMPY_ROWS_MIN:
         places = [0] * len(keys)
         for place, number in enumerate(keys):
             places[number] = place
-        of_rows: list[Any] = [places[number] for number in numbers]
+        sort_keys: list[Any] = [places[number] for number in numbers]
         if times is not None:
-            of_rows = list(zip(of_rows, times, strict=True))
-        return sorted(range(count), key=of_rows.__getitem__)
+            sort_keys = list(zip(sort_keys, times, strict=True))
+        return sorted(range(count), key=sort_keys.__getitem__)
     import numpy as np
 
     place_of = np.empty(len(keys), np.int32)
     place_of[np.array(keys)] = np.arange(len(keys), dtype=np.int32)
-    own = place_of[np.frombuffer(numbers, np.int32)]
+    key_ranks = place_of[np.frombuffer(numbers, np.int32)]
     if times is None:
-        order = np.argsort(own, kind="stable")
+        order = np.argsort(key_ranks, kind="stable")
     else:
-        order = np.lexsort((np.frombuffer(times, np.int64), own))
+        order = np.lexsort((np.frombuffer(times, np.int64), key_ranks))
     return array("q", order.astype(np.int64, copy=False).tobytes())

@@ -1,8 +1,8 @@
-"""Sorted records on disk: runs of them, which are merged when all are written.
+"""External merge sort: sorted runs on disk that are merged after all have been written.
 
-A run is a sequence of blocks, each a frame as it would go through the network. All runs stand in
-one file without a name, so nothing is left of them whatever becomes of the process. While they are
-merged, one block of each is in memory.
+A run is a sequence of blocks, each encoded as a network frame. All runs are stored in one anonymous
+file, so nothing remains on disk even if the process crashes. The merge holds one block per run in
+memory.
 """
 
 from __future__ import annotations
@@ -26,7 +26,7 @@ _INPUT: Final = itemgetter(0)
 
 
 class Block(NamedTuple):
-    """Some records in order: the encodings of their keys, the keys, times and records."""
+    """A block of sorted records with their encoded keys, keys and timestamps."""
 
     codes: list[bytes]
     keys: list[Any]
@@ -35,7 +35,7 @@ class Block(NamedTuple):
 
 
 class _Codes(dict[Any, bytes]):
-    """Key -> its encoding."""
+    """A cache of encoded keys."""
 
     def __missing__(self, key: Any) -> bytes:
         code = self[key] = encode_key(key)
@@ -43,7 +43,7 @@ class _Codes(dict[Any, bytes]):
 
 
 class _Place(NamedTuple):
-    """Where a block stands in the file, and what its frame's header would say."""
+    """The location of a block in the file, and the header fields of its frame."""
 
     start: int
     length: int
@@ -52,12 +52,13 @@ class _Place(NamedTuple):
 
 
 class SortedRuns:
-    """See the module's text.
+    """The sorted runs that one operator has spilled to disk.
 
     Args:
-        directory: for the file; None for the system's.
-        operator_name: whose records they are, for errors.
-        both: records are `(input, record)`; of equal time, those of the first input come first.
+        directory: The directory for the file, or None for the system's temporary directory.
+        operator_name: The name of the operator, for error messages.
+        both: Whether records are `(input, record)` pairs. For equal timestamps, records of the
+            first input sort first.
     """
 
     def __init__(self, directory: str | None, operator_name: str, both: bool) -> None:
@@ -71,14 +72,14 @@ class SortedRuns:
         return len(self._runs)
 
     def begin(self) -> None:
-        """What is written from now on is a run of its own."""
+        """Start a new run."""
         self._runs.append([])
 
     def write(self, block: Block) -> None:
-        """Write the next block of the run.
+        """Append a block to the current run.
 
         Raises:
-            OutputError: the directory cannot be written, or is full.
+            OutputError: If the directory is not writable or is full.
         """
         encoded = encode_rows(RecordBatch(block.rows, None, array("q", block.times), block.keys))
         try:
@@ -97,18 +98,18 @@ class SortedRuns:
         self._runs[-1].append(_Place(start, encoded.length, encoded.flags, encoded.records))
 
     def merged(self) -> Iterator[Block]:
-        """The records of all runs in order, those of equal keys and times by run."""
+        """Yield the records of all runs as sorted blocks, breaking ties by run order."""
         runs = [_Run(self._read(places), self._tags) for places in self._runs]
         while runs := [run for run in runs if run.more()]:
-            # The run whose block ends with the lowest tag limits the merge: up to that tag, no run
-            # has a record on disk that is still to come.
-            least = min(runs, key=lambda run: run.tags[-1])
-            last, index = least.tags[-1], runs.index(least)
-            taken = [run.take(last, with_equals=at <= index) for at, run in enumerate(runs)]
-            yield _in_order([(tags, block) for tags, block in taken if tags])
+            # The run whose block ends with the lowest sort key limits this round. No run has unread
+            # records on disk that sort before that key.
+            limiting_run = min(runs, key=lambda run: run.tags[-1])
+            last, index = limiting_run.tags[-1], runs.index(limiting_run)
+            parts = [run.take(last, with_equals=at <= index) for at, run in enumerate(runs)]
+            yield _in_order([(tags, block) for tags, block in parts if tags])
 
     def close(self) -> None:
-        """Remove everything."""
+        """Discard all runs and delete the file."""
         self._runs = []
         if self._file is not None:
             self._file.close()
@@ -122,24 +123,23 @@ class SortedRuns:
             keys, times = batch.keys, batch.timestamps
             assert keys is not None and times is not None, "a block has them"
             if not set(map(type, keys)) <= PLAIN_KEYS:
-                # A NaN that was pickled is another object now, unequal to the one that the state
-                # knows.
+                # An unpickled NaN is a new object, which is not equal to the NaN key in the state.
                 keys = list(map(usable, keys))
             yield Block(list(map(_Codes().__getitem__, keys)), keys, times, batch.rows())
 
     def _tags(self, block: Block) -> list[Any]:
-        """What the records of a block are ordered by."""
+        """Return the sort key of each record in a block."""
         if self._both:
             return list(zip(block.codes, block.times, map(_INPUT, block.rows), strict=True))
         return list(zip(block.codes, block.times, strict=True))
 
 
 class _Run:
-    """The records of a run that come next.
+    """A read cursor over one sorted run.
 
     Args:
-        blocks: the run, in order.
-        tags_of: what the records of a block are ordered by.
+        blocks: The blocks of the run, in order.
+        tags_of: Returns the sort keys of a block's records.
     """
 
     def __init__(self, blocks: Iterator[Block], tags_of: Callable[[Block], list[Any]]) -> None:
@@ -149,7 +149,7 @@ class _Run:
         self._start = 0
 
     def more(self) -> bool:
-        """Whether there are records; reads some where none are left."""
+        """Return whether records remain, reading the next block if necessary."""
         if self._start == len(self.tags):
             block = next(self._blocks, None)
             if block is None:
@@ -158,7 +158,7 @@ class _Run:
         return True
 
     def take(self, last: Any, *, with_equals: bool) -> tuple[list[Any], Block]:
-        """Take the records up to a tag off, with their tags."""
+        """Consume the records up to the sort key `last`, and return their sort keys and block."""
         find = bisect_right if with_equals else bisect_left
         start, end = self._start, find(self.tags, last, self._start)
         self._start = end
@@ -168,10 +168,10 @@ class _Run:
 
 
 def _in_order(parts: list[tuple[list[Any], Block]]) -> Block:
-    """Blocks, each with its tags, as one."""
+    """Merge blocks, each paired with its sort keys, into one sorted block."""
     if len(parts) == 1:
         return parts[0][1]
-    tags = list(chain.from_iterable(own for own, _ in parts))
+    tags = list(chain.from_iterable(part_tags for part_tags, _ in parts))
     order = sorted(range(len(tags)), key=tags.__getitem__)
     columns = zip(*(block for _, block in parts), strict=True)
     joined = (list(chain.from_iterable(column)) for column in columns)

@@ -1,4 +1,4 @@
-"""Assigning timestamps and generating watermarks in the midst of a job."""
+"""Operators that assign timestamps and generate or delay watermarks downstream of a source."""
 
 from __future__ import annotations
 
@@ -17,9 +17,9 @@ from flowyarn_engine.operators.registry import implements
 
 @implements(TimestampsAndWatermarksSpec)
 class TimestampsAndWatermarksOperator(Operator[TimestampsAndWatermarksSpec]):
-    """Gives records timestamps and sends watermarks of its own.
+    """An operator that assigns timestamps and generates its own watermarks.
 
-    Watermarks from before it mean nothing any more, but for the last one: the end of input.
+    Upstream watermarks are ignored, except for MAX_WATERMARK at the end of input.
     """
 
     handles_watermarks = True
@@ -33,7 +33,7 @@ class TimestampsAndWatermarksOperator(Operator[TimestampsAndWatermarksSpec]):
         self._functions = CalledFunctions()
 
     def open(self) -> None:
-        """Open what the strategy calls, and ask for the first periodic call."""
+        """Open the strategy's functions and schedule the first periodic call."""
         times = self.spec.strategy.batch_times
         self._functions.open([] if times is None else times.functions, self.context)
         if self._interval_ms > 0 and not self._time.silent:
@@ -47,7 +47,7 @@ class TimestampsAndWatermarksOperator(Operator[TimestampsAndWatermarksSpec]):
         self.context.register_timer(self._due_ms)
 
     def process_batch(self, batch: RecordBatch, input_index: int = 0) -> None:
-        """Assign timestamps; what a punctuated generator emits travels as marks."""
+        """Assign timestamps and emit a punctuated generator's watermarks inline in the batch."""
         with self.context.user_code():
             assigned = self._time.assign(batch)
         if assigned.watermarks:
@@ -65,18 +65,18 @@ class TimestampsAndWatermarksOperator(Operator[TimestampsAndWatermarksSpec]):
         self._ask()
 
     def process_watermark(self, timestamp_ms: int) -> None:
-        """Only the end of input is passed on."""
+        """Forward only MAX_WATERMARK, which marks the end of input."""
         if timestamp_ms == MAX_WATERMARK:
             self.output.emit_status(False)
             self.output.emit_watermark(timestamp_ms)
 
     def process_status(self, idle: bool) -> None:
-        """Idleness is this operator's own to say."""
+        """Ignore the upstream status, because this operator determines idleness itself."""
 
 
 @implements(DelayWatermarksSpec)
 class DelayWatermarksOperator(Operator[DelayWatermarksSpec]):
-    """See `DelayWatermarksSpec`. The end of all time is not delayed."""
+    """An operator that forwards records and delays all watermarks except MAX_WATERMARK."""
 
     only_reads = True
     passes_on = True
@@ -85,12 +85,11 @@ class DelayWatermarksOperator(Operator[DelayWatermarksSpec]):
         self.output.emit(batch)
 
     def process_watermark(self, timestamp_ms: int) -> None:
-        """Pass it on with its delay."""
         delay_ms = 0 if timestamp_ms == MAX_WATERMARK else self.spec.delay_ms
         self.output.emit_watermark(timestamp_ms - delay_ms)
 
 
 def auto_watermark_interval_ms(context: OperatorContext) -> int:
-    """`pipeline.auto-watermark-interval`."""
+    """Return the value of `pipeline.auto-watermark-interval` in milliseconds."""
     interval = Configuration(context.configuration).get(options.AUTO_WATERMARK_INTERVAL)
     return int(interval.to_millis())

@@ -1,1 +1,1 @@
-"""The REST API and the dashboard."""
+"""The REST API and the web UI."""

@@ -1,21 +1,23 @@
-"""What a request must prove: a property of the route that it has matched.
+"""Authorization of REST requests by the access level of the matched route.
 
-`Authorizer.guarded` puts the check in front of a route's handler, so that nothing can be matched as
-one route and be checked as another. Four kinds of routes, each of which includes those before it:
+`Authorizer.guarded` wraps each route's handler, so a request cannot be matched as one route and
+authorized as another. There are four access levels, each including the previous levels:
 
-* `READ`: answers whoever reaches a server on loopback, as Flink's tools and browsers expect it;
-* `LOGS`: logs, exceptions and why checkpoints failed: all quote records;
-* `OWNER`: the configuration (no name tells every secret in it), and what changes a job;
-* `TOKEN`: submitting runs code, fetching results takes them away, ending the cluster ends its jobs.
+* `READ`: Open to any client of a loopback server, as Flink's tools and browsers expect.
+* `LOGS`: Logs, exceptions and checkpoint failure causes, which can all quote records.
+* `OWNER`: Job changes, and the configuration, whose secrets cannot all be detected by name.
+* `TOKEN`: Submitting (runs code), fetching results (consumes them) and shutdown (ends jobs).
 
-A token proves one of them: `Authorization: Bearer <token>`. `rpc.auth.rest_token` derives the one
-for everything from the cluster's secret; `page_token` and `view_token` are derived from that, for a
-browser of the owner's and for who may only look. A server that is bound beyond loopback, or told
-so, wants one with everything but the web page's own files, which hold no data.
+A token grants one level and is sent as `Authorization: Bearer <token>`. `rpc.auth.rest_token`
+derives the full-access token from the cluster secret. From that token, `page_token` is derived for
+the owner's browser and `view_token` for read-only users. A server that is bound beyond loopback, or
+configured accordingly, requires a token for everything except the web UI's static files, which
+contain no data.
 
-On loopback the owner's processes need no token but for `TOKEN`: the kernel says whose a connection
-is (`peer.py`). A browser runs what strangers write, so it is the owner only where it calls the
-server by a name that was made up for it (`page_host`): nobody else has left anything under that.
+On loopback, the owner's processes need a token only for `TOKEN`, because the kernel reports the
+user of a connection (`peer.py`). A browser runs untrusted code, so it is treated as the owner only
+if it uses the host name generated for it (`page_host`). No other party can have stored content
+under that name.
 """
 
 from __future__ import annotations
@@ -54,7 +56,7 @@ Endpoint = Callable[[Request], Awaitable[Response]]
 
 #: The key in the ASGI `state` under which the server stores a request's socket.
 CONNECTION: Final = "connection"
-#: The key in the ASGI `state` under which a door stores itself.
+#: The key in the ASGI `state` under which the `Authorizer` stores itself.
 _DOOR: Final = "door"
 #: The default message for an unauthenticated client.
 REFUSAL: Final = (
@@ -64,7 +66,7 @@ REFUSAL: Final = (
 
 
 class Access(enum.IntEnum):
-    """What somebody may use; see the module."""
+    """Access level of a route or token, as described in the module docstring."""
 
     READ = 1
     LOGS = 2
@@ -73,13 +75,14 @@ class Access(enum.IntEnum):
 
 
 class Authorizer:
-    """Checks requests by the access that their route asks for.
+    """Authorizer that checks requests against the access level of their route.
 
     Args:
-        token: what proves a client; None: whoever reaches the server has proved to be its owner.
-        for_all: ask for it with everything.
-        view_logs: whether who may only look sees logs, too.
-        page_host: the name by which a browser of the owner's calls this server.
+        token: The full-access token. If None, every client that can reach the server is treated as
+            the owner.
+        for_all: Whether every access level requires a token.
+        view_logs: Whether the read-only token also grants access to logs.
+        page_host: The host name that the owner's browser uses for this server.
         refusal: The message for an unauthenticated client.
     """
 
@@ -107,7 +110,7 @@ class Authorizer:
         self._page_host = page_host
 
     def guarded(self, endpoint: Endpoint, access: Access) -> Endpoint:
-        """A handler that runs only for those who may use it."""
+        """Wrap a handler so that it rejects requests without `access` with status 401."""
 
         async def checked(request: Request) -> Response:
             if not await self.admits(request, access):
@@ -118,13 +121,13 @@ class Authorizer:
         return checked
 
     async def admits(self, request: Request, access: Access) -> bool:
-        """Whether who sent a request may use routes of a kind."""
+        """Return whether the client has the given access level."""
         if not self._tokens or (access is Access.READ and not self._for_all):
             return True
         credential = _credential(request.headers)
-        for token, proved in self._tokens.items():
+        for token, granted_access in self._tokens.items():
             if hmac.compare_digest(credential, token.encode()):
-                return proved >= access
+                return granted_access >= access
         if access is Access.TOKEN or self._for_all:
             return False
         host = host_of(request.headers.get("host", ""))
@@ -135,16 +138,16 @@ class Authorizer:
 
 
 async def may_act(request: Request) -> bool:
-    """Whether who sent a request could change a job: the page offers only what can be done."""
-    door: Authorizer = request.scope["state"][_DOOR]
-    return await door.admits(request, Access.OWNER)
+    """Return whether the client may change jobs, so the web UI can hide forbidden actions."""
+    authorizer: Authorizer = request.scope["state"][_DOOR]
+    return await authorizer.admits(request, Access.OWNER)
 
 
 async def taker_of(request: Request) -> str:
-    """Who sent a request, for the log: the user where the system tells, else the machine."""
+    """Describe the client for the log: its user ID if available, otherwise its host."""
     connection = request.scope.get("state", {}).get(CONNECTION)
     if connection is not None and connection.family == socket.AF_UNIX:
-        return f"user {os.getuid()}"  # nobody else reaches such a socket
+        return f"user {os.getuid()}"  # only this user can connect to the Unix socket
     user = None if connection is None else await asyncio.to_thread(peer_user, connection)
     if user is not None:
         return f"user {user}"
@@ -161,6 +164,8 @@ def _credential(headers: Headers) -> bytes:
 
 
 def _is_browser(headers: Headers) -> bool:
-    """Whether a page may be behind a request. No script can leave all of these out."""
-    named = "sec-fetch-site" in headers or "sec-fetch-mode" in headers or "origin" in headers
-    return named or headers.get("user-agent", "").startswith("Mozilla/")
+    """Return whether a request may be from a browser. Scripts cannot omit all these headers."""
+    has_browser_header = (
+        "sec-fetch-site" in headers or "sec-fetch-mode" in headers or "origin" in headers
+    )
+    return has_browser_header or headers.get("user-agent", "").startswith("Mozilla/")

@@ -1,7 +1,8 @@
-"""Flink's JSON for checkpoints; of a job that takes none: zeros, as Flink answers them.
+"""Checkpoint responses in Flink's JSON format.
 
-A checkpoint's duration lasts until it is complete. (Flink's ends with the last acknowledgement, but
-before the metadata is written, a checkpoint is of no use.)
+As in Flink, a job without checkpoints reports zeros. A checkpoint's duration lasts until it
+completes. In Flink it ends with the last acknowledgment, but a checkpoint is unusable until its
+metadata is written.
 """
 
 from __future__ import annotations
@@ -32,13 +33,13 @@ Json = dict[str, Any]
 NO_INTERVAL_MS: Final = 2**63 - 1
 
 _QUANTILES: Final = {"p50": 0.5, "p90": 0.9, "p95": 0.95, "p99": 0.99, "p999": 0.999}
-#: Figures about in-flight data: all are 0, since it is never a part of a checkpoint.
+#: In-flight data metrics. All are 0, because checkpoints never include in-flight data.
 _IN_FLIGHT: Final = {"alignment_buffered": 0, "processed_data": 0, "persisted_data": 0}
 _BACKENDS: Final = {"hashmap": "HashMapStateBackend", "rocksdb": "EmbeddedRocksDBStateBackend"}
 
 
 def statistics(checkpoints: CheckpointsView | None) -> Json:
-    """GET /jobs/:jobid/checkpoints."""
+    """Return the response for GET /jobs/:jobid/checkpoints."""
     history = checkpoints.history if checkpoints else CheckpointHistory()
 
     def shown(record: CheckpointRecord | None) -> Json | None:
@@ -73,7 +74,7 @@ def statistics(checkpoints: CheckpointsView | None) -> Json:
 
 
 def _spread(values: Collection[int], quantiles: bool = True) -> Json:
-    """How values are spread, with quantiles where Flink tells them."""
+    """Return the minimum, maximum and average, with quantiles where Flink reports them."""
     ordered = sorted(values) or [0]
     return {
         "min": ordered[0],
@@ -86,8 +87,8 @@ def _spread(values: Collection[int], quantiles: bool = True) -> Json:
     }
 
 
-#: Flink no longer keeps quantiles of buffered bytes: it gives zeros here, where other figures have
-#: none.
+#: Flink no longer tracks quantiles of buffered bytes. It reports zeros here, whereas other metrics
+#: without quantiles report NaN.
 _NOTHING_BUFFERED: Final = {"min": 0, "max": 0, "avg": 0, **dict.fromkeys(_QUANTILES, 0.0)}
 
 
@@ -106,13 +107,14 @@ def _restored(restored: Restored) -> Json:
 def checkpoint(
     checkpoints: CheckpointsView, record: CheckpointRecord, tasks: Json | None = None
 ) -> Json:
-    """A checkpoint in a list.
+    """Return the JSON entry for one checkpoint.
 
-    Ours is `waits_for`: whom one that is in progress waits for now, in one line.
+    The `waits_for` field is a flowyarn extension. It describes in one line what an in-progress
+    checkpoint is currently waiting for.
     """
     savepoint = record.savepoint
     checkpoint_type = "CHECKPOINT" if savepoint is None else "SAVEPOINT"
-    answer = {
+    response = {
         "className": record.status.value.lower(),
         "id": record.checkpoint_id,
         "status": record.status.value,
@@ -132,11 +134,11 @@ def checkpoint(
     match record.status:
         case CheckpointStatus.COMPLETED:
             discarded = record.discarded or (checkpoints.removed and savepoint is None)
-            return {**answer, "external_path": checkpoints.path(record), "discarded": discarded}
+            return {**response, "external_path": checkpoints.path(record), "discarded": discarded}
         case CheckpointStatus.FAILED:
-            at_ms, why = record.ended_ms, record.failure
-            return {**answer, "failure_timestamp": at_ms, "failure_message": why}
-    return {**answer, "waits_for": record.waits_for()}
+            at_ms, reason = record.ended_ms, record.failure
+            return {**response, "failure_timestamp": at_ms, "failure_message": reason}
+    return {**response, "waits_for": record.waits_for()}
 
 
 def _last_ms(parts: Collection[TaskPart]) -> int:
@@ -144,13 +146,13 @@ def _last_ms(parts: Collection[TaskPart]) -> int:
 
 
 def details(checkpoints: CheckpointsView, record: CheckpointRecord, job: JobView) -> Json:
-    """GET /jobs/:jobid/checkpoints/details/:checkpointid."""
+    """Return the response for GET /jobs/:jobid/checkpoints/details/:checkpointid."""
     tasks = {vertex.id: _task(record, parts_of(record, job, vertex)) for vertex in job.vertices}
     return checkpoint(checkpoints, record, tasks)
 
 
 def parts_of(record: CheckpointRecord, job: JobView, wanted: VertexView) -> list[TaskPart | None]:
-    """The parts of a vertex's subtasks, by index; None where there is none (yet)."""
+    """Return a vertex's checkpoint parts by subtask index, with None if not acknowledged."""
     attempts = iter(record.job.tasks)  # attempts are stored in the order of the graph
     for vertex, parallelism in zip(job.vertices, record.job.parallelism, strict=True):
         parts = [record.parts.get(next(attempts)) for _ in range(parallelism)]
@@ -160,42 +162,47 @@ def parts_of(record: CheckpointRecord, job: JobView, wanted: VertexView) -> list
 
 
 def _task(record: CheckpointRecord, parts: list[TaskPart | None]) -> Json:
-    there = [part for part in parts if part is not None]
+    acknowledged = [part for part in parts if part is not None]
     return {
         "id": record.checkpoint_id,
         "status": record.status.value,
-        "latest_ack_timestamp": _last_ms(there),
-        "checkpointed_size": sum(stored_bytes(part.statistics) for part in there),
-        "state_size": sum(part.statistics.state_bytes for part in there),
-        "end_to_end_duration": _last_ms(there) - record.started_ms if there else -1,
+        "latest_ack_timestamp": _last_ms(acknowledged),
+        "checkpointed_size": sum(stored_bytes(part.statistics) for part in acknowledged),
+        "state_size": sum(part.statistics.state_bytes for part in acknowledged),
+        "end_to_end_duration": _last_ms(acknowledged) - record.started_ms if acknowledged else -1,
         **_IN_FLIGHT,
         "num_subtasks": len(parts),
-        "num_acknowledged_subtasks": len(there),
+        "num_acknowledged_subtasks": len(acknowledged),
     }
 
 
 def subtasks(record: CheckpointRecord, parts: list[TaskPart | None]) -> Json:
-    """GET /jobs/:jobid/checkpoints/details/:checkpointid/subtasks/:vertexid."""
-    told = [part.statistics for part in parts if part is not None]
-    nothing = _spread([0] * len(told), quantiles=False)
+    """Return the per-subtask statistics of a checkpoint for one vertex.
+
+    This is the response for GET /jobs/:jobid/checkpoints/details/:checkpointid/subtasks/:vertexid.
+    """
+    all_stats = [part.statistics for part in parts if part is not None]
+    zeros = _spread([0] * len(all_stats), quantiles=False)
     acknowledged = [part.acknowledged_ms - record.started_ms for part in parts if part is not None]
     return {
         **_task(record, parts),
         "summary": {
-            "checkpointed_size": _spread([stored_bytes(one) for one in told], quantiles=False),
-            "state_size": _spread([one.state_bytes for one in told], quantiles=False),
+            "checkpointed_size": _spread(
+                [stored_bytes(stats) for stats in all_stats], quantiles=False
+            ),
+            "state_size": _spread([stats.state_bytes for stats in all_stats], quantiles=False),
             "end_to_end_duration": _spread(acknowledged, quantiles=False),
             "checkpoint_duration": {
-                "sync": _spread([one.sync_ms for one in told], quantiles=False),
-                "async": _spread([one.async_ms for one in told], quantiles=False),
+                "sync": _spread([stats.sync_ms for stats in all_stats], quantiles=False),
+                "async": _spread([stats.async_ms for stats in all_stats], quantiles=False),
             },
             "alignment": {
                 "buffered": _NOTHING_BUFFERED,
-                "processed": nothing,
-                "persisted": nothing,
-                "duration": _spread([one.alignment_ms for one in told], quantiles=False),
+                "processed": zeros,
+                "persisted": zeros,
+                "duration": _spread([stats.alignment_ms for stats in all_stats], quantiles=False),
             },
-            "start_delay": _spread([one.start_delay_ms for one in told], quantiles=False),
+            "start_delay": _spread([stats.start_delay_ms for stats in all_stats], quantiles=False),
         },
         "subtasks": [_subtask(record, index, part) for index, part in enumerate(parts)],
     }
@@ -204,22 +211,22 @@ def subtasks(record: CheckpointRecord, parts: list[TaskPart | None]) -> Json:
 def _subtask(record: CheckpointRecord, index: int, part: TaskPart | None) -> Json:
     if part is None:
         return {"className": "pending", "index": index, "status": "pending_or_failed"}
-    told = part.statistics
+    stats = part.statistics
     return {
         "className": "completed",
         "index": index,
         "ack_timestamp": part.acknowledged_ms,
         "end_to_end_duration": part.acknowledged_ms - record.started_ms,
-        "checkpointed_size": stored_bytes(told),
-        "state_size": told.state_bytes,
-        "checkpoint": {"sync": told.sync_ms, "async": told.async_ms},
+        "checkpointed_size": stored_bytes(stats),
+        "state_size": stats.state_bytes,
+        "checkpoint": {"sync": stats.sync_ms, "async": stats.async_ms},
         "alignment": {
             "buffered": 0,
             "processed": 0,
             "persisted": 0,
-            "duration": told.alignment_ms,
+            "duration": stats.alignment_ms,
         },
-        "start_delay": told.start_delay_ms,
+        "start_delay": stats.start_delay_ms,
         "unaligned_checkpoint": False,
         "aborted": False,
         "status": "completed",
@@ -230,7 +237,7 @@ def _subtask(record: CheckpointRecord, index: int, part: TaskPart | None) -> Jso
 
 
 def config(job: JobView) -> Json:
-    """GET /jobs/:jobid/checkpoints/config."""
+    """Return the response for GET /jobs/:jobid/checkpoints/config."""
     checkpoints = job.checkpoints
     schedule = checkpoints.schedule if checkpoints else CheckpointSettings()
     retention = checkpoints.retention if checkpoints else Retention.NO_EXTERNALIZED_CHECKPOINTS

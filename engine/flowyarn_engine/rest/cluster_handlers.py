@@ -1,4 +1,4 @@
-"""What the REST paths of the cluster and of its processes answer."""
+"""REST handlers for the cluster, the JobManager and the TaskManagers."""
 
 from __future__ import annotations
 
@@ -28,14 +28,15 @@ from flowyarn_engine.taskmanager.process.process_memory import resident_bytes
 
 
 class ClusterHandlers:
-    """The paths that are not below /jobs.
+    """Handlers for the paths outside /jobs.
 
     Args:
-        job_manager: on whose loop the server runs.
-        configuration: the cluster's options.
-        log_file: this process's log, or None; its neighbours in the directory are shown too.
-        shut_down: ends the cluster; called when the answer is on its way.
-        history: there is no cluster, only archives of jobs.
+        job_manager: The JobManager on whose event loop the server runs.
+        configuration: The cluster configuration.
+        log_file: The log file of this process, or None. Other files in its directory are also
+            served.
+        shut_down: A callback that shuts down the cluster, called after the response is sent.
+        history: Whether this is a history server, with job archives but no cluster.
     """
 
     def __init__(
@@ -54,7 +55,7 @@ class ClusterHandlers:
         self._log_directory = str(log_file.parent) if log_file else ""
 
     async def config(self, request: Request) -> Response:
-        """What a dashboard needs to know first."""
+        """Return the settings that the web UI loads at startup."""
         can_cancel = self._configuration.get(options.WEB_CANCEL) and await may_act(request)
         return JSONResponse(
             {
@@ -73,31 +74,31 @@ class ClusterHandlers:
         )
 
     async def overview(self, _: Request) -> Response:
-        """The cluster in numbers."""
+        """Return the cluster overview."""
         return JSONResponse(cluster_responses.overview(self._jobs.overview(), __version__))
 
     async def prometheus(self, _: Request) -> Response:
-        """All metrics of the cluster, as Prometheus reads them."""
+        """Return all cluster metrics in the Prometheus text format."""
         host = self._configuration.get(options.JOBMANAGER_ADDRESS) or socket.gethostname()
         page = await prometheus.metrics_page(self._jobs, host, self._own_metrics())
         return StreamingResponse(page.text(), media_type=prometheus.CONTENT_TYPE)
 
     async def shut_down(self, _: Request) -> Response:
-        """End the cluster, and with it its jobs."""
+        """Shut down the cluster and its jobs."""
         if self._shut_down is None:
             raise RestError(400, "This cluster is not shut down over REST: stop its processes.")
         return JSONResponse({}, background=BackgroundTask(self._shut_down))
 
     async def datasets(self, _: Request) -> Response:
-        """Intermediate results that outlive their job: none."""
+        """Return the intermediate results that outlive their job, always an empty list."""
         return JSONResponse({"dataSets": []})
 
     async def jars(self, request: Request) -> Response:
-        """Uploaded programs: none."""
+        """Return the uploaded JARs, always an empty list."""
         return JSONResponse({"address": str(request.base_url).rstrip("/"), "files": []})
 
     async def refuse_jars(self, _: Request) -> Response:
-        """Refuse programs that come as jars."""
+        """Reject a JAR submission."""
         raise RestError(
             400, "Jobs are Python programs and are not submitted as jars: flow run PROGRAM.py"
         )
@@ -105,20 +106,20 @@ class ClusterHandlers:
     # ------------------------------------------------------------------------------ JobManager
 
     async def job_manager_config(self, _: Request) -> Response:
-        """The cluster's configuration, secrets hidden."""
-        shown = hide_secrets(self._configuration.to_dict())
-        return JSONResponse([{"key": k, "value": v} for k, v in sorted(shown.items())])
+        """Return the cluster configuration with secrets masked."""
+        masked = hide_secrets(self._configuration.to_dict())
+        return JSONResponse([{"key": k, "value": v} for k, v in sorted(masked.items())])
 
     async def job_manager_environment(self, _: Request) -> Response:
-        """What this process runs on."""
+        """Return the JobManager's runtime environment."""
         return JSONResponse(cluster_responses.environment())
 
     async def job_manager_threads(self, _: Request) -> Response:
-        """What this process's threads are at."""
+        """Return a thread dump of the JobManager."""
         return JSONResponse(cluster_responses.thread_dump(thread_infos()))
 
     async def job_manager_metrics(self, request: Request) -> Response:
-        """The JobManager's metrics."""
+        """Return the JobManager's metrics."""
         return JSONResponse(metrics.metric_values(self._own_metrics(), wanted_metrics(request)))
 
     def _own_metrics(self) -> dict[str, float]:
@@ -127,27 +128,27 @@ class ClusterHandlers:
         return {**values, "numJobManagerRestarts": self._jobs.restarts}
 
     async def job_manager_logs(self, _: Request) -> Response:
-        """The files in this process's log directory."""
+        """List the files in the JobManager's log directory."""
         chunk = answer_log_request(pb.LogRequest(list=True), self._log_directory)
         return JSONResponse(cluster_responses.log_list(chunk))
 
     async def job_manager_named_log(self, request: Request) -> Response:
-        """The end of one of them."""
+        """Return the tail of a file in the JobManager's log directory."""
         return await self._own_log(request, request.path_params["name"])
 
     async def job_manager_log(self, request: Request) -> Response:
-        """The end of this process's log."""
+        """Return the tail of the JobManager's log."""
         return await self._own_log(request, self._log_file.name if self._log_file else "")
 
     async def job_manager_stdout(self, request: Request) -> Response:
-        """The end of what this process printed."""
+        """Return the tail of the JobManager's standard output."""
         out = self._log_file.with_suffix(".out").name if self._log_file else ""
         return await self._own_log(request, out)
 
     async def _own_log(self, request: Request, name: str) -> Response:
         async def read(offset: int, length: int) -> pb.LogChunk:
-            wanted = pb.LogRequest(name=name, offset=offset, length=length)
-            return answer_log_request(wanted, self._log_directory)
+            log_request = pb.LogRequest(name=name, offset=offset, length=length)
+            return answer_log_request(log_request, self._log_directory)
 
         missing = f"This file does not exist in JobManager log dir: {name}"
         return await logs.answer(request, read, missing)
@@ -155,7 +156,7 @@ class ClusterHandlers:
     # ---------------------------------------------------------------------------- TaskManagers
 
     async def task_managers(self, _: Request) -> Response:
-        """Every TaskManager."""
+        """List all TaskManagers."""
         managers = [
             cluster_responses.task_manager(task_manager)
             for task_manager in self._jobs.task_managers()
@@ -163,44 +164,44 @@ class ClusterHandlers:
         return JSONResponse({"taskmanagers": managers})
 
     async def task_managers_metrics(self, request: Request) -> Response:
-        """Metrics combined over TaskManagers: all, or those named by `taskmanagers`."""
-        wanted = listed(request, "taskmanagers")
+        """Return metrics aggregated over all TaskManagers, or those listed in `taskmanagers`."""
+        requested_ids = listed(request, "taskmanagers")
         parts = [
             metrics.task_manager_metrics(task_manager)
             for task_manager in self._jobs.task_managers()
-            if not wanted or task_manager.id in wanted
+            if not requested_ids or task_manager.id in requested_ids
         ]
         return JSONResponse(combined_metrics(request, parts))
 
     async def task_manager(self, request: Request) -> Response:
-        """A TaskManager and its slots."""
+        """Return the details of a TaskManager and its slots."""
         return JSONResponse(cluster_responses.task_manager_details(self._task_manager(request)))
 
     async def task_manager_metrics(self, request: Request) -> Response:
-        """A TaskManager's metrics."""
+        """Return a TaskManager's metrics."""
         values = metrics.task_manager_metrics(self._task_manager(request))
         return JSONResponse(metrics.metric_values(values, wanted_metrics(request)))
 
     async def task_manager_threads(self, request: Request) -> Response:
-        """What a TaskManager's threads are at; its slots are processes of their own."""
+        """Return a thread dump of a TaskManager, excluding its separate slot processes."""
         chunk = await self._jobs.connections.threads(self._task_manager(request).id)
         return JSONResponse(cluster_responses.thread_dump(json.loads(chunk.data)))
 
     async def task_manager_logs(self, request: Request) -> Response:
-        """The files in a TaskManager's log directory."""
+        """List the files in a TaskManager's log directory."""
         chunk = await self._jobs.connections.log(self._task_manager(request).id)
         return JSONResponse(cluster_responses.log_list(chunk))
 
     async def task_manager_named_log(self, request: Request) -> Response:
-        """The end of one of them."""
+        """Return the tail of a file in a TaskManager's log directory."""
         return await self._log_of(request, request.path_params["name"])
 
     async def task_manager_log(self, request: Request) -> Response:
-        """The end of a TaskManager's log."""
+        """Return the tail of a TaskManager's log."""
         return await self._log_of(request, self._task_manager(request).log_file)
 
     async def task_manager_stdout(self, request: Request) -> Response:
-        """The end of what a TaskManager and its slots printed."""
+        """Return the tail of the standard output of a TaskManager and its slots."""
         log = self._task_manager(request).log_file
         return await self._log_of(request, Path(log).with_suffix(".out").name if log else "")
 
@@ -216,8 +217,8 @@ class ClusterHandlers:
         return await logs.answer(request, read, missing)
 
     def _task_manager(self, request: Request) -> TaskManagerView:
-        wanted = request.path_params["taskmanagerid"]
+        task_manager_id = request.path_params["taskmanagerid"]
         for task_manager in self._jobs.task_managers():
-            if task_manager.id == wanted:
+            if task_manager.id == task_manager_id:
                 return task_manager
-        raise RestError(404, f"No TaskManager registered under {wanted}.")
+        raise RestError(404, f"No TaskManager registered under {task_manager_id}.")

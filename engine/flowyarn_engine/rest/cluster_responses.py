@@ -1,4 +1,4 @@
-"""Flink's JSON for the cluster and its processes: views in, plain JSON out."""
+"""Conversion of cluster and process views to Flink's REST API JSON."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ Json = dict[str, Any]
 
 
 def overview(cluster: ClusterView, version: str) -> Json:
-    """GET /overview."""
+    """Build the response for GET /overview."""
     return {
         "taskmanagers": cluster.task_managers,
         "slots-total": cluster.slots_total,
@@ -28,7 +28,7 @@ def overview(cluster: ClusterView, version: str) -> Json:
 
 
 def environment() -> Json:
-    """GET /jobmanager/environment: this Python in the place of a JVM."""
+    """Build the response for GET /jobmanager/environment, with Python in place of the JVM."""
     return {
         "jvm": {
             "version": f"{platform.python_implementation()} {platform.python_version()}",
@@ -40,18 +40,18 @@ def environment() -> Json:
 
 
 def thread_dump(infos: list[dict[str, str]]) -> Json:
-    """GET .../thread-dump: what the threads of a process are at."""
+    """Build the response for GET .../thread-dump."""
     return {"threadInfos": infos}
 
 
 def log_list(chunk: pb.LogChunk) -> Json:
-    """GET .../logs: the files of a log directory."""
+    """Build the response for GET .../logs, which lists the files in a log directory."""
     files = zip(chunk.names, chunk.sizes, chunk.mtimes_ms, strict=True)
     return {"logs": [{"name": name, "size": size, "mtime": mtime} for name, size, mtime in files]}
 
 
 def task_manager(one: TaskManagerView) -> Json:
-    """One entry of GET /taskmanagers, and the most of GET /taskmanagers/:id."""
+    """Build an entry of GET /taskmanagers, which is also the base of GET /taskmanagers/:id."""
     return {
         "id": one.id,
         "path": f"grpc://{one.host}/{one.id}",
@@ -84,7 +84,7 @@ def task_manager(one: TaskManagerView) -> Json:
 
 
 def _resource(one: TaskManagerView, slots: int) -> Json:
-    """What belongs to so many of its slots: memory, in MiB, is divided evenly."""
+    """Return the resources of `slots` slots. Memory (in MiB) is divided evenly among slots."""
     return {
         "cpuCores": float(slots),
         "taskHeapMemory": one.memory_bytes // max(one.slots, 1) * slots >> 20,
@@ -96,7 +96,7 @@ def _resource(one: TaskManagerView, slots: int) -> Json:
 
 
 def task_manager_details(one: TaskManagerView) -> Json:
-    """GET /taskmanagers/:taskmanagerid."""
+    """Build the response for GET /taskmanagers/:taskmanagerid."""
     allocated = [
         {"jobId": job, "resource": _resource(one, 1), "pid": pid}
         for job, pid in zip(one.jobs, one.slot_pids, strict=True)

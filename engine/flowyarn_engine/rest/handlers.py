@@ -1,7 +1,7 @@
-"""What the REST paths of jobs answer: a request in, plain JSON out.
+"""Request handlers for the REST API's job endpoints.
 
-Handlers read the JobManager's views and call its few verbs; they decide nothing. What is wrong with
-a request raises `RestError` (or one of ours, which `server` translates).
+Handlers read the JobManager's views and call its methods, but make no decisions themselves. An
+invalid request raises `RestError`, or a flowyarn error that `server` translates.
 """
 
 from __future__ import annotations
@@ -49,10 +49,9 @@ from flowyarn_engine.rest.responses import JSONResponse
 
 logger = logging.getLogger(__name__)
 
-#: How long a request for results may wait until there are some (s).
+#: Maximum time that a collect request waits for results, in seconds.
 COLLECT_WAIT_S = 0.5
-#: The length of an exception history if the request does not say one (Flink's
-#: web.exception-history-size).
+#: Default length of the exception history (Flink's web.exception-history-size).
 EXCEPTIONS_MAX = 16
 
 _LENGTH = struct.Struct(">I")
@@ -61,11 +60,11 @@ T = TypeVar("T")
 
 
 class JobHandlers:
-    """The paths below /jobs, around one JobManager.
+    """Handlers for the endpoints under /jobs.
 
     Args:
-        job_manager: on whose loop the server runs.
-        configuration: the cluster's options.
+        job_manager: The JobManager whose event loop runs the server.
+        configuration: The cluster configuration.
     """
 
     def __init__(self, job_manager: JobManager, configuration: Configuration) -> None:
@@ -75,12 +74,12 @@ class JobHandlers:
     # ------------------------------------------------------------------------------------ jobs
 
     async def jobs(self, _: Request) -> Response:
-        """Every job's id and status."""
+        """Return the ID and status of every job."""
         jobs = [{"id": job["jid"], "status": job["state"]} for job in self._summaries()]
         return JSONResponse({"jobs": jobs})
 
     async def jobs_overview(self, _: Request) -> Response:
-        """Every job in a line; those that run first, as in Flink."""
+        """Return a summary of every job, with running jobs first as in Flink."""
         jobs = sorted(self._summaries(), key=lambda job: job["end-time"] >= 0)
         restarts = {"jobmanager-restarts": self._jobs.restarts} if self._jobs.restarts else {}
         return JSONResponse({"jobs": jobs, **restarts})
@@ -88,7 +87,7 @@ class JobHandlers:
     def _summaries(self) -> list[metrics.Json]:
         archives = self._jobs.archives
         return [
-            *(one.overview for one in archives.values()),
+            *(archive.overview for archive in archives.values()),
             *(
                 job_responses.job_summary(job)
                 for job in self._jobs.jobs()
@@ -97,33 +96,33 @@ class JobHandlers:
         ]
 
     def or_archived(self, endpoint: Endpoint) -> Endpoint:
-        """The same handler, but for jobs that ended under earlier JobManagers.
+        """Wrap a handler so that it also serves jobs that ended under an earlier JobManager.
 
-        Of those it tells what their archive has at the request's path.
+        For these jobs, the response is the archive's entry for the request path.
         """
 
         @wraps(endpoint)
         async def answer(request: Request) -> Response:
             archive = self._jobs.archives.get(request.path_params["jobid"].lower())
             path: str = request.scope["path"].removeprefix("/v1")
-            told: Any = None if archive is None else archive.answer(path)
-            if told is None:
+            body: Any = None if archive is None else archive.answer(path)
+            if body is None:
                 return await endpoint(request)
             if path.endswith("/metrics"):
-                wanted = wanted_metrics(request)
-                told = (
-                    [{"id": one["id"]} for one in told]
-                    if wanted is None
-                    else [one for one in told if one["id"] in wanted]
+                metric_names = wanted_metrics(request)
+                body = (
+                    [{"id": metric["id"]} for metric in body]
+                    if metric_names is None
+                    else [metric for metric in body if metric["id"] in metric_names]
                 )
-            return JSONResponse(told)
+            return JSONResponse(body)
 
         return answer
 
     async def take_failed_calls(self, request: Request) -> Response:
-        """The records on which a job's functions have failed, and its program, as a zip.
+        """Return a zip archive with a job's failed calls and its program.
 
-        They may be anybody's secrets, so the log says who has taken them.
+        The records may contain sensitive data, so the user who downloads them is logged.
         """
         job_id = request.path_params["jobid"].lower()
         self._jobs.job_status(job_id)  # raises an error if there is no such job
@@ -137,20 +136,19 @@ class JobHandlers:
         return Response(archive, media_type="application/zip")
 
     async def job_file(self, request: Request) -> Response:
-        """A job that runs, as it was submitted (`graph.job_file`): to be started once more."""
+        """Return a running job as it was submitted (see `graph.job_file`), for resubmission."""
         graph, blobs = self._jobs.submission(request.path_params["jobid"].lower())
         file = io.BytesIO()
         await asyncio.to_thread(write_job, file, graph, blobs)
         return Response(file.getvalue(), media_type="application/zip")
 
     async def submit(self, request: Request) -> Response:
-        """Take a job: multipart with part `jobgraph` and a part `blob-<sha256>` for each blob."""
+        """Submit a job from a multipart body with a `jobgraph` part and `blob-<sha256>` parts."""
         self._refuse_too_large(request)
         try:
             graph, blobs = await self._parts(request)
         except OSError as error:
-            # While a request arrives, its large parts are written to temporary files, and the disk
-            # may be full.
+            # Large parts of the request are spooled to temporary files, and the disk may be full.
             raise RestError(
                 507, f"The JobManager cannot take the job's files: {error.strerror}."
             ) from error
@@ -188,11 +186,11 @@ class JobHandlers:
             )
 
     async def job(self, request: Request) -> Response:
-        """All about a job."""
+        """Return the details of a job."""
         return JSONResponse(job_responses.job_details(self._job(request)))
 
     async def cancel(self, request: Request) -> Response:
-        """End a job now (`mode=cancel`, the default)."""
+        """Cancel a job. The only supported `mode` is `cancel`, the default."""
         mode = request.query_params.get("mode", "cancel")
         if mode != "cancel":
             raise RestError(
@@ -201,7 +199,7 @@ class JobHandlers:
         return await self.yarn_cancel(request)
 
     async def yarn_cancel(self, request: Request) -> Response:
-        """Flink's word for a proxy that knows GET and PUT only."""
+        """Cancel a job. Flink provides this endpoint for proxies that only support GET and PUT."""
         job = self._job(request)
         if job.status.is_terminal_state() and job.status is not JobStatus.CANCELED:
             raise RestError(
@@ -213,28 +211,34 @@ class JobHandlers:
         return JSONResponse({}, status_code=202)
 
     async def status(self, request: Request) -> Response:
-        """Where a job stands."""
+        """Return the status of a job."""
         return JSONResponse({"status": self._status(request).value})
 
     async def trends(self, request: Request) -> Response:
-        """The last hour of a job."""
+        """Return a job's metric history for the last hour."""
         return JSONResponse(job_responses.trends(self._job(request)))
 
     async def plan(self, request: Request) -> Response:
-        """A job's plan."""
+        """Return the plan of a job."""
         return JSONResponse({"plan": job_responses.plan(self._job(request))})
 
     async def job_config(self, request: Request) -> Response:
-        """How a job was configured."""
+        """Return the configuration of a job."""
         return JSONResponse(job_responses.job_config(self._job(request), self._configuration))
 
     async def client_heartbeat(self, request: Request) -> Response:
-        """A job's client lives. (Flink's clients say until when; their clocks are not ours.)"""
+        """Record a heartbeat from a job's client.
+
+        Flink clients send an expiration time, which is ignored because their clocks may differ.
+        """
         self._jobs.client_alive(request.path_params["jobid"])
         return JSONResponse({}, status_code=202)
 
     async def execution_result(self, request: Request) -> Response:
-        """How a job ended, if it did. Clients that wait ask often: not for all about the job."""
+        """Return a job's result, or IN_PROGRESS if the job has not ended.
+
+        Waiting clients poll this endpoint, so the job details are only built after the job ends.
+        """
         status, job_id = self._status(request), request.path_params["jobid"].lower()
         if self._jobs.ends.outlives_us(job_id):
             awaited = self._jobs.successor_is_awaited
@@ -246,12 +250,12 @@ class JobHandlers:
         return JSONResponse(job_responses.execution_result(job))
 
     async def exceptions(self, request: Request) -> Response:
-        """What failed in a job."""
-        wanted = number(request, "maxExceptions", EXCEPTIONS_MAX)
-        return JSONResponse(job_responses.exceptions(self._job(request), wanted))
+        """Return the exception history of a job."""
+        entries_max = number(request, "maxExceptions", EXCEPTIONS_MAX)
+        return JSONResponse(job_responses.exceptions(self._job(request), entries_max))
 
     async def accumulators(self, request: Request) -> Response:
-        """A job's accumulators: there are none in the DataStream API."""
+        """Return empty lists, because the DataStream API has no accumulators."""
         self._job(request)
         return JSONResponse(
             {
@@ -262,41 +266,43 @@ class JobHandlers:
         )
 
     async def job_metrics(self, request: Request) -> Response:
-        """A job's own metrics."""
+        """Return the job-level metrics of a job."""
         values = metrics.job_metrics(self._job(request))
         return JSONResponse(metrics.metric_values(values, wanted_metrics(request)))
 
     async def jobs_metrics(self, request: Request) -> Response:
-        """Metrics combined over jobs: all, or those named by `jobs`."""
-        wanted = listed(request, "jobs")
+        """Return metrics aggregated over the jobs listed in `jobs`, or over all jobs."""
+        job_ids = listed(request, "jobs")
         parts = [
-            metrics.job_metrics(job) for job in self._jobs.jobs() if not wanted or job.id in wanted
+            metrics.job_metrics(job)
+            for job in self._jobs.jobs()
+            if not job_ids or job.id in job_ids
         ]
         return JSONResponse(combined_metrics(request, parts))
 
     async def checkpoints(self, request: Request) -> Response:
-        """A job's checkpoints: how many, the newest, and how long they take."""
+        """Return a job's checkpoint statistics: counts, latest checkpoints and durations."""
         return JSONResponse(checkpoint_responses.statistics(self._job(request).checkpoints))
 
     async def checkpoints_config(self, request: Request) -> Response:
-        """How a job's checkpoints are configured."""
+        """Return the checkpoint configuration of a job."""
         return JSONResponse(checkpoint_responses.config(self._job(request)))
 
     async def checkpoint(self, request: Request) -> Response:
-        """One of the newest checkpoints, by vertex."""
+        """Return the per-vertex details of a recent checkpoint."""
         job = self._job(request)
         checkpoints, record = self._checkpoint(request, job)
         return JSONResponse(checkpoint_responses.details(checkpoints, record, job))
 
     async def checkpoint_subtasks(self, request: Request) -> Response:
-        """What a checkpoint took in each subtask of a vertex."""
+        """Return a checkpoint's statistics for each subtask of a vertex."""
         job, vertex = self._vertex(request)
         _, record = self._checkpoint(request, job)
         parts = checkpoint_responses.parts_of(record, job, vertex)
         return JSONResponse(checkpoint_responses.subtasks(record, parts))
 
     async def collect(self, request: Request) -> Response:
-        """Results of a collecting sink from a position on, each chunk behind its length."""
+        """Return a collect sink's results from a given position, as length-prefixed chunks."""
         job = self._job(request)
         position = await position_of(request)
         operator_id = request.path_params["operatorid"]
@@ -315,81 +321,81 @@ class JobHandlers:
     # -------------------------------------------------------------------------------- vertices
 
     async def vertex(self, request: Request) -> Response:
-        """A vertex with its subtasks."""
+        """Return the details of a vertex and its subtasks."""
         job, vertex = self._vertex(request)
         return JSONResponse(job_responses.vertex_details(vertex, job.now_ms))
 
     async def vertex_accumulators(self, request: Request) -> Response:
-        """A vertex's accumulators: none."""
+        """Return the accumulators of a vertex, which are always empty."""
         _, vertex = self._vertex(request)
         return JSONResponse({"id": vertex.id, "user-accumulators": []})
 
     async def subtask_times(self, request: Request) -> Response:
-        """When the subtasks entered which state."""
+        """Return the time at which each subtask entered each execution state."""
         job, vertex = self._vertex(request)
         return JSONResponse(job_responses.subtask_times(vertex, job.now_ms))
 
     async def vertex_task_managers(self, request: Request) -> Response:
-        """The subtasks by TaskManager."""
+        """Return the subtasks of a vertex, grouped by TaskManager."""
         job, vertex = self._vertex(request)
         return JSONResponse(job_responses.vertex_task_managers(vertex, job.now_ms))
 
     async def back_pressure(self, request: Request) -> Response:
-        """How much the subtasks wait for room."""
+        """Return the backpressure of a vertex's subtasks."""
         job, vertex = self._vertex(request)
         return JSONResponse(job_responses.back_pressure(vertex, job.now_ms))
 
     async def watermarks(self, request: Request) -> Response:
-        """The subtasks' input watermarks."""
+        """Return the input watermarks of a vertex's subtasks."""
         _, vertex = self._vertex(request)
         return JSONResponse(job_responses.watermarks(vertex))
 
     async def vertex_metrics(self, request: Request) -> Response:
-        """Metrics as `<subtask>.<name>`."""
+        """Return the metrics of a vertex, named `<subtask>.<name>`."""
         _, vertex = self._vertex(request)
         values = metrics.vertex_metrics(vertex)
         return JSONResponse(metrics.metric_values(values, wanted_metrics(request)))
 
     async def subtasks_metrics(self, request: Request) -> Response:
-        """Metrics combined over the subtasks: all, or those named by `subtasks`."""
+        """Return metrics aggregated over the subtasks listed in `subtasks`, or over all."""
         _, vertex = self._vertex(request)
-        wanted = wanted_subtasks(request)
+        is_selected = wanted_subtasks(request)
         parts = [
             metrics.attempt_metrics(subtask.current)
             for subtask in vertex.subtasks
-            if wanted(subtask.index)
+            if is_selected(subtask.index)
         ]
         return JSONResponse(combined_metrics(request, parts))
 
     async def operator_coordinator_metrics(self, request: Request) -> Response:
-        """Metrics of a vertex's operator coordinators: none are reported."""
+        """Return an empty list, because no operator coordinator metrics are reported."""
         self._vertex(request)
         return JSONResponse([])
 
     async def subtask_accumulators(self, request: Request) -> Response:
-        """The subtasks' accumulators: none."""
+        """Return the accumulators of a vertex's subtasks, which are always empty."""
         _, vertex = self._vertex(request)
         return JSONResponse(job_responses.subtask_accumulators(vertex))
 
     async def attempt_accumulators(self, request: Request) -> Response:
-        """An attempt's accumulators: none."""
+        """Return the accumulators of an execution attempt, which are always empty."""
         return JSONResponse(job_responses.attempt_accumulators(self._attempt(request)))
 
     async def flame_graph(self, request: Request) -> Response:
-        """Flink's word for flame graphs that are switched off."""
+        """Return the response that Flink sends when flame graphs are disabled."""
         self._vertex(request)
         return JSONResponse({"endTimestamp": -2})
 
     async def subtask(self, request: Request) -> Response:
-        """A subtask's current attempt."""
+        """Return the requested execution attempt of a subtask, by default the current attempt."""
         return JSONResponse(job_responses.attempt(self._attempt(request)))
 
     async def subtask_metrics(self, request: Request) -> Response:
-        """A subtask's metrics."""
+        """Return the metrics of a subtask."""
         values = metrics.attempt_metrics(self._attempt(request))
         return JSONResponse(metrics.metric_values(values, wanted_metrics(request)))
 
-    # ---------------------------------------------------------------------- what a path names
+    # ----------------------------------------------------------------------- path parameter lookup
 
     def _status(self, request: Request) -> JobStatus:
         return self._known(request, self._jobs.job_status)
@@ -413,12 +419,14 @@ class JobHandlers:
     def _checkpoint(
         self, request: Request, job: JobView
     ) -> tuple[CheckpointsView, CheckpointRecord]:
-        wanted: int = request.path_params["checkpointid"]
+        checkpoint_id: int = request.path_params["checkpointid"]
         if job.checkpoints is not None:
             for record in job.checkpoints.history.checkpoints:
-                if record.checkpoint_id == wanted:
+                if record.checkpoint_id == checkpoint_id:
                     return job.checkpoints, record
-        raise RestError(404, f"Could not find checkpointing statistics for checkpoint {wanted}.")
+        raise RestError(
+            404, f"Could not find checkpointing statistics for checkpoint {checkpoint_id}."
+        )
 
     def _vertex(self, request: Request) -> tuple[JobView, VertexView]:
         job, vertex_id = self._job(request), request.path_params["vertexid"]
@@ -435,17 +443,17 @@ class JobHandlers:
         subtask = vertex.subtasks[index]
         number: int = request.path_params.get("attempt", subtask.current.attempt)
         attempts: tuple[AttemptView, ...] = (subtask.current, *subtask.prior)
-        for one in attempts:
-            if one.attempt == number:
-                return one
+        for attempt in attempts:
+            if attempt.attempt == number:
+                return attempt
         raise RestError(404, f"Subtask {index} has no attempt {number}.")
 
 
 def _job_graph(data: bytes) -> graph_pb.JobGraph:
-    """The graph that a client sent; all that is read later on is read here first.
+    """Parse a submitted job graph, including the plan JSON that is read later.
 
     Raises:
-        RestError: it is none.
+        RestError: If `data` is not a valid job graph.
     """
     graph = graph_pb.JobGraph()
     try:

@@ -1,7 +1,8 @@
-"""Flink's JSON for what the JobManager knows: one function a shape, views in, plain JSON out.
+"""Conversion of job views to Flink's REST API JSON, with one function per response type.
 
-Names, also those spelled twice (`backpressureLevel`, `backpressure-level`), are Flink's: dashboards
-and tools depend on them. Times are milliseconds since the epoch; -1 for what has not happened.
+Field names match Flink's, including those with two spellings (`backpressureLevel` and
+`backpressure-level`), because dashboards and tools depend on them. Timestamps are in milliseconds
+since the epoch, or -1 if the event has not happened.
 """
 
 from __future__ import annotations
@@ -27,7 +28,7 @@ from flowyarn_engine.rest.metrics import attempt_metrics
 
 Json = dict[str, Any]
 
-#: Stands for the host and the TaskManager of a subtask that has no slot yet.
+#: Placeholder for the host and TaskManager of a subtask that has no slot yet.
 UNASSIGNED = "(unassigned)"
 
 #: The states whose durations Flink's REST API reports.
@@ -39,7 +40,7 @@ _ON_THE_WAY = (
     ExecutionState.RUNNING,
 )
 
-#: The shares of a second spent waiting for room from which Flink calls back-pressure low and high.
+#: Backpressure ratios above which Flink reports the levels "low" and "high".
 _LOW, _HIGH = 0.1, 0.5
 
 
@@ -47,11 +48,11 @@ _LOW, _HIGH = 0.1, 0.5
 
 
 def job_summary(job: JobSummary) -> Json:
-    """One entry of GET /jobs/overview.
+    """Build an entry of GET /jobs/overview.
 
-    Ours are `restarts`, how many there were, `rescaled`, why the job got another parallelism last,
-    `checkpoint`, the last one that was completed, `diagnosis`, what is wrong with the job, and
-    `applied`, the entry of a jobs.yaml that `flow apply` has started it for.
+    flowyarn adds the fields `restarts` (the restart count), `rescaled` (the reason for the latest
+    rescaling), `checkpoint` (the latest completed checkpoint), `diagnosis` (detected problems) and
+    `applied` (the jobs.yaml entry for which `flow apply` started the job).
     """
     tasks = {state.value.lower(): count for state, count in job.counts.items()}
     last = job.checkpoints.history.last_completed if job.checkpoints else None
@@ -73,7 +74,7 @@ def job_summary(job: JobSummary) -> Json:
 
 
 def _diagnosis(job: JobSummary) -> list[Json]:
-    """What is wrong with a job: `rule`, `sentence`, `advice`, and `since`."""
+    """Return the problems detected in a job."""
     return [
         {"rule": f.rule, "sentence": f.sentence, "advice": f.advice, "since": f.since_ms}
         for f in job.findings
@@ -81,10 +82,10 @@ def _diagnosis(job: JobSummary) -> list[Json]:
 
 
 def job_details(job: JobView) -> Json:
-    """GET /jobs/:jobid.
+    """Build the response for GET /jobs/:jobid.
 
-    Ours are `waiting`, what the job waits for, in one line, `restarts`, how many there were, and
-    `diagnosis`, what is wrong with the job.
+    flowyarn adds the fields `waiting` (a one-line reason why the job is waiting), `restarts` (the
+    restart count) and `diagnosis` (detected problems).
     """
     return {
         "jid": job.id,
@@ -108,9 +109,10 @@ def job_details(job: JobView) -> Json:
 
 
 def trends(job: JobView) -> Json:
-    """GET /jobs/:jobid/trends, which is ours: the last hour of each vertex, for charts.
+    """Build the response for GET /jobs/:jobid/trends, a flowyarn extension for charts.
 
-    A list has a value for each of `times`: `records` that came in a second, and shares of 1.
+    The response covers the last hour of each vertex. Each series has one value per entry in
+    `times`. `records` is in records per second, and the other series are ratios from 0 to 1.
     """
     names = VertexPoint.__struct_fields__
     return {
@@ -127,15 +129,17 @@ def trends(job: JobView) -> Json:
 
 
 def plan(job: JobView) -> Json:
-    """The job's plan, with its id and name as they are now."""
-    found: Json = json.loads(job.plan_json) if job.plan_json else {"nodes": []}
-    found.update({"jid": job.id, "name": job.name, "type": "BATCH" if job.batch else "STREAMING"})
-    return found
+    """Return the job's plan, updated with the job's current ID and name."""
+    job_plan: Json = json.loads(job.plan_json) if job.plan_json else {"nodes": []}
+    job_plan.update(
+        {"jid": job.id, "name": job.name, "type": "BATCH" if job.batch else "STREAMING"}
+    )
+    return job_plan
 
 
 def job_config(job: JobView, cluster: Configuration) -> Json:
-    """GET /jobs/:jobid/config, by the job's options and those of its cluster."""
-    own = Configuration(job.configuration).get(options.RESTART_STRATEGY)
+    """Build the response for GET /jobs/:jobid/config from the job and cluster options."""
+    job_strategy = Configuration(job.configuration).get(options.RESTART_STRATEGY)
     checkpoints = job.checkpoints is not None and job.checkpoints.schedule.interval_ms > 0
     default = "exponential-delay" if checkpoints else "none"
     return {
@@ -143,7 +147,7 @@ def job_config(job: JobView, cluster: Configuration) -> Json:
         "name": job.name,
         "execution-config": {
             "execution-mode": "PIPELINED",
-            "restart-strategy": own or cluster.get(options.RESTART_STRATEGY) or default,
+            "restart-strategy": job_strategy or cluster.get(options.RESTART_STRATEGY) or default,
             "job-parallelism": int(job.configuration.get("parallelism.default", 1)),
             "object-reuse-mode": Configuration(job.configuration).get(options.OBJECT_REUSE),
             "user-config": {},
@@ -152,9 +156,10 @@ def job_config(job: JobView, cluster: Configuration) -> Json:
 
 
 def execution_result(job: JobView) -> Json:
-    """GET /jobs/:jobid/execution-result of a job that is over.
+    """Build the response for GET /jobs/:jobid/execution-result for a job that has ended.
 
-    Ours is the cause of a failure in parts, beside Flink's text.
+    In addition to Flink's stack trace string, flowyarn reports the failure cause as separate
+    fields.
     """
     ended = {"FINISHED": "SUCCEEDED"}.get(job.status.value, job.status.value)
     result: Json = {
@@ -178,33 +183,34 @@ def execution_result(job: JobView) -> Json:
 
 
 def exceptions(job: JobView, entries_max: int) -> Json:
-    """GET /jobs/:jobid/exceptions: the newest failures first.
+    """Build the response for GET /jobs/:jobid/exceptions, with the newest failure first.
 
-    Ours is `restarts`: how many there were, and of the last why, and which checkpoint the job went
-    on from (0: from the beginning, null: not known yet).
+    flowyarn adds the field `restarts`, which contains the restart count and, for recent restarts,
+    the cause and the restored checkpoint. The checkpoint is 0 if the job started from the
+    beginning, and null if it is not known yet.
     """
     newest = list(reversed(job.failures))
-    shown = newest[:entries_max]
+    entries = newest[:entries_max]
     root = job.root_failure
     return {
         "root-exception": _stack_trace(root) if root else None,
         "timestamp": root.at_ms if root else None,
         "all-exceptions": [
             {
-                "exception": _stack_trace(one),
-                "task": one.task,
-                "location": one.host,
-                "endpoint": one.host,
-                "timestamp": one.at_ms,
-                "taskManagerId": one.task_manager_id,
+                "exception": _stack_trace(failure),
+                "task": failure.task,
+                "location": failure.host,
+                "endpoint": failure.host,
+                "timestamp": failure.at_ms,
+                "taskManagerId": failure.task_manager_id,
             }
-            for one in shown
-            if one.task
+            for failure in entries
+            if failure.task
         ],
-        "truncated": len(newest) > len(shown),
+        "truncated": len(newest) > len(entries),
         "exceptionHistory": {
-            "entries": [_history_entry(one) for one in shown],
-            "truncated": len(newest) > len(shown),
+            "entries": [_history_entry(failure) for failure in entries],
+            "truncated": len(newest) > len(entries),
         },
         "restarts": {
             "count": job.restarts,
@@ -242,14 +248,14 @@ def _history_entry(one: FailureView) -> Json:
 
 
 def _stack_trace(one: FailureView) -> str:
-    """What there is to read about a failure: as in Java, what it is stands before the traceback.
+    """Format a failure as in Java, with the error class and message before the traceback.
 
-    Dashboards and scripts show the first line alone.
+    Dashboards and scripts show only the first line.
     """
     cause = one.failure
-    named = f"{cause.error_class}: {cause.message}" if cause.error_class else cause.message
-    told = cause.traceback.rstrip()
-    lines = [named.partition("\n")[0], told] if told else [named]
+    summary = f"{cause.error_class}: {cause.message}" if cause.error_class else cause.message
+    traceback = cause.traceback.rstrip()
+    lines = [summary.partition("\n")[0], traceback] if traceback else [summary]
     lines += [part for part in (cause.detail, f"Hint: {cause.hint}" if cause.hint else "") if part]
     return "\n".join(lines)
 
@@ -258,8 +264,8 @@ def _stack_trace(one: FailureView) -> str:
 
 
 def _io(io: IoView, attempts: Iterable[AttemptView]) -> Json:
-    """Counters of those attempts; "complete" is what is known of all of them, final or not."""
-    complete = all(one.counted for one in attempts)
+    """Format the I/O counters. "complete" means known for all attempts, even if not final."""
+    complete = all(view.counted for view in attempts)
     return {
         "read-bytes": io.bytes_in,
         "read-bytes-complete": complete,
@@ -276,11 +282,12 @@ def _io(io: IoView, attempts: Iterable[AttemptView]) -> Json:
 
 
 def _vertex_summary(vertex: VertexView) -> Json:
-    """One of a job's vertices.
+    """Build the summary of a job vertex.
 
-    Ours are four figures of the last minute: `busy-max` and `back-pressured-max`, shares of 1 of
-    its worst subtask, since a mean would hide the one that holds up all others; and `read-rate` and
-    `write-rate`, records a second, which a source has also while it sends in bursts.
+    flowyarn adds four metrics that cover the last minute. `busy-max` and `back-pressured-max` are
+    the highest ratios (0 to 1) of any subtask, because a mean would hide a single bottleneck.
+    `read-rate` and `write-rate` are in records per second, averaged so that a source that emits in
+    bursts also has a rate.
     """
     subtasks = [attempt_metrics(subtask.current) for subtask in vertex.subtasks]
     return {
@@ -307,7 +314,7 @@ def _share(metrics: dict[str, float], what: str) -> float:
 
 
 def vertex_details(vertex: VertexView, now_ms: int) -> Json:
-    """GET /jobs/:jobid/vertices/:vertexid."""
+    """Build the response for GET /jobs/:jobid/vertices/:vertexid."""
     current = [subtask.current for subtask in vertex.subtasks]
     return {
         "id": vertex.id,
@@ -315,13 +322,13 @@ def vertex_details(vertex: VertexView, now_ms: int) -> Json:
         "parallelism": vertex.parallelism,
         "maxParallelism": vertex.max_parallelism,
         "now": now_ms,
-        "subtasks": [attempt(one) for one in current],
+        "subtasks": [attempt(view) for view in current],
         "aggregated": _aggregated(current),
     }
 
 
 def _place(one: AttemptView) -> Json:
-    """Where an attempt runs. Its data port is its slot's own, so the endpoint has none."""
+    """Return an attempt's location. The endpoint has no port, since each slot has its own."""
     host = one.host or UNASSIGNED
     return {"host": host, "endpoint": host}
 
@@ -331,14 +338,14 @@ def _durations(one: AttemptView) -> dict[str, int]:
 
 
 def _aggregated(attempts: list[AttemptView]) -> Json:
-    """How counters, and times in states, are spread over attempts."""
-    counters = [_io(one.io, [one]) for one in attempts]
+    """Return the distribution of I/O counters and state durations across attempts."""
+    counters = [_io(entry.io, [entry]) for entry in attempts]
     names = [name for name in counters[0] if not name.endswith("-complete")]
-    durations = [_durations(one) for one in attempts]
+    durations = [_durations(entry) for entry in attempts]
     return {
         "metrics": {name: _spread([int(counter[name]) for counter in counters]) for name in names},
         "status-duration": {
-            state: _spread([one[state] for one in durations]) for state in durations[0]
+            state: _spread([entry[state] for entry in durations]) for state in durations[0]
         },
     }
 
@@ -358,15 +365,15 @@ def _spread(values: list[int]) -> Json:
 
 
 def percentile(ordered: list[int], share: float) -> int:
-    """Between the neighbours of place share * (n + 1), as Flink reckons it."""
-    place = min(max(share * (len(ordered) + 1), 1), len(ordered))
-    below, between = int(place), place - int(place)
+    """Return a percentile, interpolated at position `share * (n + 1)` as in Flink."""
+    position = min(max(share * (len(ordered) + 1), 1), len(ordered))
+    below, fraction = int(position), position - int(position)
     above = ordered[min(below, len(ordered) - 1)]
-    return int(ordered[below - 1] + between * (above - ordered[below - 1]))
+    return int(ordered[below - 1] + fraction * (above - ordered[below - 1]))
 
 
 def subtask_accumulators(vertex: VertexView) -> Json:
-    """GET /jobs/:jobid/vertices/:vertexid/subtasks/accumulators: none."""
+    """Build the response for GET .../subtasks/accumulators, with empty accumulator lists."""
     return {
         "id": vertex.id,
         "parallelism": vertex.parallelism,
@@ -383,7 +390,7 @@ def subtask_accumulators(vertex: VertexView) -> Json:
 
 
 def attempt_accumulators(one: AttemptView) -> Json:
-    """GET .../subtasks/:index/attempts/:attempt/accumulators: none."""
+    """Build the response for GET .../attempts/:attempt/accumulators, with an empty list."""
     return {
         "subtask": one.subtask,
         "attempt": one.attempt,
@@ -393,7 +400,7 @@ def attempt_accumulators(one: AttemptView) -> Json:
 
 
 def attempt(one: AttemptView) -> Json:
-    """GET /jobs/:jobid/vertices/:vertexid/subtasks/:index (and .../attempts/:attempt)."""
+    """Build the response for GET .../subtasks/:index and .../attempts/:attempt."""
     return {
         "subtask": one.subtask,
         "status": one.status.value,
@@ -410,7 +417,7 @@ def attempt(one: AttemptView) -> Json:
 
 
 def subtask_times(vertex: VertexView, now_ms: int) -> Json:
-    """GET /jobs/:jobid/vertices/:vertexid/subtasktimes."""
+    """Build the response for GET /jobs/:jobid/vertices/:vertexid/subtasktimes."""
     return {
         "id": vertex.id,
         "name": vertex.name,
@@ -428,7 +435,7 @@ def subtask_times(vertex: VertexView, now_ms: int) -> Json:
 
 
 def vertex_task_managers(vertex: VertexView, now_ms: int) -> Json:
-    """GET /jobs/:jobid/vertices/:vertexid/taskmanagers: its subtasks by where they run."""
+    """Build the response for GET /jobs/:jobid/vertices/:vertexid/taskmanagers."""
     by_manager: dict[str, list[AttemptView]] = {}
     for subtask in vertex.subtasks:
         by_manager.setdefault(subtask.current.task_manager_id, []).append(subtask.current)
@@ -447,20 +454,20 @@ def _on_task_manager(
     manager: str, attempts: list[AttemptView], vertex: VertexView, now_ms: int
 ) -> Json:
     counts = dict.fromkeys(ExecutionState, 0)
-    for one in attempts:
-        counts[one.status] += 1
-    start = min((one.start_ms for one in attempts if one.start_ms >= 0), default=-1)
-    over = all(one.status.terminal for one in attempts)
-    end = max(one.end_ms for one in attempts) if over else -1
-    status = attempts[0].status if len({one.status for one in attempts}) == 1 else vertex.status
+    for view in attempts:
+        counts[view.status] += 1
+    start = min((view.start_ms for view in attempts if view.start_ms >= 0), default=-1)
+    all_terminal = all(view.status.terminal for view in attempts)
+    end = max(view.end_ms for view in attempts) if all_terminal else -1
+    status = attempts[0].status if len({view.status for view in attempts}) == 1 else vertex.status
     names = IoView.__struct_fields__
-    total = IoView(**{name: sum(getattr(one.io, name) for one in attempts) for name in names})
+    total = IoView(**{name: sum(getattr(view.io, name) for view in attempts) for name in names})
     return {
         **_place(attempts[0]),
         "status": status.value,
         "start-time": start,
         "end-time": end,
-        "duration": (end if over else now_ms) - start if start >= 0 else -1,
+        "duration": (end if all_terminal else now_ms) - start if start >= 0 else -1,
         "metrics": _io(total, attempts),
         "status-counts": {state.value: count for state, count in counts.items()},
         "taskmanager-id": manager or UNASSIGNED,
@@ -469,9 +476,10 @@ def _on_task_manager(
 
 
 def back_pressure(vertex: VertexView, now_ms: int) -> Json:
-    """GET /jobs/:jobid/vertices/:vertexid/backpressure: shares of the last minute.
+    """Build the response for GET /jobs/:jobid/vertices/:vertexid/backpressure.
 
-    Of subtasks that have ended there are no news: "deprecated", as in Flink.
+    The ratios cover the last minute. Subtasks that have ended are omitted. If the whole vertex has
+    ended, the status is "deprecated", as in Flink.
     """
     if vertex.complete:
         return {"status": "deprecated"}
@@ -508,7 +516,7 @@ def _level(share: float) -> str:
 
 
 def watermarks(vertex: VertexView) -> list[Json]:
-    """GET /jobs/:jobid/vertices/:vertexid/watermarks."""
+    """Build the response for GET /jobs/:jobid/vertices/:vertexid/watermarks."""
     return [
         {
             "id": f"{subtask.index}.currentInputWatermark",

@@ -1,9 +1,9 @@
-"""Serves the REST applications on the JobManager's loop: uvicorn, with limits on who is slow.
+"""A uvicorn server for the REST applications that runs on the JobManager's event loop.
 
-A stranger who only has the port must not be able to keep others out: a connection gets so long to
-say what it wants, a body and an answer may not stand still, and there are so many connections at
-most. When there are more, the one goes first that has been open longest of those that wait for
-their client: to ask, or to read.
+An unauthenticated client must not be able to lock out other clients. Request headers must arrive
+within a timeout, request bodies and responses must not stall, and the number of connections is
+limited. When the limit is exceeded, the server closes the oldest connection that is waiting for its
+client to send a request or read a response.
 """
 
 from __future__ import annotations
@@ -24,40 +24,39 @@ from flowyarn_engine.rest.access import CONNECTION
 
 #: The number of connections that may wait to be accepted.
 BACKLOG: Final = 128
-#: How long running requests may take when the process ends (s).
+#: Time that in-flight requests have to finish at shutdown, in seconds.
 GRACE_S: Final = 1
-#: How long a connection may take to send the head of a request (s).
+#: Timeout for receiving the request line and headers, in seconds.
 HEAD_TIMEOUT_S: Final = 10.0
-#: How long a request's body may pause (s).
+#: Maximum pause while receiving a request body, in seconds.
 BODY_TIMEOUT_S: Final = 60.0
-#: The number of open connections of one server: far below the usual limit of 1,024 files of a
-#: process.
+#: Maximum number of open connections per server, far below the usual limit of 1,024 file
+#: descriptors per process.
 CONNECTIONS_MAX: Final = 256
-#: The number of connections of one listening socket whose TLS handshake is not finished: each takes
-#: memory, too.
+#: Maximum number of pending TLS handshakes per listening socket, since each uses memory.
 HANDSHAKES_MAX: Final = 128
-#: How long a listening socket pauses when the process has no file descriptor left (s).
+#: Delay before accepting again after the process runs out of file descriptors, in seconds.
 REST_S: Final = 0.1
-#: The part of an answer that the system buffers for a client that does not read it, about (bytes).
+#: Approximate size of the kernel's send buffer for each connection, in bytes.
 UNREAD_BYTES_MAX: Final = 256 << 10
-#: The longest head of a request (bytes).
+#: Maximum size of the request line and headers, in bytes.
 HEAD_BYTES_MAX: Final = 32 << 10
 
 
 class RestServer:
-    """Listening sockets with their application; it leaves signals to the process.
+    """An HTTP server for an ASGI application that does not install signal handlers.
 
     Args:
-        app: what answers.
-        listeners: closed in the end.
-        tls: makes it HTTPS.
+        app: The application to serve.
+        listeners: The listening sockets, which are closed with the server.
+        tls: The TLS context for HTTPS, or None for plain HTTP.
     """
 
     def __init__(
         self, app: ASGIApp, listeners: list[socket.socket], tls: ssl.SSLContext | None = None
     ) -> None:
-        # uvicorn warns about broken requests, which strangers can send: those warnings must not
-        # fill our log.
+        # uvicorn warns about malformed requests. Unauthenticated clients must not be able to flood
+        # the log with these warnings.
         logging.getLogger("uvicorn.error").setLevel(logging.ERROR)
         config = uvicorn.Config(
             app,
@@ -68,7 +67,7 @@ class RestServer:
             ws="none",
             backlog=BACKLOG,
             server_header=False,
-            # The headers by which proxies describe their clients are ignored.
+            # Ignore the X-Forwarded-* headers of proxies.
             proxy_headers=False,
             timeout_graceful_shutdown=GRACE_S,
             h11_max_incomplete_event_size=HEAD_BYTES_MAX,
@@ -77,12 +76,12 @@ class RestServer:
         self._listeners = listeners
 
     def start(self) -> asyncio.Task[None]:
-        """Begin to serve; the task ends when the server has been closed, or broke."""
+        """Start serving, and return a task that ends when the server is closed or fails."""
         self._task = asyncio.ensure_future(self._server.serve(sockets=self._listeners))
         return self._task
 
     async def close(self) -> None:
-        """Stop accepting, let running requests end, and wait for all that."""
+        """Stop accepting connections and wait for in-flight requests to finish."""
         self._server.should_exit = True
         await self._task
         for listener in self._listeners:
@@ -95,10 +94,10 @@ class _Server(uvicorn.Server):
         self._tls = tls
 
     async def startup(self, sockets: list[socket.socket] | None = None) -> None:
-        """As uvicorn's own, but for who accepts connections."""
+        """Start up like uvicorn, but accept connections with `_Acceptor`."""
         assert sockets is not None
         await self.lifespan.startup()
-        acceptors = [_Acceptor(one, self._protocol, self._tls) for one in sockets]
+        acceptors = [_Acceptor(listener, self._protocol, self._tls) for listener in sockets]
         self.servers = cast("list[asyncio.Server]", acceptors)
         self.started = True
 
@@ -107,13 +106,15 @@ class _Server(uvicorn.Server):
 
     @contextlib.contextmanager
     def capture_signals(self) -> Iterator[None]:
-        """Leave them alone."""
+        """Do not install signal handlers."""
         yield
 
 
 class _Acceptor:
-    """Accepts connections, in the place of asyncio's server: that one lets any number of clients
-    begin with TLS, and writes a traceback for each that it has no descriptor for.
+    """A replacement for `asyncio.Server` that limits pending TLS handshakes.
+
+    `asyncio.Server` allows any number of handshakes, and logs a traceback for each connection that
+    it cannot accept for lack of file descriptors.
     """
 
     def __init__(
@@ -133,14 +134,14 @@ class _Acceptor:
         self._listen()
 
     def close(self) -> None:
-        """See asyncio.Server."""
+        """Close the listening socket and cancel pending handshakes."""
         self._loop.remove_reader(self._listener)
         self._listener.close()
         for opening in self._opening:
             opening.cancel()
 
     async def wait_closed(self) -> None:
-        """See asyncio.Server."""
+        """Wait until the pending handshakes have ended."""
         if self._opening:
             await asyncio.wait(self._opening)
 
@@ -167,7 +168,7 @@ class _Acceptor:
         opening.add_done_callback(lambda done: self._opening.pop(done, None))
 
     async def _open(self, connection: socket.socket) -> None:
-        with contextlib.suppress(OSError):  # the peer speaks no TLS, is too slow, or has gone
+        with contextlib.suppress(OSError):  # the peer does not use TLS, timed out, or disconnected
             await self._loop.connect_accepted_socket(
                 self._make_protocol,
                 connection,
@@ -177,7 +178,7 @@ class _Acceptor:
 
 
 class TimeoutProtocol(H11Protocol):
-    """A connection, closed when its client takes too long: with a head, a body, or reading."""
+    """An HTTP connection that is closed if the client is too slow to send or to read."""
 
     _deadline: asyncio.TimerHandle | None = None
     _opened_s: float
@@ -185,7 +186,7 @@ class TimeoutProtocol(H11Protocol):
     _has_read: bool = False
 
     def connection_made(self, transport: asyncio.Transport) -> None:  # type: ignore[override]
-        """See asyncio.Protocol."""
+        """Register the connection, enforce the connection limit and start the timeout."""
         super().connection_made(transport)
         self.app_state = {**self.app_state, CONNECTION: transport.get_extra_info("socket")}
         self._opened_s = self.loop.time()
@@ -194,22 +195,22 @@ class TimeoutProtocol(H11Protocol):
         self._watch()
 
     def data_received(self, data: bytes) -> None:
-        """See asyncio.Protocol."""
+        """Process incoming data and update the timeout."""
         super().data_received(data)
         self._watch()
 
     def resume_writing(self) -> None:
-        """See asyncio.Protocol."""
+        """Resume writing and record that the client has read data."""
         super().resume_writing()
         self._has_read = True
 
     def on_response_complete(self) -> None:
-        """See H11Protocol."""
+        """Finish the response and update the timeout for the next request."""
         super().on_response_complete()
         self._watch()
 
     def connection_lost(self, exc: Exception | None) -> None:
-        """See asyncio.Protocol."""
+        """Cancel the timeout and clean up the connection."""
         self._disarm()
         super().connection_lost(exc)
 
@@ -217,10 +218,10 @@ class TimeoutProtocol(H11Protocol):
         return self.cycle is not None and not self.cycle.response_complete
 
     def _watch(self) -> None:
-        """Set the time that what comes next may take."""
+        """Set the timeout for the connection's current state."""
         if not self._is_answering():
-            # One deadline holds for a whole head, or for the rest of a body that nobody wants: it
-            # is not extended with each byte.
+            # A single deadline covers all headers, or the rest of a discarded body. Incoming bytes
+            # do not extend it.
             if self._deadline is None:
                 self._arm(HEAD_TIMEOUT_S)
             return
@@ -239,7 +240,7 @@ class TimeoutProtocol(H11Protocol):
     def _too_slow(self) -> None:
         self._deadline = None
         unread = self._unread_bytes()
-        # The client reads the answer, if only slowly.
+        # True if the client is reading the response, however slowly.
         reads = self._has_read or 0 < unread != self._unread
         computes = self._is_answering() and not self.cycle.more_body and not unread
         if reads or computes:
@@ -257,6 +258,6 @@ class TimeoutProtocol(H11Protocol):
             for other in others
             if other is not self and (other._unread_bytes() or not other._is_answering())
         ]
-        victim = min(waiting, key=lambda one: one._opened_s, default=self)
+        victim = min(waiting, key=lambda connection: connection._opened_s, default=self)
         self.connections.discard(victim)
         victim.transport.abort()

@@ -1,10 +1,10 @@
-"""Parts of log files over HTTP: the end, what a Range asks for, or what follows `?start=`.
+"""Serving of log files over HTTP: the tail, a byte range, or the content from `?start=`.
 
-`Range: bytes=...` is answered as RFC 9110 wants it. Proxies of YARN drop that header, and a page
-that follows a file wants less: `?start=n` gives what stands from byte n on (from the end where n is
-negative), with `X-Flow-Log-Start`, `X-Flow-Log-Size` and `X-Flow-Log-Modified` (ms since 1970)
-beside it. A file that has become shorter than n was cut or replaced: it is given from its
-beginning, as X-Flow-Log-Start says.
+`Range: bytes=...` is handled according to RFC 9110. YARN's proxies drop that header, and a client
+that follows a file needs only the new content. `?start=n` therefore returns the content from byte
+n, counted from the end if n is negative. The response has the headers `X-Flow-Log-Start`,
+`X-Flow-Log-Size` and `X-Flow-Log-Modified` (milliseconds since the epoch). A file shorter than n
+bytes was truncated or replaced. It is returned from the beginning, and `X-Flow-Log-Start` is 0.
 """
 
 from __future__ import annotations
@@ -19,10 +19,10 @@ from starlette.responses import PlainTextResponse, Response
 from flowyarn_engine.rest.requests import RestError
 from flowyarn_engine.rpc import control_pb2 as pb
 
-#: The largest part of a log file in one answer (bytes).
+#: Maximum number of log bytes in one response.
 LOG_BYTES_MAX: Final = 4 << 20
 
-#: Reads a part of a log file: (offset, from the end if negative; length).
+#: Reads a chunk of a log file, given an offset (from the end if negative) and a length.
 ReadLog = Callable[[int, int], Awaitable[pb.LogChunk]]
 
 _RANGE = re.compile(r"bytes=(\d{0,18})-(\d{0,18})$")
@@ -30,24 +30,26 @@ _NUMBER = re.compile(r"-?\d{1,18}$")
 
 
 async def answer(request: Request, read: ReadLog, missing: str) -> Response:
-    """What a request asks for of a file.
+    """Return the requested part of a log file.
 
     Args:
-        request: with or without `start` and `Range`.
-        read: gives its pieces.
-        missing: what to say where there is no such file.
+        request: The request, with an optional `start` parameter or `Range` header.
+        read: A function that reads a chunk of the file.
+        missing: The error message to use if the file does not exist.
 
     Raises:
-        RestError: there is none, or `start` is no number.
+        RestError: If the file does not exist or `start` is not an integer.
     """
-    # Reading one byte tells how long the file is; it may grow meanwhile.
+    # Read one byte to get the file size. The file may grow afterward.
     first = await _piece(read, 0, 1, missing)
     size = first.total
-    given = request.query_params.get("start")
-    if given is not None:
-        if not _NUMBER.match(given):
-            raise RestError(400, f"Cannot resolve query parameter (start) from value {given!r}.")
-        start = int(given) if int(given) >= 0 else max(0, size + int(given))
+    start_param = request.query_params.get("start")
+    if start_param is not None:
+        if not _NUMBER.match(start_param):
+            raise RestError(
+                400, f"Cannot resolve query parameter (start) from value {start_param!r}."
+            )
+        start = int(start_param) if int(start_param) >= 0 else max(0, size + int(start_param))
         start = start if start <= size else 0
         data = await _read(read, start, LOG_BYTES_MAX, missing)
         headers = {
@@ -56,12 +58,12 @@ async def answer(request: Request, read: ReadLog, missing: str) -> Response:
             "X-Flow-Log-Modified": str(*first.mtimes_ms),
         }
         return PlainTextResponse(data, headers=headers)
-    wanted = _RANGE.match(request.headers.get("range", ""))
-    if wanted is None or wanted.groups() == ("", ""):
+    range_match = _RANGE.match(request.headers.get("range", ""))
+    if range_match is None or range_match.groups() == ("", ""):
         start = max(0, size - LOG_BYTES_MAX)
         data = await _read(read, start, LOG_BYTES_MAX, missing)
         return PlainTextResponse(data, headers={"Accept-Ranges": "bytes"})
-    return await _partial(wanted, size, read, missing)
+    return await _partial(range_match, size, read, missing)
 
 
 async def _partial(
@@ -81,7 +83,7 @@ async def _partial(
 
 
 async def _read(read: ReadLog, start: int, length: int, missing: str) -> bytes:
-    """A part that may take several pieces; less where the file ends."""
+    """Read `length` bytes, in several chunks if needed, or fewer at the end of the file."""
     pieces: list[bytes] = []
     while length > 0:
         chunk = await _piece(read, start, length, missing)

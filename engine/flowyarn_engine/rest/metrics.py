@@ -1,7 +1,7 @@
-"""Metrics as Flink's paths answer them: names first, then the values of those that are asked for.
+"""Metrics in the format of Flink's REST API, which lists names and returns values on request.
 
-What tools look for has Flink's name, also where a JVM stands in it (`Status.JVM.Memory.Heap.Used`
-is the resident memory of a process tree).
+Metrics that tools rely on keep Flink's names, even if the name refers to the JVM. For example,
+`Status.JVM.Memory.Heap.Used` is the resident memory of a process tree.
 """
 
 from __future__ import annotations
@@ -24,19 +24,19 @@ Json = dict[str, Any]
 
 
 def metric_values(values: dict[str, float], wanted: Iterable[str] | None) -> list[Json]:
-    """What a metrics path answers: names without `get`, else the values of those that exist."""
+    """Return the values of the requested metrics that exist, or all names if `wanted` is None."""
     if wanted is None:
         return [{"id": name} for name in values]
     return [{"id": name, "value": _number(values[name])} for name in wanted if name in values]
 
 
 def _number(value: float) -> str:
-    """A number as text. The last watermark is the greatest long, which no float is."""
+    """Format a metric value. Clamp integers, since a float rounds the final watermark up."""
     return str(min(int(value), MAX_WATERMARK)) if float(value).is_integer() else str(value)
 
 
 def attempt_metrics(one: AttemptView) -> dict[str, float]:
-    """A subtask's metrics by name; what has ended has totals, and rates of 0."""
+    """Return an attempt's metrics by name. An ended attempt has totals, and its rates are 0."""
     io = one.io
     seconds = max(one.duration_ms, 1) / 1000
     values: dict[str, float] = {
@@ -67,7 +67,7 @@ def attempt_metrics(one: AttemptView) -> dict[str, float]:
 
 
 def vertex_metrics(vertex: VertexView) -> dict[str, float]:
-    """A vertex's metrics: `<subtask>.<name>`."""
+    """Return the metrics of a vertex, named `<subtask>.<name>`."""
     return {
         f"{subtask.index}.{name}": value
         for subtask in vertex.subtasks
@@ -78,7 +78,10 @@ def vertex_metrics(vertex: VertexView) -> dict[str, float]:
 def aggregated_metrics(
     parts: list[dict[str, float]], wanted: Iterable[str] | None, aggregations: list[str]
 ) -> list[Json]:
-    """What a path of many parts (subtasks, jobs ...) answers: an entry a name, combined."""
+    """Aggregate each requested metric over subtasks, jobs or other parts.
+
+    If `wanted` is None, only the metric names are returned.
+    """
     if wanted is None:
         return [{"id": name} for name in dict.fromkeys(name for part in parts for name in part)]
     answers = []
@@ -98,12 +101,12 @@ def _mean(values: list[float]) -> float:
 
 
 def _skew(values: list[float]) -> float:
-    """How unevenly it is spread, in percent: half the mean distance from the mean, of the mean."""
+    """Return the skew in percent: half the mean absolute deviation, relative to the mean."""
     mean = _mean(values)
     return 50 * sum(abs(value - mean) for value in values) / len(values) / mean if mean else 0.0
 
 
-#: Name of an aggregation -> the function that makes one number of those of several subtasks.
+#: Aggregation functions by name.
 AGGREGATIONS: dict[str, Callable[[list[float]], float]] = {
     "min": min,
     "max": max,
@@ -114,22 +117,22 @@ AGGREGATIONS: dict[str, Callable[[list[float]], float]] = {
 
 
 def job_metrics(job: JobSummary) -> dict[str, float]:
-    """A job's own metrics."""
+    """Return the job-level metrics of a job."""
     running = job.timestamps[JobStatus.RUNNING]
-    over = job.status.is_terminal_state()
+    is_terminal = job.status.is_terminal_state()
     restarting = job.status is JobStatus.RESTARTING
     return {
         "numRestarts": job.restarts,
         "fullRestarts": job.restarts,
-        "uptime": job.now_ms - running if running and not (over or restarting) else 0,
-        "runningTime": (job.end_ms if over else job.now_ms) - running if running else 0,
+        "uptime": job.now_ms - running if running and not (is_terminal or restarting) else 0,
+        "runningTime": (job.end_ms if is_terminal else job.now_ms) - running if running else 0,
         "downtime": job.now_ms - job.timestamps[JobStatus.RESTARTING] if restarting else 0,
         **checkpoint_metrics(job.checkpoints.history if job.checkpoints else CheckpointHistory()),
     }
 
 
 def checkpoint_metrics(history: CheckpointHistory) -> dict[str, float]:
-    """Of a job's checkpoints; -1 where there was none."""
+    """Return a job's checkpoint metrics. The `last*` metrics are -1 if there is no value yet."""
     last, in_progress = history.last_completed, int(history.in_progress is not None)
     return {
         "numberOfCompletedCheckpoints": history.completed,
@@ -147,7 +150,7 @@ def checkpoint_metrics(history: CheckpointHistory) -> dict[str, float]:
 
 
 def task_manager_metrics(one: TaskManagerView) -> dict[str, float]:
-    """A TaskManager's metrics; the memory of its process tree under the names that tools use."""
+    """Return a TaskManager's metrics, with its process tree's memory under the JVM names."""
     return {
         "Status.JVM.Memory.Heap.Used": one.resident_bytes,
         "Status.JVM.Memory.Heap.Committed": one.resident_bytes,
@@ -161,7 +164,7 @@ def task_manager_metrics(one: TaskManagerView) -> dict[str, float]:
 def job_manager_metrics(
     cluster: ClusterView, resident_bytes: int, memory_bytes: int
 ) -> dict[str, float]:
-    """The JobManager's metrics: the cluster in numbers, and its process's memory of what it has."""
+    """Return the JobManager's metrics: cluster counts, and its used and total memory."""
     return {
         "taskSlotsTotal": cluster.slots_total,
         "taskSlotsAvailable": cluster.slots_available,

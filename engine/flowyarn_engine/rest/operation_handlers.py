@@ -1,7 +1,7 @@
-"""The REST paths of what takes longer than a request: savepoints, checkpoints, rescaling, profiles.
+"""REST handlers for asynchronous operations: savepoints, checkpoints, rescaling, profiling.
 
-All of them answer at once, as Flink's do, with the id of an operation whose status can be asked
-for: `{"request-id": ...}`, then `{"status": {"id": "COMPLETED"}, "operation": {...}}`.
+As in Flink, each handler responds immediately with an operation ID, `{"request-id": ...}`. The
+client then polls until it receives `{"status": {"id": "COMPLETED"}, "operation": {...}}`.
 """
 
 from __future__ import annotations
@@ -20,17 +20,17 @@ from flowyarn_engine.rest import profile_responses
 from flowyarn_engine.rest.requests import RestError, fields_of, number
 from flowyarn_engine.rest.responses import JSONResponse
 
-#: The longest profile (s).
+#: Maximum profiling duration, in seconds.
 PROFILE_S_MAX: Final = 600
 
 Json = dict[str, Any]
 
 
 class OperationHandlers:
-    """See the module's text.
+    """Handlers that trigger asynchronous operations and report their status.
 
     Args:
-        job_manager: on whose loop the server runs.
+        job_manager: The JobManager whose event loop runs the server.
     """
 
     def __init__(self, job_manager: JobManager) -> None:
@@ -39,7 +39,7 @@ class OperationHandlers:
         self._operations = job_manager.operations
 
     async def take(self, request: Request) -> Response:
-        """Take a savepoint; with `cancel-job`, cancel the job then."""
+        """Trigger a savepoint, and cancel the job afterward if `cancel-job` is set."""
 
         def work(job_id: str, fields: Json) -> Awaitable[Json]:
             directory = _text(fields, "target-directory")
@@ -50,7 +50,7 @@ class OperationHandlers:
         return await self._begin(request, work)
 
     async def stop(self, request: Request) -> Response:
-        """End a job with a savepoint; with `drain`, after all windows and timers have fired."""
+        """Stop a job with a savepoint. With `drain`, all windows and timers fire first."""
 
         def work(job_id: str, fields: Json) -> Awaitable[Json]:
             directory, drain = _text(fields, "targetDirectory"), _flag(fields, "drain")
@@ -59,7 +59,7 @@ class OperationHandlers:
         return await self._begin(request, work)
 
     async def checkpoint(self, request: Request) -> Response:
-        """Take a checkpoint now."""
+        """Trigger a checkpoint."""
 
         async def work(job_id: str, _: Json) -> Json:
             return {"checkpointId": await self._savepoints.checkpoint(job_id)}
@@ -67,7 +67,7 @@ class OperationHandlers:
         return await self._begin(request, work)
 
     async def rescale(self, request: Request) -> Response:
-        """Give a job the `parallelism` of the query."""
+        """Rescale a job to the value of the `parallelism` query parameter."""
         parallelism = number(request, "parallelism", 0)
         if not 1 <= parallelism <= MAX_PARALLELISM_MAX:
             raise RestError(400, f"'parallelism' is from 1 to {MAX_PARALLELISM_MAX}.")
@@ -78,10 +78,10 @@ class OperationHandlers:
         return await self._begin(request, work)
 
     async def profile(self, request: Request) -> Response:
-        """Find out for some `seconds` where a job's time goes, or that of one `vertex`."""
+        """Profile a job, or one `vertex` of it, for the number of `seconds` in the body."""
 
         def work(job_id: str, fields: Json) -> Awaitable[Json]:
-            seconds = _field(fields, "seconds", lambda one: type(one) is int)
+            seconds = _field(fields, "seconds", lambda value: type(value) is int)
             if not 1 <= seconds <= PROFILE_S_MAX:
                 raise RestError(400, f"'seconds' is from 1 to {PROFILE_S_MAX}.")
             return self._profile(job_id, seconds * 1000, _text(fields, "vertex"))
@@ -106,7 +106,7 @@ class OperationHandlers:
         return await self._begin(request, work)
 
     async def status(self, request: Request) -> Response:
-        """How an operation stands."""
+        """Return the status of an operation, and its result if it has completed."""
         key = (_job_id(request), request.path_params["triggerid"])
         if not self._operations.known(key):
             of_job = f" for job {key[0]}" if key[0] else ""
@@ -118,7 +118,7 @@ class OperationHandlers:
     async def _begin(
         self, request: Request, work: Callable[[str, Json], Awaitable[Json]]
     ) -> Response:
-        """Begin what `work` makes of the job's id and the body's fields, unless it has begun."""
+        """Start `work` with the job ID and the body's fields, unless the trigger ID is known."""
         fields, job_id = await fields_of(request), _job_id(request)
         if job_id:
             self._jobs.job_status(job_id)  # raises an error if there is no such job
@@ -138,7 +138,10 @@ async def _nothing(work: Awaitable[None]) -> Json:
 
 
 async def _settled(work: Awaitable[Json]) -> Json:
-    """What came of it, or why nothing did; ours are `message`, `detail` and `hint`."""
+    """Return an operation's result, or its failure cause.
+
+    The cause's `message`, `detail` and `hint` fields are flowyarn extensions.
+    """
     try:
         return await work
     except FlowyarnError as error:
@@ -158,12 +161,12 @@ def _job_id(request: Request) -> str:
 
 
 def _text(fields: Json, name: str) -> str | None:
-    text: str | None = _field(fields, name, lambda one: one is None or isinstance(one, str))
+    text: str | None = _field(fields, name, lambda value: value is None or isinstance(value, str))
     return text
 
 
 def _flag(fields: Json, name: str) -> bool:
-    return bool(_field(fields, name, lambda one: one is None or isinstance(one, bool)))
+    return bool(_field(fields, name, lambda value: value is None or isinstance(value, bool)))
 
 
 def _field(fields: Json, name: str, fits: Callable[[Any], bool]) -> Any:

@@ -1,4 +1,4 @@
-"""The web page's own files: read once, served from memory, so that no path leads anywhere else."""
+"""Static files of the web UI, read once and served from memory to prevent path traversal."""
 
 from __future__ import annotations
 
@@ -19,9 +19,10 @@ _TYPES = {
 
 
 class WebPage:
-    """What stands in `rest/static/`, flat: `/` is index.html, `/web/<name>` all others.
+    """Serves the files in `rest/static/`: index.html at `/` and the others at `/web/<name>`.
 
-    All addresses in these files are relative, so that they work behind YARN's proxies too.
+    Subdirectories are not served. All URLs in the files are relative, so that they also work
+    through YARN's proxies.
     """
 
     def __init__(self) -> None:
@@ -33,11 +34,11 @@ class WebPage:
         }
 
     async def index(self, request: Request) -> Response:
-        """The page."""
+        """Serve index.html."""
         return self._answer(request, "index.html")
 
     async def file(self, request: Request) -> Response:
-        """A file that it loads."""
+        """Serve a static file by name."""
         return self._answer(request, request.path_params["name"])
 
     def _answer(self, request: Request, name: str) -> Response:

@@ -1,9 +1,10 @@
-"""Who is at the other end of a connection within this machine, by the kernel's tables.
+"""Identification of the peer of a local connection from the kernel's socket tables.
 
-The cluster's owner is trusted there without a token. But what comes through a tunnel comes from a
-process of the owner's, too, and is anybody's who reaches the tunnel's other end. So a process that
-passes on what others say is not taken for the owner: one that has accepted a connection itself, or
-whose descriptors cannot be seen, as those of sshd, which has become the owner.
+The cluster's owner is trusted without a token on local connections. However, a tunneled connection
+also originates from one of the owner's processes, and anyone who can reach the tunnel can use it. A
+process that may forward traffic is therefore not treated as the owner. This applies if the process
+has accepted a connection itself, or if its file descriptors are not visible, as with sshd after it
+has switched to the owner's user.
 """
 
 from __future__ import annotations
@@ -21,16 +22,16 @@ from typing import Any, Final, NamedTuple
 _IPV4, _IPV6 = "/proc/net/tcp", "/proc/net/tcp6"
 _ESTABLISHED, _LISTENS = "01", "0A"
 _UNIX, _UNIX_CONNECTED = "/proc/net/unix", "03"
-#: The prefix of IPv4 addresses in the table of IPv6 sockets, where those of Java appear:
-#: ::ffff:0:0/96.
+#: The IPv4-mapped address prefix (::ffff:0:0/96) in the IPv6 socket table, where Java's sockets
+#: appear.
 _MAPPED: Final = "0" * 16 + f"{int.from_bytes(bytes.fromhex('0000ffff'), sys.byteorder):08X}"
-#: Programs that connect on behalf of others: `ssh -R` lets people of another machine in by a
-#: connection of its own.
+#: Programs that connect on behalf of others. `ssh -R` forwards remote clients over a connection
+#: that it opened itself.
 _TUNNELS: Final = frozenset({"ssh"})
 
 
 class _Socket(NamedTuple):
-    """A line of the tables."""
+    """A row of the kernel's TCP socket tables."""
 
     local: str
     remote: str
@@ -40,28 +41,30 @@ class _Socket(NamedTuple):
 
 
 def is_owner(connection: socket.socket | TransportSocket) -> bool:
-    """Whether a process of this user's is there, and speaks for itself."""
+    """Return whether the peer is a process of the current user that is not a proxy or tunnel."""
     peer = _peer(connection)
     if peer is None or peer.user != os.geteuid():
         return False
     holders = dict(_holders(peer.inode))
     if not holders:
         return False
-    # A connection from this process itself is made on behalf of others, never for its owner.
+    # Trust this process itself. It accepts connections, but never forwards requests for others.
     if os.getpid() in holders:
         return True
     sockets = [*_table(_IPV4), *_table(_IPV6)]
-    ports = {_port(one.local) for one in sockets if one.state == _LISTENS}
+    ports = {_port(entry.local) for entry in sockets if entry.state == _LISTENS}
     # A client can half-close its connection to a proxy, so every state counts.
-    accepted = {one.inode for one in sockets if one.state != _LISTENS and _port(one.local) in ports}
+    accepted = {
+        entry.inode for entry in sockets if entry.state != _LISTENS and _port(entry.local) in ports
+    }
     accepted.update(_accepted_unix_sockets())
-    listening = {one.inode for one in sockets if one.state == _LISTENS}
-    known = {one.inode for one in sockets}
+    listening = {entry.inode for entry in sockets if entry.state == _LISTENS}
+    known_inodes = {entry.inode for entry in sockets}
     return all(
-        accepted.isdisjoint(held)
+        accepted.isdisjoint(inodes)
         and _name(pid) not in _TUNNELS
-        and (listening.isdisjoint(held) or not _has_reset_connection(pid, known))
-        for pid, held in holders.items()
+        and (listening.isdisjoint(inodes) or not _has_reset_connection(pid, known_inodes))
+        for pid, inodes in holders.items()
     )
 
 
@@ -89,11 +92,12 @@ def _has_reset_connection(pid: int, known: set[str]) -> bool:
 
 
 def peer_user(connection: socket.socket | TransportSocket) -> int | None:
-    """The user whose process is at the other end of a TCP connection within this machine.
+    """Return the user ID of the peer process of a local TCP connection.
 
     Returns:
-        The user's id; None where the system does not say: the connection is closed or half closed
-        (its process may have gone), comes from another machine, or this is not Linux.
+        The user ID, or None if it cannot be determined. This is the case if the connection is
+        closed or half-closed (the process may have exited), the peer is remote, or the system is
+        not Linux.
     """
     peer = _peer(connection)
     return None if peer is None else peer.user
@@ -106,16 +110,16 @@ def _peer(connection: socket.socket | TransportSocket) -> _Socket | None:
         if connection.family == socket.AF_INET:
             tables = [(_IPV4, ends), (_IPV6, (_MAPPED + ends[0], _MAPPED + ends[1]))]
         entry = next(
-            (one for path, pair in tables for one in _table(path) if one[:2] == pair), None
+            (row for path, pair in tables for row in _table(path) if row[:2] == pair), None
         )
-        # As long as the connection is open nobody else can have its ports. If it was reset, this
-        # raises an error: the entry found may then belong to a process that has connected later.
+        # No other process can use the same ports while the connection is open. If it was reset, the
+        # entry may belong to a process that connected later, and this call raises an error.
         connection.getpeername()
     except (OSError, ValueError, IndexError):
         return None
-    # A socket that no process holds any more has inode 0 and appears as one of root's.
-    is_held = entry is not None and entry.state == _ESTABLISHED and entry.inode != "0"
-    return entry if is_held else None
+    # An orphaned socket has inode 0 and appears to be owned by root.
+    is_open = entry is not None and entry.state == _ESTABLISHED and entry.inode != "0"
+    return entry if is_open else None
 
 
 def _table(path: str) -> Iterator[_Socket]:
@@ -129,9 +133,15 @@ def _table(path: str) -> Iterator[_Socket]:
 
 
 def _in_table(end: tuple[Any, ...]) -> str:
-    """`127.0.0.1`, 8081 as `0100007F:1F91`: words of 4 bytes in the machine's own order."""
+    """Format an address as in the socket tables, in 4-byte words with native byte order.
+
+    For example, `127.0.0.1:8081` becomes `0100007F:1F91` on a little-endian machine.
+    """
     packed = ipaddress.ip_address(end[0].partition("%")[0]).packed
-    words = [int.from_bytes(packed[at : at + 4], sys.byteorder) for at in range(0, len(packed), 4)]
+    words = [
+        int.from_bytes(packed[offset : offset + 4], sys.byteorder)
+        for offset in range(0, len(packed), 4)
+    ]
     return "".join(f"{word:08X}" for word in words) + f":{end[1]:04X}"
 
 
@@ -140,15 +150,15 @@ def _port(end: str) -> str:
 
 
 def _holders(inode: str) -> Iterator[tuple[int, set[str]]]:
-    """The processes that have a socket: their ids, and the inodes of all their sockets."""
+    """Yield the PID and all socket inodes of each process that has the socket `inode` open."""
     for process in Path("/proc").iterdir():
         if process.name.isdigit():
-            held = set()
-            with suppress(OSError):  # the process has ended, or belongs to somebody else
+            targets = set()
+            with suppress(OSError):  # the process has exited or belongs to another user
                 for descriptor in os.scandir(process / "fd"):
                     with suppress(OSError):
-                        held.add(os.readlink(descriptor.path))
-            sockets = {one[8:-1] for one in held if one.startswith("socket:[")}
+                        targets.add(os.readlink(descriptor.path))
+            sockets = {target[8:-1] for target in targets if target.startswith("socket:[")}
             if inode in sockets:
                 yield int(process.name), sockets
 

@@ -1,4 +1,4 @@
-"""A job's profile as a tree: its vertices, their subtasks, and what these call."""
+"""Conversion of a job's profile to a tree of vertices, subtasks and function calls."""
 
 from __future__ import annotations
 
@@ -12,13 +12,13 @@ from flowyarn_engine.rpc import control_pb2 as pb
 
 Json = dict[str, Any]
 
-#: A call that takes a smaller part of the whole time is not shown; its time still counts for its
-#: callers.
+#: Calls that take less than this fraction of the total time are omitted. Their time still counts
+#: toward their callers.
 SHARE_MIN: Final = 0.001
 
 
 class _Node(Struct):
-    """A part of the tree; `label` is what is told of it beside its times."""
+    """A node of the profile tree. `label` contains its JSON fields other than the times."""
 
     label: Json
     wall_ms: float = 0.0
@@ -36,11 +36,12 @@ class _Node(Struct):
 
 
 def flame_graph(job: JobView, answers: Iterable[pb.Profiled], vertex_id: str | None) -> Json:
-    """The tree of what slots have told of a job, of one vertex, or of all and the other threads.
+    """Build a flame graph from the stack samples that the slots reported for a job.
 
-    Each node has a `name`, the `time` that went there, and how much of it was `cpu` time (ms): the
-    rest was waiting. A call has its `owner` (user, library or flowyarn) and `file`, too; one of the
-    user's also the `line` where it was.
+    The tree covers one vertex, or all vertices and the other threads if `vertex_id` is None. Each
+    node has a `name`, its wall-clock `time` and its `cpu` time, both in milliseconds. The
+    difference is time spent waiting. A call also has an `owner` (user, library or flowyarn) and a
+    `file`. A call in user code has a `line` as well.
     """
     root = _Node({"name": job.name})
     vertices = {vertex.id: vertex for vertex in job.vertices}
@@ -50,14 +51,14 @@ def flame_graph(job: JobView, answers: Iterable[pb.Profiled], vertex_id: str | N
                 continue
             vertex = vertices.get(stack.vertex_id)
             part = f"subtask {stack.subtask_index + 1}/{vertex.parallelism}" if vertex else ""
-            way: list[tuple[Hashable, Json]] = [
+            path: list[tuple[Hashable, Json]] = [
                 (stack.vertex_id, {"name": vertex.name if vertex else "other threads"}),
                 (part or stack.thread, {"name": part or stack.thread}),
                 *_calls(answer, stack),
             ]
             node = root
             _spend(node, stack)
-            for key, label in way:
+            for key, label in path:
                 node = node.children.setdefault(key, _Node(label))
                 _spend(node, stack)
     return root.told(root.wall_ms * SHARE_MIN)
@@ -70,9 +71,9 @@ def _spend(node: _Node, stack: pb.Stack) -> None:
 
 def _calls(answer: pb.Profiled, stack: pb.Stack) -> Iterator[tuple[Hashable, Json]]:
     for index in stack.lines:
-        one = answer.lines[index]
-        label: Json = {"name": one.function, "file": one.file}
-        if one.line:
-            label["line"] = one.line
-        label["owner"] = pb.CodeOwner.Name(one.owner).lower()
-        yield (one.file, one.function, one.line), label
+        frame = answer.lines[index]
+        label: Json = {"name": frame.function, "file": frame.file}
+        if frame.line:
+            label["line"] = frame.line
+        label["owner"] = pb.CodeOwner.Name(frame.owner).lower()
+        yield (frame.file, frame.function, frame.line), label

@@ -1,9 +1,9 @@
-"""All metrics of a cluster in Prometheus' text format, named as Flink's PrometheusReporter does.
+"""Cluster metrics in the Prometheus text format, named as in Flink's PrometheusReporter.
 
-A name is that of a scope and the metric's own, `flink_taskmanager_job_task_numRecordsIn`; labels
-say whose it is. Two things differ from Flink: label values are the names as they are, escaped,
-where Flink puts `_` for many characters; and no label tells the attempt, so that a task which is
-restarted in its place goes on with its series.
+A name consists of the scope and the metric name, as in `flink_taskmanager_job_task_numRecordsIn`.
+Labels identify the component. There are two differences from Flink. Label values are only escaped,
+whereas Flink replaces many characters with `_`. There is also no attempt label, so a task that is
+restarted in place continues its time series.
 """
 
 from __future__ import annotations
@@ -22,15 +22,15 @@ from flowyarn_engine.rest.metrics import attempt_metrics, job_metrics, task_mana
 
 CONTENT_TYPE: Final = "text/plain; version=0.0.4; charset=utf-8"
 
-#: Metrics that only grow while a task or job runs, so that Prometheus's `rate()` makes sense. All
-#: others are gauges, even the user's counters, since those may go down.
+#: Metrics that only increase while a task or job runs, so that Prometheus's `rate()` applies. All
+#: others are gauges, including user counters, which can decrease.
 _COUNTERS: Final = frozenset(
     ("numRecordsIn", "numRecordsOut", "numBytesIn", "numBytesOut", "numRestarts", "fullRestarts")
     + ("accumulateBusyTimeMs", "accumulateIdleTimeMs", "accumulateBackPressuredTimeMs")
     + ("numberOfCompletedCheckpoints", "numberOfFailedCheckpoints", "totalNumberOfCheckpoints")
 )
-#: The states of a job that are metrics: each is `<status>State`, with 1 or 0, as Flink gives them
-#: with `metrics.job.status.enable`.
+#: Job statuses exported as `<status>State` metrics with the value 1 or 0, as Flink does with
+#: `metrics.job.status.enable`.
 _STATES: Final = (JobStatus.RUNNING, JobStatus.RESTARTING, JobStatus.FAILED)
 
 _TASK: Final = "taskmanager_job_task"
@@ -38,15 +38,15 @@ _OPERATOR: Final = f"{_TASK}_operator"
 
 
 class MetricsPage:
-    """Samples as they come, by the name under which they are written together."""
+    """A collection of samples, grouped by metric family for output."""
 
     def __init__(self) -> None:
-        #: Name of a metric -> its heading, and its values by their labels.
+        #: Maps each metric name to its header and its values by label string.
         self._families: dict[str, tuple[str, dict[str, float]]] = {}
         self._found: dict[tuple[str, str], dict[str, float]] = {}
 
     def add(self, scope: str, labels: str, values: Mapping[str, float]) -> None:
-        """Take in metrics that have the same labels, as `label_text` gives them."""
+        """Add metrics that share the same labels, which are formatted by `label_text`."""
         for name, value in values.items():
             samples = self._found.get((scope, name))
             if samples is None:
@@ -56,15 +56,17 @@ class MetricsPage:
     def _family(self, scope: str, name: str) -> dict[str, float]:
         full = re.sub("[^a-zA-Z0-9_:]", "_", f"flink_{scope}_{name}")
         if full not in self._families:
-            said = f"{name} (scope: {scope})".replace("\\", r"\\").replace("\n", r"\n")
+            help_text = f"{name} (scope: {scope})".replace("\\", r"\\").replace("\n", r"\n")
             metric_type = "counter" if name in _COUNTERS else "gauge"
-            self._families[full] = f"# HELP {full} {said}\n# TYPE {full} {metric_type}\n", {}
+            self._families[full] = f"# HELP {full} {help_text}\n# TYPE {full} {metric_type}\n", {}
         return self._families[full][1]
 
     async def text(self) -> AsyncIterator[str]:
-        """The page in pieces; others have their turn on the loop between them."""
+        """Yield the page one metric family at a time, letting other asyncio tasks run in
+        between.
+        """
         for full, (head, samples) in self._families.items():
-            lines = [f"{full}{{{of}}} {_number(value)}\n" for of, value in samples.items()]
+            lines = [f"{full}{{{labels}}} {_number(value)}\n" for labels, value in samples.items()]
             yield head + "".join(lines)
             await asyncio.sleep(0)
 
@@ -78,7 +80,7 @@ _NO_NUMBERS: Final = {"nan": "NaN", "inf": "+Inf", "-inf": "-Inf"}
 
 
 def label_text(labels: Mapping[str, str]) -> str:
-    """Labels as they stand between the braces of a sample."""
+    """Format labels as they appear between the braces of a sample."""
     return ",".join(f'{name}="{value.translate(_ESCAPES)}"' for name, value in labels.items())
 
 
@@ -88,12 +90,12 @@ _ESCAPES: Final = str.maketrans({"\\": r"\\", '"': r"\"", "\n": r"\n"})
 async def metrics_page(
     job_manager: JobManager, host: str, own_metrics: Mapping[str, float]
 ) -> MetricsPage:
-    """Ask for the metrics of everything in the cluster, a job at a time.
+    """Collect all metrics of the cluster, one job at a time.
 
     Args:
-        job_manager: on whose loop this runs.
-        host: the JobManager's, for its label.
-        own_metrics: the JobManager's.
+        job_manager: The JobManager whose event loop runs this function.
+        host: The value of the JobManager's `host` label.
+        own_metrics: The JobManager's metrics.
     """
     page = MetricsPage()
     page.add("jobmanager", label_text({"host": host}), own_metrics)
@@ -104,7 +106,7 @@ async def metrics_page(
         if not job.status.is_terminal_state():
             try:
                 add_job(page, job_manager.job_details(job.id), host)
-            except JobNotFoundError:  # the job has ended and was forgotten since the list was made
+            except JobNotFoundError:  # the job ended and was evicted after it was listed
                 continue
             await asyncio.sleep(0)
         elif job.status is JobStatus.FAILED:
@@ -113,7 +115,7 @@ async def metrics_page(
 
 
 def add_job(page: MetricsPage, job: JobView, host: str) -> None:
-    """Add the metrics of a job that is not over, and those of its tasks that run."""
+    """Add the metrics of a job that has not ended, and the metrics of its running tasks."""
     page.add("jobmanager_job", _labels_of(job, host), job_metrics(job) | _states(job))
     for vertex in job.vertices:
         for subtask in vertex.subtasks:
@@ -142,8 +144,7 @@ def _add_task(page: MetricsPage, job: JobView, vertex: VertexView, task: Attempt
     values = attempt_metrics(task)
     page.add(_TASK, label_text(labels), {n: v for n, v in values.items() if "." not in n})
     by_operator: dict[str, dict[str, float]] = {}
-    # Sorted, since several names may become one for Prometheus: then it is always the same metric
-    # that is shown.
+    # Several names can map to the same Prometheus name. Sort so that the same metric always wins.
     for full, value in sorted(task.metrics.items()):
         operator, dot, name = full.partition(".")
         if dot:
@@ -159,10 +160,10 @@ def _add_task(page: MetricsPage, job: JobView, vertex: VertexView, task: Attempt
 
 
 def _without_keys(full: str, taken: Mapping[str, str]) -> tuple[str, dict[str, str]]:
-    """The name of a metric in groups `key:value`, which keep their keys there, and the labels.
+    """Split a metric name with `key:value` groups into a name with only the keys, and labels.
 
-    A label that is there already, or that Prometheus has for itself, becomes `exported_...`, as it
-    does where Prometheus adds its own.
+    A label that is already in use or is reserved by Prometheus gets the prefix `exported_`,
+    following Prometheus's convention for label conflicts.
     """
     parts, labels = [], {}
     for part in full.split("."):
@@ -170,6 +171,6 @@ def _without_keys(full: str, taken: Mapping[str, str]) -> tuple[str, dict[str, s
         parts.append(key)
         if colon:
             label = re.sub("^(?=[0-9])|[^a-zA-Z0-9_]", "_", key)
-            own = label in taken or label.startswith("__")
-            labels[f"exported_{label}" if own else label] = value
+            conflicts = label in taken or label.startswith("__")
+            labels[f"exported_{label}" if conflicts else label] = value
     return ".".join(parts), labels

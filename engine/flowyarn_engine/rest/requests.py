@@ -1,4 +1,4 @@
-"""What requests say beside their path, and how to say that one is wrong."""
+"""Parsing of query parameters and request bodies, and the error for invalid requests."""
 
 from __future__ import annotations
 
@@ -11,14 +11,14 @@ from starlette.requests import Request
 
 from flowyarn_engine.rest import metrics
 
-#: The most digits of a number in a request; Python itself refuses to read very long numbers.
+#: Maximum number of digits of an integer in a request. Python cannot parse very long integers.
 DIGITS_MAX: Final = 18
-#: The largest body of a request that submits no job (bytes); a path may be in it.
+#: Maximum body size in bytes, except for job submissions. A body may contain a file path.
 BODY_BYTES_MAX: Final = 8192
 
 
 class RestError(Exception):
-    """A request that cannot be answered."""
+    """A request failure with an HTTP status code and a message."""
 
     def __init__(self, status: int, message: str) -> None:
         super().__init__(message)
@@ -27,25 +27,27 @@ class RestError(Exception):
 
 
 def listed(request: Request, name: str) -> list[str] | None:
-    """The values of a query parameter, by commas or the parameter again; None: it is not there."""
-    given = request.query_params.getlist(name)
-    return [one for part in given for one in part.split(",") if one] if given else None
+    """Return the values of a comma-separated or repeated query parameter, or None if absent."""
+    params = request.query_params.getlist(name)
+    return [value for part in params for value in part.split(",") if value] if params else None
 
 
 def wanted_metrics(request: Request) -> list[str] | None:
-    """The metrics named by `get`; None: a list of all names is asked for."""
+    """Return the metric names in `get`, or None if the request asks for the list of names."""
     return listed(request, "get")
 
 
 def wanted_subtasks(request: Request) -> Callable[[int], bool]:
-    """Whether a subtask is among those named by `subtasks`, as `0,3-5`; without it, all are.
+    """Return a predicate for the subtask indexes in the `subtasks` parameter, such as `0,3-5`.
 
-    What is no number names none, as in Flink.
+    Without the parameter, all subtasks match. Non-numeric entries are ignored, as in Flink.
     """
-    given = listed(request, "subtasks")
-    if given is None:
+    entries = listed(request, "subtasks")
+    if entries is None:
         return lambda _: True
-    spans = [(int(one[1]), int(one[2] or one[1])) for one in map(_SPAN.match, given) if one]
+    spans = [
+        (int(match[1]), int(match[2] or match[1])) for match in map(_SPAN.match, entries) if match
+    ]
     return lambda index: any(first <= index <= last for first, last in spans)
 
 
@@ -53,10 +55,10 @@ _SPAN = re.compile(r"(\d{1,18})(?:-(\d{1,18}))?$", re.ASCII)
 
 
 def combined_metrics(request: Request, parts: list[dict[str, float]]) -> list[metrics.Json]:
-    """The answer of a metrics path with `get` and `agg` over many parts.
+    """Aggregate the metrics of `parts` according to the `get` and `agg` query parameters.
 
     Raises:
-        RestError: an aggregation is unknown.
+        RestError: If an aggregation is unknown.
     """
     kinds = [aggregation.lower() for aggregation in listed(request, "agg") or ()]
     if unknown := [aggregation for aggregation in kinds if aggregation not in metrics.AGGREGATIONS]:
@@ -65,48 +67,48 @@ def combined_metrics(request: Request, parts: list[dict[str, float]]) -> list[me
 
 
 def number(request: Request, name: str, default: int) -> int:
-    """A query parameter that is a whole number.
+    """Return a query parameter as a non-negative integer, or `default` if it is absent.
 
     Raises:
-        RestError: it is not.
+        RestError: If the value is not a non-negative integer or has too many digits.
     """
-    given = request.query_params.get(name)
-    if given is None:
+    value = request.query_params.get(name)
+    if value is None:
         return default
-    if not given.isdecimal() or len(given) > DIGITS_MAX:
-        raise RestError(400, f"Cannot resolve query parameter ({name}) from value {given!r}.")
-    return int(given)
+    if not value.isdecimal() or len(value) > DIGITS_MAX:
+        raise RestError(400, f"Cannot resolve query parameter ({name}) from value {value!r}.")
+    return int(value)
 
 
 async def fields_of(request: Request, bytes_max: int = BODY_BYTES_MAX) -> dict[str, Any]:
-    """The fields of a body that is a JSON object; without a body there are none.
+    """Parse the request body as a JSON object. An empty body results in an empty dict.
 
     Args:
-        request: whose.
-        bytes_max: how long the body may be.
+        request: The request to read.
+        bytes_max: The maximum body size in bytes.
 
     Raises:
-        RestError: it is another body, or too long.
+        RestError: If the body is too large or is not a JSON object.
     """
     body = bytearray()
-    async for piece in request.stream():
-        body += piece
+    async for chunk in request.stream():
+        body += chunk
         if len(body) > bytes_max:
             raise RestError(413, f"The body is longer than {bytes_max} bytes.")
     try:
-        said = json.loads(body or b"{}")
+        fields = json.loads(body or b"{}")
     except (ValueError, RecursionError):
-        said = None
-    if not isinstance(said, dict):
+        fields = None
+    if not isinstance(fields, dict):
         raise RestError(400, "The body is not a JSON object.")
-    return said
+    return fields
 
 
 async def position_of(request: Request) -> int:
-    """The position in a body `{"position": n}`.
+    """Return the position from a request body of the form `{"position": n}`.
 
     Raises:
-        RestError: it is another body.
+        RestError: If the body has no valid position.
     """
     position = (await fields_of(request)).get("position")
     if type(position) is not int or position < 0:

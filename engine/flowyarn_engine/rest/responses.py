@@ -1,4 +1,4 @@
-"""Answers as Flink's REST API gives them."""
+"""Response classes that match Flink's REST API."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ import starlette.responses
 
 
 class JSONResponse(starlette.responses.JSONResponse):
-    """JSON that names its encoding: some clients of Flink's go by it."""
+    """A JSON response that declares its charset, which some Flink clients rely on."""
 
     media_type = "application/json; charset=UTF-8"
 

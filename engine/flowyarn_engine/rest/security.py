@@ -1,12 +1,13 @@
-"""What browsers may do here, and what stands behind YARN's proxies.
+"""Browser security for the REST server, and access through YARN's proxies.
 
-* A page in somebody's browser must not reach a server that it is not of: requests whose Host is not
-  one of the server's own names (DNS rebinding) or whose Origin is another site are refused. Another
-  port of this machine is another site: it may be another user's.
-* What comes through YARN's proxies is not asked for a token: it comes to loopback, below a path
-  that nobody can guess (`BehindPrefix`), from skein's page, which has asked YARN who it is.
+* Web pages from other sites must not reach the server. A request is rejected if its Host is not one
+  of the server's names (DNS rebinding) or its Origin is another site. Another port on the same
+  machine counts as another site, because it may belong to another user.
+* Requests through YARN's proxies need no token. They arrive on the loopback interface, under an
+  unguessable path (`BehindPrefix`), from skein's web UI, which has authenticated the user through
+  YARN.
 
-Who may use which route is said in `access.py`.
+Authorization for each route is defined in `access.py`.
 """
 
 from __future__ import annotations
@@ -35,13 +36,13 @@ _HEADERS = {
 
 
 class SafeHeaders:
-    """ASGI middleware: what browsers must be told with every answer."""
+    """ASGI middleware that adds browser security headers to every response."""
 
     def __init__(self, app: ASGIApp) -> None:
         self._app = app
 
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
-        """Answer, with the headers that are not there yet."""
+        """Call the application and add the security headers that its response lacks."""
 
         async def send_with_headers(message: Message) -> None:
             if message["type"] == "http.response.start":
@@ -54,12 +55,12 @@ class SafeHeaders:
 
 
 class Guard:
-    """ASGI middleware that answers 403 to pages of other sites, before anything else sees them.
+    """ASGI middleware that rejects cross-site requests with 403 before any other handling.
 
     Args:
-        app: what is guarded.
-        bind_address: where the server listens.
-        names: further host names under which it may be called (the advertised address).
+        app: The application to protect.
+        bind_address: The address on which the server listens.
+        names: Additional accepted host names, such as the advertised address.
     """
 
     def __init__(self, app: ASGIApp, *, bind_address: str, names: frozenset[str]) -> None:
@@ -68,7 +69,7 @@ class Guard:
         self._names = names | {bind_address}
 
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
-        """Pass the request on, or answer it with the reason why not."""
+        """Forward the request, or respond with 403 and the reason for the rejection."""
         reason = self._refusal(Headers(scope=scope)) if scope["type"] == "http" else None
         if reason is None:
             await self._app(scope, receive, send)
@@ -92,22 +93,24 @@ class Guard:
 
 
 class BehindPrefix:
-    """ASGI application: another one below a path that only skein's page knows; all else is 404.
+    """ASGI middleware that serves an application under a secret prefix known only to skein.
+
+    All other paths return 404.
 
     Args:
-        app: what is served there.
-        prefix: the first segment of every path, 16 random bytes or more in hex.
-        route: what skein calls the page; it links to it without a slash in the end.
+        app: The application to serve.
+        prefix: The first segment of every path, at least 16 random bytes in hex.
+        route: The name of the page in skein, which links to it without a trailing slash.
     """
 
     def __init__(self, app: ASGIApp, *, prefix: str, route: str) -> None:
         self._app = app
         self._prefix = prefix.strip("/").encode()
-        # The address is relative to the one in the browser, which ends with the route.
+        # The redirect is relative to the browser's URL, which ends with the route.
         self._onward = HTMLResponse(f'<meta http-equiv="refresh" content="0; url={route}/">')
 
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
-        """Pass on what is below the prefix, without it."""
+        """Strip the prefix from the path and forward the request."""
         assert scope["type"] == "http", "neither web sockets nor a life span are served"
         first, slash, rest = scope["path"].removeprefix("/").partition("/")
         if not hmac.compare_digest(first.encode(), self._prefix):
@@ -115,5 +118,5 @@ class BehindPrefix:
         elif not slash:
             await self._onward(scope, receive, send)
         else:
-            # If skein was given a target that ends with a slash, the path begins with two.
+            # If skein's proxy target ends with a slash, the path starts with two slashes.
             await self._app({**scope, "path": "/" + rest.lstrip("/")}, receive, send)

@@ -1,10 +1,12 @@
-"""The REST server: Flink's paths over the handlers, errors as Flink's `{"errors": [...]}`.
+"""The REST server, which routes Flink's REST API paths to the handlers.
 
-Every path answers with and without `/v1`. The server runs on the JobManager's own asyncio loop.
+Every path is served with and without `/v1`. Errors use Flink's `{"errors": [...]}` format. The
+server runs on the JobManager's asyncio loop.
 
-There are two applications. `create_app` is what clients reach directly, behind the guard.
-`create_proxied_app` is what stands behind YARN's proxies, which know GET and PUT only: there, PUT
-stands for every other method, and jobs cannot be submitted nor their results be collected.
+There are two applications. `create_app` serves direct clients and is protected by `Guard`.
+`create_proxied_app` serves requests from YARN's proxies, which forward only GET and PUT. That
+application uses PUT in place of the other methods and does not support submitting jobs or
+collecting their results.
 """
 
 from __future__ import annotations
@@ -37,12 +39,12 @@ from flowyarn_engine.rest.requests import RestError
 from flowyarn_engine.rest.responses import JSONResponse
 from flowyarn_engine.rest.security import BehindPrefix, Guard, SafeHeaders
 
-#: The name of the web page in skein's `add_page`.
+#: The route name of the web UI in skein's `add_page`.
 SKEIN_ROUTE = "flow"
 
-#: Routes that are not served behind YARN's proxies: submitting a job runs code, results belong to
-#: the client that asked for them, and only the cluster's owner may get records and programs, or
-#: delete files.
+#: Routes whose non-GET methods are not served through YARN's proxies. Submitting a job runs code,
+#: and results belong to the client that requested them. Only the cluster's owner may fetch records
+#: and programs or delete files.
 _DIRECT_ONLY = {
     "/jobs",
     "/jobs/{jobid}/coordinators/{operatorid}",
@@ -53,7 +55,7 @@ _DIRECT_ONLY = {
 
 
 class RouteSpec(NamedTuple):
-    """A route: what it answers to, by which handler, and who may use it."""
+    """A route's HTTP method, path, handler and required access level."""
 
     method: str
     path: str
@@ -62,7 +64,7 @@ class RouteSpec(NamedTuple):
 
 
 class _Index(Convertor[int]):
-    """The number of a subtask, an attempt or a checkpoint in a path; a longer one fits no route."""
+    """A path parameter of up to 9 digits for a subtask, attempt or checkpoint number."""
 
     regex = "[0-9]{1,9}"
 
@@ -79,7 +81,7 @@ register_url_convertor("index", _Index())
 def routes(
     jobs: JobHandlers, cluster: ClusterHandlers, operations: OperationHandlers
 ) -> list[RouteSpec]:
-    """Every route that is served, without `/v1`; the first that fits answers."""
+    """Return all routes, without the `/v1` prefix. The first matching route is used."""
     h, c, o = jobs, cluster, operations
     job = "/jobs/{jobid}"
     vertex = f"{job}/vertices/{{vertexid}}"
@@ -87,7 +89,7 @@ def routes(
     attempt = f"{subtask}/attempts/{{attempt:index}}"
     checkpoint = f"{job}/checkpoints/details/{{checkpointid:index}}"
     manager = "/taskmanagers/{taskmanagerid}"
-    served = [
+    specs = [
         RouteSpec("GET", "/config", c.config),
         RouteSpec("DELETE", "/cluster", c.shut_down, Access.TOKEN),
         RouteSpec("GET", "/overview", c.overview),
@@ -166,22 +168,25 @@ def routes(
         RouteSpec("GET", f"{manager}/logs/{{name}}", c.task_manager_named_log, Access.LOGS),
     ]
     return [
-        one._replace(endpoint=h.or_archived(one.endpoint))
-        if one.method == "GET" and one.path.startswith(job)
-        else one
-        for one in served
+        route._replace(endpoint=h.or_archived(route.endpoint))
+        if route.method == "GET" and route.path.startswith(job)
+        else route
+        for route in specs
     ]
 
 
 def proxied_routes(
     jobs: JobHandlers, cluster: ClusterHandlers, operations: OperationHandlers
 ) -> list[RouteSpec]:
-    """The same behind proxies that know GET and PUT only, with Flink's GETs that change things."""
+    """Return the routes for YARN's proxies, which forward only GET and PUT.
+
+    The result includes Flink's `yarn-cancel` and `yarn-stop` GET routes, which change a job.
+    """
     job = "/jobs/{jobid}"
     proxied = [
-        one if one.method == "GET" else one._replace(method="PUT")
-        for one in routes(jobs, cluster, operations)
-        if one.method == "GET" or one.path not in _DIRECT_ONLY
+        route if route.method == "GET" else route._replace(method="PUT")
+        for route in routes(jobs, cluster, operations)
+        if route.method == "GET" or route.path not in _DIRECT_ONLY
     ]
     proxied.append(RouteSpec("GET", f"{job}/yarn-cancel", jobs.yarn_cancel))
     stop = operations.stop
@@ -200,26 +205,27 @@ def create_app(
     shut_down: Callable[[], None] | None = None,
     history: bool = False,
 ) -> Starlette:
-    """The ASGI application that clients reach directly.
+    """Create the ASGI application for direct clients.
 
     Args:
-        job_manager: whose loop it will run on.
-        configuration: the cluster's options.
-        token: what proves a client, see `rest.access`; None where only the cluster's owner can
-            reach the server.
-        log_file: where this process logs, if to a file.
-        token_for_all: ask for a token with everything; None: beyond loopback.
-        page_host: the name by which a browser of the owner's calls this server, see `rest.access`.
-        shut_down: ends the cluster (DELETE /cluster); without it, that is refused.
-        history: there is no cluster, only archives of jobs.
+        job_manager: The JobManager on whose loop the application runs.
+        configuration: The cluster configuration.
+        token: The token that authenticates clients (see `rest.access`), or None if only the
+            cluster's owner can reach the server.
+        log_file: The log file of this process, if any.
+        token_for_all: Whether every API route requires a token. None means true unless the server
+            is bound to a loopback address.
+        page_host: The host name that the owner's browser uses for this server. See `rest.access`.
+        shut_down: Shuts down the cluster on `DELETE /cluster`. If None, the request is rejected.
+        history: Whether the server has only job archives and no running cluster.
     """
     jobs = JobHandlers(job_manager, configuration)
     cluster = ClusterHandlers(job_manager, configuration, log_file, shut_down, history)
-    served = routes(jobs, cluster, OperationHandlers(job_manager))
-    # The web page changes jobs by PUT, since proxies pass on no other method for that.
-    served += [one._replace(method="PUT") for one in served if _is_change_of_job(one)]
+    specs = routes(jobs, cluster, OperationHandlers(job_manager))
+    # The web UI changes jobs with PUT, because proxies do not forward POST or PATCH.
+    specs += [route._replace(method="PUT") for route in specs if _is_change_of_job(route)]
     return guarded_application(
-        served,
+        specs,
         configuration,
         token=token,
         token_for_all=token_for_all,
@@ -239,26 +245,26 @@ def guarded_application(
     pages: WebPage | None = None,
     refusal: str = REFUSAL,
 ) -> Starlette:
-    """An application that clients reach directly, and that asks who they are.
+    """Create an application that authenticates direct clients.
 
     Args:
-        served: its routes.
-        configuration: says where it listens.
-        token, token_for_all, page_host: see `create_app`.
-        prefixes: each route is served below each of them.
-        pages: what browsers see; None: nothing.
+        served: The routes to serve.
+        configuration: Provides the server's addresses and access options.
+        token, token_for_all, page_host: See `create_app`.
+        prefixes: The path prefixes under which every route is served.
+        pages: The web UI, or None to serve no web UI.
         refusal: The message for an unauthenticated client.
     """
     bind_address = configuration.get(options.REST_BIND_ADDRESS)
     guard = Middleware(Guard, bind_address=bind_address, names=_own_names(configuration))
-    door = Authorizer(
+    authorizer = Authorizer(
         token,
         for_all=not is_loopback(bind_address) if token_for_all is None else token_for_all,
         view_logs=configuration.get(options.REST_VIEW_LOGS),
         page_host=page_host,
         refusal=refusal,
     )
-    return _application(served, door, [Middleware(SafeHeaders), guard], prefixes, pages)
+    return _application(served, authorizer, [Middleware(SafeHeaders), guard], prefixes, pages)
 
 
 def create_proxied_app(
@@ -269,20 +275,20 @@ def create_proxied_app(
     log_file: Path | None = None,
     shut_down: Callable[[], None] | None = None,
 ) -> ASGIApp:
-    """The ASGI application behind YARN's proxies; to be served on 127.0.0.1 only.
+    """Create the ASGI application for YARN's proxies. Serve it on 127.0.0.1 only.
 
     Args:
-        job_manager: whose loop it will run on.
-        configuration: the cluster's options.
-        prefix: the one path below which it answers (`secrets.token_hex(16)`); skein's target is
-            `http://127.0.0.1:<port>/<prefix>`, without a slash in the end.
-        log_file: where this process logs, if to a file.
-        shut_down: ends the cluster (PUT /cluster); without it, that is refused.
+        job_manager: The JobManager on whose loop the application runs.
+        configuration: The cluster configuration.
+        prefix: The only path prefix that is served (`secrets.token_hex(16)`). The target for skein
+            is `http://127.0.0.1:<port>/<prefix>`, without a trailing slash.
+        log_file: The log file of this process, if any.
+        shut_down: Shuts down the cluster on `PUT /cluster`. If None, the request is rejected.
     """
     jobs = JobHandlers(job_manager, configuration)
     cluster = ClusterHandlers(job_manager, configuration, log_file, shut_down)
-    served = proxied_routes(jobs, cluster, OperationHandlers(job_manager))
-    app = _application(served, Authorizer(None, for_all=False), [], ("", "/v1"), WebPage())
+    specs = proxied_routes(jobs, cluster, OperationHandlers(job_manager))
+    app = _application(specs, Authorizer(None, for_all=False), [], ("", "/v1"), WebPage())
     return SafeHeaders(BehindPrefix(app, prefix=prefix, route=SKEIN_ROUTE))
 
 
@@ -298,15 +304,15 @@ def _application(
     prefixes: Sequence[str],
     pages: WebPage | None,
 ) -> Starlette:
-    found = [
-        Route(prefix + one.path, door.guarded(one.endpoint, one.access), methods=[one.method])
-        for one in served
+    app_routes = [
+        Route(prefix + spec.path, door.guarded(spec.endpoint, spec.access), methods=[spec.method])
+        for spec in served
         for prefix in prefixes
     ]
     if pages is not None:
-        found += [Route("/", pages.index), Route("/web/{name}", pages.file)]
+        app_routes += [Route("/", pages.index), Route("/web/{name}", pages.file)]
     app = Starlette(
-        routes=found,
+        routes=app_routes,
         middleware=middleware,
         exception_handlers={
             RestError: _rest_error,
@@ -316,12 +322,12 @@ def _application(
             ClientDisconnect: _gone,
         },
     )
-    app.router.redirect_slashes = False  # a redirect would tell proxies our real address
+    app.router.redirect_slashes = False  # a redirect would expose the real address to proxies
     return app
 
 
 def _own_names(configuration: Configuration) -> frozenset[str]:
-    """The host names by which clients know this server, in lower case."""
+    """Return the lowercase host names that clients use for this server."""
     host = socket.gethostname()
     names = {
         configuration.get(options.REST_ADDRESS),
@@ -342,7 +348,7 @@ async def _rest_error(_: Request, error: Exception) -> Response:
 
 
 async def _gone(_: Request, error: Exception) -> Response:
-    # The client has closed the connection and gets no answer.
+    # The client has disconnected and will not receive this response.
     return _errors(400, "The request was broken off.")
 
 

@@ -1,7 +1,8 @@
-"""Flink's SQL Gateway REST API: sessions, statements, results by page.
+"""Flink's SQL Gateway REST API for sessions, statements and paginated results.
 
-Flink's JDBC driver, its SQL client and dbt-flink-adapter speak it. Statements run as the gateway's
-user, so everything except the version requires the gateway's own token, even on loopback.
+Flink's JDBC driver, Flink's SQL client and dbt-flink-adapter use this API. Statements run as the
+gateway's user, so all routes except the version routes require the gateway's token, even on
+loopback.
 """
 
 from __future__ import annotations
@@ -21,10 +22,10 @@ from flowyarn_engine.rest.requests import RestError, fields_of
 from flowyarn_engine.rest.responses import JSONResponse
 from flowyarn_engine.rest.server import RouteSpec, guarded_application
 
-#: The versions of the API: paths begin with one of them, or with none.
+#: The supported API versions. A path may start with a version prefix.
 VERSIONS: Final = ("V1", "V2", "V3")
-#: The largest body of a request (bytes): tools write statements that no person would, with lists of
-#: values in them.
+#: The maximum size of a request body in bytes. Generated statements can contain very long lists of
+#: values.
 STATEMENT_BYTES_MAX: Final = 16 << 20
 _REFUSAL: Final = (
     "The SQL gateway requires its token, which `flow sql-gateway token` prints. Send it as "
@@ -33,10 +34,10 @@ _REFUSAL: Final = (
 
 
 class Gateway(Protocol):
-    """What executes statements. Its methods may block; what it cannot do is a FlowyarnError."""
+    """The backend that executes statements. Methods may block and raise `FlowyarnError`."""
 
     def open(self, properties: Mapping[str, str]) -> str:
-        """Open a session with these options; its handle."""
+        """Open a session with the given options and return its handle."""
         ...
 
     def close(self, handle: str) -> None:
@@ -44,46 +45,47 @@ class Gateway(Protocol):
         ...
 
     def touch(self, handle: str) -> None:
-        """A session's client lives."""
+        """Record a heartbeat from a session's client."""
         ...
 
     def properties(self, handle: str) -> dict[str, str]:
-        """The options that are set in a session."""
+        """Return the options that are set in a session."""
         ...
 
     def configure(self, handle: str, statement: str) -> None:
-        """Execute a statement that gives nothing, and wait for it."""
+        """Execute a statement that returns no rows and wait for it to finish."""
         ...
 
     def execute(self, handle: str, statement: str, properties: Mapping[str, str]) -> str:
-        """Begin to execute a statement, with options for it alone; the handle of its operation."""
+        """Start a statement with per-statement options and return its operation handle."""
         ...
 
     def status(self, handle: str, operation: str) -> str:
-        """How a statement stands, in Flink's words."""
+        """Return the status of an operation, using Flink's status names."""
         ...
 
     def cancel(self, handle: str, operation: str) -> str:
-        """End a statement; how it stands then."""
+        """Cancel an operation and return its new status."""
         ...
 
     def close_operation(self, handle: str, operation: str) -> str:
-        """End a statement, and forget its result."""
+        """Close an operation, discard its result and return its new status."""
         ...
 
     def page(self, handle: str, operation: str, number: int, *, text: bool, path: str) -> str:
-        """A page of a result, as JSON.
+        """Return a page of an operation's result as JSON.
 
         Args:
-            handle, operation: whose.
-            number: which; 0 is the first.
-            text: values are texts.
-            path: of the results, to which the next page's number is put.
+            handle: The session handle.
+            operation: The operation handle.
+            number: The zero-based page number.
+            text: Whether to format values as strings.
+            path: The URL path of the result, to which the next page number is appended.
         """
         ...
 
     def completions(self, handle: str, begun: str) -> list[str]:
-        """How a text could go on."""
+        """Return the completion candidates for a partial statement."""
         ...
 
 
@@ -95,12 +97,12 @@ def create_gateway_app(
     token_for_all: bool | None = None,
     page_host: str = "",
 ) -> Starlette:
-    """The ASGI application of a gateway.
+    """Create the ASGI application of a SQL gateway.
 
     Args:
-        gateway: executes the statements.
-        configuration: its options.
-        token, token_for_all, page_host: see `server.create_app`.
+        gateway: The backend that executes statements.
+        configuration: The gateway's configuration.
+        token, token_for_all, page_host: See `server.create_app`.
     """
     return guarded_application(
         _routes(_Handlers(gateway)),
@@ -109,7 +111,7 @@ def create_gateway_app(
         token_for_all=token_for_all,
         page_host=page_host,
         refusal=_REFUSAL,
-        prefixes=("", *(f"/{one.lower()}" for one in VERSIONS)),
+        prefixes=("", *(f"/{version.lower()}" for version in VERSIONS)),
     )
 
 
@@ -136,17 +138,17 @@ def _routes(h: _Handlers) -> list[RouteSpec]:
 
 
 class _Handlers:
-    """Each handler answers one route; what may block runs on a thread."""
+    """The gateway's route handlers. Blocking calls run in a worker thread."""
 
     def __init__(self, gateway: Gateway) -> None:
         self._gateway = gateway
 
     async def info(self, _: Request) -> Response:
-        """Who this is: clients want Flink's name."""
+        """Return the product name and version. Clients expect Flink's product name."""
         return JSONResponse({"productName": "Apache Flink", "version": f"flowyarn {__version__}"})
 
     async def versions(self, _: Request) -> Response:
-        """The versions of the API."""
+        """Return the supported API versions."""
         return JSONResponse({"versions": VERSIONS})
 
     async def open(self, request: Request) -> Response:
@@ -156,7 +158,7 @@ class _Handlers:
         return JSONResponse({"sessionHandle": handle})
 
     async def properties(self, request: Request) -> Response:
-        """The options of a session."""
+        """Return the options of a session."""
         return JSONResponse({"properties": self._gateway.properties(_session(request))})
 
     async def close(self, request: Request) -> Response:
@@ -165,18 +167,18 @@ class _Handlers:
         return JSONResponse({"status": "CLOSED"})
 
     async def heartbeat(self, request: Request) -> Response:
-        """The session's client lives."""
+        """Record a heartbeat from the session's client."""
         self._gateway.touch(_session(request))
         return JSONResponse({})
 
     async def configure(self, request: Request) -> Response:
-        """Execute a statement that gives nothing: SET, USE, CREATE ..."""
+        """Execute a statement that returns no rows, such as SET, USE or CREATE."""
         statement = _text(await _fields(request), "statement")
         await asyncio.to_thread(self._gateway.configure, _session(request), statement)
         return JSONResponse({})
 
     async def execute(self, request: Request) -> Response:
-        """Begin to execute a statement."""
+        """Start a statement and return its operation handle."""
         fields = await _fields(request)
         statement, properties = _text(fields, "statement"), _texts(fields, "executionConfig")
         session = _session(request)
@@ -184,23 +186,23 @@ class _Handlers:
         return JSONResponse({"operationHandle": handle})
 
     async def complete(self, request: Request) -> Response:
-        """How a statement could go on from its cursor."""
+        """Return the completion candidates at the cursor position in a statement."""
         fields = await _fields(request)
         statement, position = _text(fields, "statement"), fields.get("position")
-        begun = statement[:position] if isinstance(position, int) else statement
-        found = await asyncio.to_thread(self._gateway.completions, _session(request), begun)
-        return JSONResponse({"candidates": found})
+        prefix = statement[:position] if isinstance(position, int) else statement
+        candidates = await asyncio.to_thread(self._gateway.completions, _session(request), prefix)
+        return JSONResponse({"candidates": candidates})
 
     async def status(self, request: Request) -> Response:
-        """How a statement stands."""
+        """Return the status of an operation."""
         return await self._told(request, self._gateway.status)
 
     async def cancel(self, request: Request) -> Response:
-        """End a statement."""
+        """Cancel an operation."""
         return await self._told(request, self._gateway.cancel)
 
     async def close_operation(self, request: Request) -> Response:
-        """End a statement, and forget its result."""
+        """Close an operation and discard its result."""
         return await self._told(request, self._gateway.close_operation)
 
     async def _told(self, request: Request, ask: Callable[[str, str], str]) -> Response:
@@ -208,11 +210,11 @@ class _Handlers:
         return JSONResponse({"status": status})
 
     async def result(self, request: Request) -> Response:
-        """A page of a result."""
+        """Return a page of an operation's result."""
         row_format = request.query_params.get("rowFormat", "JSON")
         if row_format not in ("JSON", "PLAIN_TEXT"):
             raise RestError(400, f"There is no row format {row_format!r}: JSON or PLAIN_TEXT.")
-        answer = await asyncio.to_thread(
+        page_json = await asyncio.to_thread(
             self._gateway.page,
             _session(request),
             _operation(request),
@@ -220,11 +222,11 @@ class _Handlers:
             text=row_format == "PLAIN_TEXT",
             path=request.url.path.rpartition("/")[0],
         )
-        return Response(answer, media_type=JSONResponse.media_type)
+        return Response(page_json, media_type=JSONResponse.media_type)
 
 
 async def _fields(request: Request) -> dict[str, Any]:
-    """What the body says: a statement may be long, and only the owner's gets here."""
+    """Parse the request body. The size limit is high because only the owner is authorized."""
     return await fields_of(request, STATEMENT_BYTES_MAX)
 
 
@@ -247,4 +249,4 @@ def _texts(fields: Mapping[str, Any], name: str) -> dict[str, str]:
     value = fields.get(name) or {}
     if not isinstance(value, dict):
         raise RestError(400, f"The field {name!r} is no object.")
-    return {str(key): str(one) for key, one in value.items()}
+    return {str(key): str(item) for key, item in value.items()}

@@ -1,1 +1,1 @@
-"""How processes speak to each other."""
+"""Communication between the processes of a cluster."""

@@ -1,10 +1,11 @@
-"""The ids of attempts: who has two of them knows which of a job's runs began later.
+"""Attempt IDs, which sort by the run of the job that they belong to.
 
-A leader that was deposed may still clean up, minutes later, what earlier runs have left. By their
-names it can tell that from what the next leader's tasks are writing.
+A former leader may still be cleaning up the files of earlier runs minutes after it lost leadership.
+The IDs in the file names distinguish those files from the files that the next leader's tasks are
+writing.
 
-    job        leader  run
-    6 digits   4       6        and 16 more, by which the attempts of a run differ
+An ID consists of 6 digits for the job, 4 for the leader, 6 for the run, and 16 that distinguish the
+attempts within the run.
 """
 
 from __future__ import annotations
@@ -17,12 +18,13 @@ _JOB_DIGITS: Final = 6
 
 
 def run_of(job_id: str, epoch: str, attempt_number: int) -> str:
-    """The digits that the attempts of a job's run begin with; they grow with each run.
+    """Return the attempt ID prefix of a job's run. The prefix increases with each run.
 
     Args:
-        job_id: the job.
-        epoch: its leader's; where jobs pass to another leader that begins with a number, `3-...`.
-        attempt_number: that of all attempts of the run.
+        job_id: The job ID.
+        epoch: The leader epoch. If jobs can fail over to another leader, the epoch starts with a
+            number, as in `3-...`.
+        attempt_number: The attempt number shared by all attempts of the run.
     """
     number, dash, _ = epoch.partition("-")
     leader = int(number) if dash and number.isdecimal() else 0
@@ -30,10 +32,10 @@ def run_of(job_id: str, epoch: str, attempt_number: int) -> str:
 
 
 def is_later(attempt_id: str, run: str) -> bool:
-    """Whether an attempt belongs to a later run of the same job.
+    """Return whether an attempt belongs to a later run of the same job.
 
     Args:
-        attempt_id: its id, or the first 16 digits of that, with whatever follows.
-        run: see `run_of`.
+        attempt_id: The attempt ID, or any string that starts with its first 16 digits.
+        run: A prefix returned by `run_of`.
     """
     return attempt_id[:_JOB_DIGITS] == run[:_JOB_DIGITS] and attempt_id[:RUN_DIGITS] > run

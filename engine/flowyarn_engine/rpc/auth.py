@@ -1,8 +1,8 @@
-"""Who belongs to this cluster: proof of a shared secret, without sending it.
+"""Challenge-response authentication with the cluster secret, which is never sent.
 
-Each end of a connection sends a random nonce and an HMAC-SHA256 over its role and both nonces.
-The role keeps an answer from being played back to the one who asked; the nonces keep yesterday's
-answers from being of use today. Control streams, data connections and blob requests all use this.
+Each end of a connection sends a random nonce and an HMAC-SHA256 of its role and both nonces. The
+role prevents reflection attacks, and the nonces prevent replay attacks. Control streams, data
+connections and blob requests all use this scheme.
 """
 
 from __future__ import annotations
@@ -17,48 +17,49 @@ from pathlib import Path
 
 from flowyarn.errors import AuthenticationError
 
-#: The length of a nonce and of a new secret (bytes): as long as the digest, so that neither is the
-#: weaker part.
+#: The length of a nonce and of a new secret in bytes. Both match the digest size, so that neither
+#: weakens the scheme.
 NONCE_BYTES = 32
 SECRET_BYTES = 32
-#: A shorter secret could be guessed: whoever connects once gets a certificate that is derived from
-#: it, and can check guesses offline.
+#: A shorter secret could be brute-forced. Any client that connects receives a certificate derived
+#: from the secret and can test guesses offline.
 SECRET_BYTES_MIN = 32
 
 
 def new_nonce() -> bytes:
-    """A random challenge, to be used for one connection."""
+    """Return a random nonce for a single connection."""
     return secrets.token_bytes(NONCE_BYTES)
 
 
 def new_secret() -> bytes:
-    """A random secret, for a cluster that has no secret file (an embedded one)."""
+    """Return a random secret for an embedded cluster, which has no secret file."""
     return secrets.token_bytes(SECRET_BYTES)
 
 
 def prove(secret: bytes, role: str, peer_nonce: bytes, own_nonce: bytes) -> bytes:
-    """The proof that `role` knows the secret.
+    """Return the HMAC that proves that `role` knows the secret.
 
     Args:
-        secret: what both ends share.
-        role: which end of the connection the prover is, e.g. "client" or "server".
-        peer_nonce: the challenge: the nonce of the end that will verify.
-        own_nonce: the prover's own nonce.
+        secret: The shared secret.
+        role: The prover's end of the connection, such as "client" or "server".
+        peer_nonce: The verifier's nonce, which is the challenge.
+        own_nonce: The prover's nonce.
     """
     parts = (role.encode(), peer_nonce, own_nonce)
-    text = b"".join(struct.pack(">I", len(part)) + part for part in parts)
-    return hmac.new(secret, text, hashlib.sha256).digest()
+    message = b"".join(struct.pack(">I", len(part)) + part for part in parts)
+    return hmac.new(secret, message, hashlib.sha256).digest()
 
 
 def verify(secret: bytes, role: str, peer_nonce: bytes, own_nonce: bytes, proof: bytes) -> bool:
-    """Whether `proof` is what a peer in `role` gives who knows the secret.
+    """Return whether `proof` shows that a peer in `role` knows the secret.
 
     Args:
-        secret: what both ends share.
-        role: the *peer's* role.
-        peer_nonce: the peer's nonce.
-        own_nonce: the nonce that we sent: its length is the caller's promise, NONCE_BYTES.
-        proof: what the peer sent.
+        secret: The shared secret.
+        role: The *peer's* role.
+        peer_nonce: The peer's nonce.
+        own_nonce: The nonce sent to the peer. The caller must ensure that its length is
+            `NONCE_BYTES`.
+        proof: The HMAC received from the peer.
     """
     if len(peer_nonce) != NONCE_BYTES:
         return False
@@ -66,11 +67,11 @@ def verify(secret: bytes, role: str, peer_nonce: bytes, own_nonce: bytes, proof:
 
 
 def read_secret(path: Path) -> bytes:
-    """The secret kept in a file that only its owner may read.
+    """Read the cluster secret from a file that only its owner can access.
 
     Raises:
-        AuthenticationError: there is no such file, it is a link or somebody else's, others may
-            read it, or it is too short.
+        AuthenticationError: If the file is missing, is a symbolic link, belongs to another non-root
+            user, is accessible to other users, or is too short.
     """
     try:
         descriptor = os.open(path, os.O_RDONLY | os.O_NOFOLLOW | os.O_CLOEXEC)
@@ -100,19 +101,19 @@ def read_secret(path: Path) -> bytes:
 
 
 def read_or_create_secret(path: Path) -> bytes:
-    """As `read_secret`, but a file that does not exist is made, with a fresh secret in it.
+    """Read the cluster secret, first generating the file if it does not exist.
 
-    Safe when two processes start at once: one makes the file, the other reads it.
+    If two processes call this concurrently, both read the same secret.
 
     Raises:
-        AuthenticationError: see `read_secret`; or the file cannot be made.
+        AuthenticationError: If the file cannot be created or `read_secret` rejects it.
     """
     if not path.exists() and not path.is_symlink():
         try:
             path.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
             _create(path)
         except FileExistsError:
-            pass  # another process has just created the file; its secret is as good
+            pass  # another process has just created the file, so use its secret
         except OSError as error:
             raise AuthenticationError(
                 f"the cluster's secret cannot be kept in {path}",
@@ -123,7 +124,7 @@ def read_or_create_secret(path: Path) -> bytes:
 
 
 def _create(path: Path) -> None:
-    """Make the file in one step: under its name it is complete, or it is not there."""
+    """Create the secret file atomically."""
     partial = path.with_name(f".{path.name}.{os.getpid()}")
     flags = os.O_WRONLY | os.O_CREAT | os.O_EXCL | os.O_CLOEXEC
     with os.fdopen(os.open(partial, flags, 0o600), "wb") as file:
@@ -145,30 +146,33 @@ def _problem(status: os.stat_result) -> str | None:
 
 
 def rest_token(secret: bytes) -> str:
-    """The token that REST requests of a secret's holders carry (`Authorization: Bearer ...`).
+    """Derive the full-access REST token (`Authorization: Bearer ...`) from the secret.
 
-    Derived, so that who sees it in a header learns nothing that opens the control or data plane.
+    The derivation is one-way, so a leaked header does not reveal the secret that protects the
+    control plane and the data plane.
     """
     return hmac.new(secret, b"flowyarn rest token", hashlib.sha256).hexdigest()
 
 
 def gateway_token(secret: bytes) -> str:
-    """Return the default token of the SQL gateway, which no token of the cluster can replace."""
+    """Return the SQL gateway's default token, which differs from all cluster tokens."""
     return hmac.new(secret, b"flowyarn sql gateway token", hashlib.sha256).hexdigest()
 
 
 def page_token(token: str, host: str = "") -> str:
-    """What a browser of the owner's has, made of the token for everything.
+    """Derive the token for the owner's browser from the full-access token.
 
-    It reads all and ends jobs, but submits none: it lies in a browser.
+    The token can read everything and stop jobs. It cannot submit jobs, because it is stored in a
+    browser.
 
     Args:
-        token: the one for everything.
-        host: the name that was made up for the page; the token ends with that.
+        token: The full-access token.
+        host: The host name generated for the web UI. The token is valid only while the server uses
+            that name.
     """
     return hmac.new(token.encode(), f"flowyarn page {host}".encode(), hashlib.sha256).hexdigest()
 
 
 def view_token(token: str) -> str:
-    """What people and programs have that may only look, made of the token for everything."""
+    """Derive the read-only token from the full-access token."""
     return hmac.new(token.encode(), b"flowyarn view", hashlib.sha256).hexdigest()

@@ -1,10 +1,10 @@
-"""A cluster's certificates, made from its secret: between machines nobody else listens or speaks.
+"""TLS certificates derived from the cluster secret, for connections between machines.
 
-The secret gives the key of a certificate authority, the same in every process that knows it. Each
-process signs a certificate of its own when it starts. So there is nothing to copy beside the secret
-and nothing to renew, and a certificate is accepted only from this cluster's authority.
+Every process that knows the secret derives the same certificate authority (CA) key and signs its
+own certificate at startup. Only the secret has to be distributed, and nothing needs renewal. A
+certificate is accepted only if this cluster's CA signed it.
 
-cryptography is imported when a certificate is made: clusters on one machine have none.
+The `cryptography` package is imported lazily, because single-machine clusters use no certificates.
 """
 
 from __future__ import annotations
@@ -22,27 +22,27 @@ if TYPE_CHECKING:
     from cryptography.hazmat.primitives.asymmetric.ec import EllipticCurvePrivateKey
     from cryptography.x509 import Certificate
 
-#: The host name in every certificate of a cluster. It is always the same, since the authority
-#: proves whose certificate it is.
+#: The host name in every cluster certificate. It can be constant because the CA's signature
+#: identifies the cluster.
 SERVER_NAME: Final = "flowyarn"
 
 #: The order of the elliptic curve P-256 (SEC 2, section 2.4.2).
 _ORDER: Final = 0xFFFFFFFF00000000FFFFFFFFFFFFFFFFBCE6FAADA7179E84F3B9CAC2FC632551
 
-#: Certificates are valid practically for ever: clocks may differ, applications may run for long,
-#: and a certificate goes with its process.
+#: Certificates effectively never expire. Clocks may be skewed, applications may run for a long
+#: time, and each certificate is discarded when its process exits.
 _BEGIN, _END = datetime(2020, 1, 1, tzinfo=UTC), datetime(2999, 12, 31, tzinfo=UTC)
 
 
 @dataclass(frozen=True)
 class Certificates:
-    """What one process needs for TLS, all PEM.
+    """The PEM-encoded TLS credentials of a process.
 
     Attributes:
-        authority: who must have signed the peer's certificate.
-        certificate: this process's own.
-        key: its private key.
-        server_name: what the peer's certificate is called.
+        authority: The certificate of the CA that must have signed the peer's certificate.
+        certificate: The certificate of this process.
+        key: The private key of `certificate`.
+        server_name: The name expected in the peer's certificate.
     """
 
     authority: bytes
@@ -51,13 +51,14 @@ class Certificates:
     server_name: str = SERVER_NAME
 
     def server_context(self) -> ssl.SSLContext:
-        """For a server that wants its clients to belong to the cluster."""
+        """Return a server context that requires clients to present a cluster certificate."""
         return self._context(ssl.PROTOCOL_TLS_SERVER)
 
     def client_context(self) -> ssl.SSLContext:
-        """For a client of such a server, which it calls by `server_name`.
+        """Return a client context for mutual TLS, to be used with `server_name`.
 
-        (A truststore of the user's may hold an authority that signs for others too.)
+        The host name is verified because a user's truststore may contain a CA that also signs
+        certificates outside the cluster.
         """
         return self._context(ssl.PROTOCOL_TLS_CLIENT)
 
@@ -71,7 +72,7 @@ class Certificates:
 
 
 def certificates_of(secret: bytes) -> Certificates:
-    """A new certificate for this process, signed by the authority that the secret stands for."""
+    """Create a certificate for this process, signed by the CA derived from the secret."""
     from cryptography import x509
     from cryptography.hazmat.primitives.asymmetric import ec
     from cryptography.x509.oid import ExtendedKeyUsageOID
@@ -79,7 +80,7 @@ def certificates_of(secret: bytes) -> Certificates:
     root_key, root = _authority(secret)
     key = ec.generate_private_key(ec.SECP256R1())
     usages = [ExtendedKeyUsageOID.SERVER_AUTH, ExtendedKeyUsageOID.CLIENT_AUTH]
-    own = _signed(
+    certificate = _signed(
         key,
         root_key,
         SERVER_NAME,
@@ -90,19 +91,20 @@ def certificates_of(secret: bytes) -> Certificates:
             (x509.AuthorityKeyIdentifier.from_issuer_public_key(root_key.public_key()), False),
         ],
     )
-    return Certificates(_pem(root), _pem(own), _key_pem(key))
+    return Certificates(_pem(root), _pem(certificate), _key_pem(key))
 
 
 def authority_of(secret: bytes) -> bytes:
-    """The certificate, PEM, of the authority that a secret stands for."""
+    """Return the PEM certificate of the CA derived from the secret."""
     return _pem(_authority(secret)[1])
 
 
 def pinned_context(authority: bytes) -> ssl.SSLContext:
-    """For a client without a certificate.
+    """Return a TLS context for a client that has no certificate.
 
     Args:
-        authority: certificates, PEM: the server shows one of them, or one that they have signed.
+        authority: The trusted PEM certificates. The server's certificate must be among them or be
+            signed by one of them.
     """
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
     context.check_hostname = False
@@ -112,14 +114,14 @@ def pinned_context(authority: bytes) -> ssl.SSLContext:
 
 
 def first_of(certificates: bytes) -> bytes:
-    """A server's own certificate, without those of the authorities behind it (PEM)."""
+    """Return the first certificate of a PEM chain, without the CA certificates."""
     from cryptography import x509
 
     return _pem(x509.load_pem_x509_certificate(certificates))
 
 
 def name_in(certificate: bytes) -> str:
-    """The first name, or the common name, that a certificate (PEM) is for."""
+    """Return the first DNS name of a PEM certificate, falling back to its common name."""
     from cryptography import x509
     from cryptography.x509.oid import NameOID
 
@@ -135,7 +137,7 @@ def name_in(certificate: bytes) -> str:
 
 
 def load_identity(context: ssl.SSLContext, certificate: bytes, key: bytes) -> None:
-    """`SSLContext.load_cert_chain` for what is in memory: it takes names of files only."""
+    """Load an in-memory certificate and key, since `load_cert_chain` accepts only paths."""
     descriptor = os.memfd_create("flowyarn-certificate")
     with os.fdopen(descriptor, "wb") as file:
         file.write(certificate + key)
@@ -147,8 +149,7 @@ def _authority(secret: bytes) -> tuple[EllipticCurvePrivateKey, Certificate]:
     from cryptography import x509
     from cryptography.hazmat.primitives.asymmetric import ec
 
-    # The key is derived from 512 bits, so that the remainder favours no number (FIPS 186-5,
-    # appendix A.2.1).
+    # Derive the key from 512 bits to make the modulo bias negligible (FIPS 186-5, appendix A.2.1).
     number = int.from_bytes(hmac.new(secret, b"flowyarn authority", hashlib.sha512).digest())
     key = ec.derive_private_key(number % (_ORDER - 1) + 1, ec.SECP256R1())
     usage = dict.fromkeys(

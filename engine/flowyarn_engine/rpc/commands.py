@@ -1,4 +1,4 @@
-"""What decision cores ask of the shell that holds them, beyond what each defines for itself."""
+"""Commands that several state machines send to the components that drive them."""
 
 from __future__ import annotations
 
@@ -6,19 +6,19 @@ from msgspec import Struct
 
 from flowyarn_engine.rpc import control_pb2 as pb
 
-#: Names a timer: its purpose, and for whom it is. Starting a timer that runs already restarts it.
+#: Identifies a timer by its purpose and its subject. Starting a running timer restarts it.
 TimerKey = tuple[str, str]
 
 
 class StartTimer(Struct, frozen=True):
-    """Post `TimerFired(key)` after `delay_ms`, unless it is stopped before."""
+    """A command to post `TimerFired(key)` after `delay_ms`, unless the timer is stopped."""
 
     key: TimerKey
     delay_ms: int
 
 
 class StopTimer(Struct, frozen=True):
-    """Forget a timer; one that does not run is no error."""
+    """A command to cancel a timer. It has no effect if the timer is not running."""
 
     key: TimerKey
 
@@ -32,7 +32,7 @@ def failure(
     task: str = "",
     location: str = "",
 ) -> pb.Failure:
-    """A failure that involves no user code, hence no traceback."""
+    """Create a failure that involves no user code and therefore has no traceback."""
     return pb.Failure(
         error_class=error_class,
         message=message,

@@ -1,7 +1,7 @@
-"""Protobuf messages on a byte stream: a 4-byte big-endian length before each.
+"""Framing of Protobuf messages on a byte stream, with a 4-byte big-endian length prefix.
 
-What a slot and its TaskManager exchange over a socketpair. Both ends belong to one cluster and one
-user, so a frame that breaks the rules is a bug or a damaged stream, and ends the connection.
+A slot and its TaskManager exchange these frames over a socket pair. Both ends belong to the same
+cluster and user, so an invalid frame indicates a bug or a corrupt stream and closes the connection.
 """
 
 from __future__ import annotations
@@ -13,8 +13,8 @@ from google.protobuf.message import Message
 
 from flowyarn.errors import ClusterError
 
-#: The longest frame that is accepted (bytes). A TaskDeployment of a thousand channels has about 150
-#: kB, and frames may carry the state of small tasks; gRPC's own default is 4 MiB.
+#: The maximum frame size in bytes. A TaskDeployment with 1,000 channels takes about 150 kB, and
+#: frames may also carry the state of small tasks. gRPC's default is 4 MiB.
 FRAME_BYTES_MAX = 64 << 20
 
 _LENGTH = struct.Struct(">I")
@@ -23,10 +23,10 @@ M = TypeVar("M", bound=Message)
 
 
 def encode(message: Message) -> bytes:
-    """The frame that carries `message`.
+    """Serialize `message` to a length-prefixed frame.
 
     Raises:
-        ClusterError: the message is longer than FRAME_BYTES_MAX.
+        ClusterError: If the message is larger than `FRAME_BYTES_MAX`.
     """
     data = message.SerializeToString()
     if len(data) > FRAME_BYTES_MAX:
@@ -38,10 +38,10 @@ def encode(message: Message) -> bytes:
 
 
 class FrameDecoder(Generic[M]):
-    """Cuts what arrives into messages of one kind; keeps an incomplete frame for the next call.
+    """An incremental decoder for messages of one type, which buffers incomplete frames.
 
     Args:
-        kind: the message class, e.g. `control_pb2.FromSlot`.
+        kind: The message class, such as `control_pb2.FromSlot`.
     """
 
     def __init__(self, kind: type[M]) -> None:
@@ -49,11 +49,12 @@ class FrameDecoder(Generic[M]):
         self._pending = bytearray()
 
     def feed(self, data: bytes | bytearray | memoryview) -> list[M]:
-        """The messages that `data` completes, in order.
+        """Append `data` to the buffer and return the completed messages in order.
 
         Raises:
-            ClusterError: a frame announces more than FRAME_BYTES_MAX bytes.
-            google.protobuf.message.DecodeError: a frame is not a message of the kind.
+            ClusterError: If a frame's length prefix exceeds `FRAME_BYTES_MAX`.
+            google.protobuf.message.DecodeError: If a frame is not a valid message of the expected
+                type.
         """
         pending = self._pending
         pending += data
@@ -77,5 +78,5 @@ class FrameDecoder(Generic[M]):
 
     @property
     def pending_bytes(self) -> int:
-        """Bytes of a frame that has not arrived entirely; not 0 at the stream's end: it was cut."""
+        """The number of buffered bytes. A nonzero value at EOF means a truncated stream."""
         return len(self._pending)

@@ -1,17 +1,17 @@
-"""The control stream over gRPC: TaskManagerGateway's server and client.
+"""The gRPC server and client of the control stream (`TaskManagerGateway`).
 
-Nothing is processed before both ends have proved that they know the cluster's secret:
+No message is processed until both ends have authenticated with the cluster secret:
 
     client -> Hello(versions, nonce c)
     server -> Hello(versions, nonce s, proof "server" over c, s)    or Refused(reason)
     client -> Hello(proof "client" over s, c)
 
-On one machine this goes over a Unix socket in a directory of the owner's. Between machines it goes
-over TLS with certificates of the cluster's own (`certificates.py`), which both ends must show:
-nobody on the way can listen, nor pass on the proofs and speak himself.
+On a single machine, the stream uses a Unix socket in a directory that belongs to the cluster's
+owner. Between machines, it uses mutual TLS with the cluster's certificates (`certificates.py`). TLS
+prevents an attacker from eavesdropping, or from relaying the proofs to impersonate a peer.
 
-The stream's end, however it comes, is the other side's death. When to connect again is for the
-TaskManager to decide. This is the only package that imports grpc; its errors end here.
+When the stream ends for any reason, the peer is considered dead. The TaskManager decides when to
+reconnect. This is the only package that imports grpc, and gRPC errors do not propagate out of it.
 """
 
 from __future__ import annotations
@@ -40,12 +40,13 @@ from flowyarn_engine.rpc.frames import FRAME_BYTES_MAX
 from flowyarn_engine.rpc.link import Acceptor, BlobSource, MessageQueue, blob_missing
 from flowyarn_engine.rpc.versions import check_compatible, hello
 
-#: How long a peer may take to prove its identity (s).
+#: The time in seconds that a peer has to authenticate.
 HANDSHAKE_TIMEOUT_S = 10.0
-#: Blobs are sent in pieces of this size (bytes).
+#: The size in bytes of the chunks in which blobs are sent.
 BLOB_CHUNK_BYTES = 1 << 20
-#: A silent connection is probed this often (ms), and closed if a probe is not answered. It is only
-#: needed for what heartbeats cannot notice, such as a router that forgets connections.
+#: The interval in milliseconds between pings on an idle connection. An unanswered ping closes the
+#: connection. Pings are needed only for problems that heartbeats cannot detect, such as a router
+#: that drops idle connections.
 KEEPALIVE_MS = 20_000
 KEEPALIVE_TIMEOUT_MS = 10_000
 
@@ -58,8 +59,8 @@ _CLIENT_GATEWAY = "flowyarn.rpc.ClientGateway"
 _PROOF_KEY = "flowyarn-proof"
 _CLIENT, _SERVER, _BLOBS = "task-manager", "job-manager", "blobs"
 
-#: A client that sends no request, or is slow to shake hands, is disconnected after this long (ms).
-#: (A TaskManager's stream is a request that goes on.)
+#: The time in milliseconds after which a client is disconnected if it sends no request or does not
+#: complete the handshake. A TaskManager's stream counts as an active request.
 IDLE_MS = 10_000
 
 _OPTIONS: list[tuple[str, int | str]] = [
@@ -85,14 +86,14 @@ _SERVER_OPTIONS = [
 
 
 class ControlServer:
-    """Serves TaskManagers, their blob requests, and clients that look for the REST server.
+    """The gRPC server for control streams, blob requests and REST address lookups.
 
     Args:
-        secret: what TaskManagers must know.
-        epoch: the leader epoch of this JobManager.
-        accept: called with the link of each TaskManager that proved itself.
-        blobs: gives blobs by digest.
-        rest_url: where clients find the REST server, once it is known.
+        secret: The cluster secret, with which TaskManagers authenticate.
+        epoch: The leader epoch of this JobManager.
+        accept: Called with the link of each authenticated TaskManager.
+        blobs: Returns a blob by its digest.
+        rest_url: Returns the URL of the REST server, once it is known.
     """
 
     def __init__(
@@ -116,10 +117,10 @@ class ControlServer:
         self._server.add_generic_rpc_handlers((self._gateway(), self._client_gateway()))
 
     def listen_at(self, path: Path) -> None:
-        """Serve a Unix socket too; one that is left there from before is replaced.
+        """Add a Unix socket to listen on, replacing any stale socket at `path`.
 
         Raises:
-            ClusterError: there can be none.
+            ClusterError: If the socket cannot be created.
         """
         try:
             self._server.add_insecure_port(f"unix:{path}")
@@ -127,15 +128,15 @@ class ControlServer:
             raise ClusterError(f"the JobManager cannot listen at {path}") from error
 
     def listen(self, host: str, port: int, certificates: Certificates | None) -> int:
-        """Serve a port too; gives it (a free one for 0).
+        """Add a TCP port to listen on and return the bound port number.
 
         Args:
-            host: an address of this machine's.
-            port: 0 for any.
-            certificates: encrypt what is said; None: it is not.
+            host: A local address.
+            port: The port number, or 0 for any free port.
+            certificates: The TLS credentials, or None for unencrypted connections.
 
         Raises:
-            ClusterError: the port is in use, or the address is not this machine's.
+            ClusterError: If the port is in use or the address is not local.
         """
         try:
             if certificates is None:
@@ -150,11 +151,11 @@ class ControlServer:
             raise port_in_use(host, port) from error
 
     async def start(self) -> None:
-        """Begin to answer."""
+        """Start serving requests."""
         await self._server.start()
 
     async def stop(self, grace_s: float = 1.0) -> None:
-        """Stop listening; streams that are open get `grace_s` to end."""
+        """Stop listening and wait up to `grace_s` seconds for open streams to end."""
         await self._server.stop(grace_s)
         if self._serving:
             await asyncio.wait(list(self._serving), timeout=grace_s)
@@ -192,14 +193,14 @@ class ControlServer:
         )
 
     async def _connect(self, requests: Any, context: Any) -> None:
-        """One TaskManager's stream, from handshake to end."""
+        """Serve a TaskManager's stream from the handshake until the stream ends."""
         try:
             async with asyncio.timeout(HANDSHAKE_TIMEOUT_S):
                 session = await self._handshake(context)
         except (FlowyarnError, TimeoutError) as error:
-            refusal = pb.Refused(reason=str(error) or "the handshake took too long")
+            rejection = pb.Refused(reason=str(error) or "the handshake took too long")
             with contextlib.suppress(grpc.RpcError):
-                await context.write(pb.ToTaskManager(epoch=self._epoch, refused=refusal))
+                await context.write(pb.ToTaskManager(epoch=self._epoch, refused=rejection))
             return
         link = _ServerLink(context.peer(), self._epoch)
         self._sessions.add(session)
@@ -210,7 +211,7 @@ class ControlServer:
         writer = asyncio.ensure_future(link.write_all(context))
         try:
             await asyncio.wait((reader, writer), return_when=asyncio.FIRST_COMPLETED)
-        finally:  # runs also when gRPC cancels this call because the peer has gone
+        finally:  # also runs when gRPC cancels this call because the peer disconnected
             self._sessions.discard(session)
             link.ended("the connection broke")
             reader.cancel()
@@ -223,23 +224,23 @@ class ControlServer:
             link.close("the JobManager closed the connection")
 
     async def _handshake(self, context: Any) -> str:
-        """Prove ourselves, have the peer prove itself; gives the session's blob proof."""
+        """Perform mutual authentication and return the session's proof for blob requests."""
         first = await context.read()
         if first is _EOF or first.WhichOneof("message") != "hello":
             raise AuthenticationError("the peer did not say who it is")
         check_compatible(first.hello, "the JobManager", "the TaskManager")
-        nonce, theirs = auth.new_nonce(), first.hello.nonce
-        proof = auth.prove(self._secret, _SERVER, theirs, nonce)
+        nonce, peer_nonce = auth.new_nonce(), first.hello.nonce
+        proof = auth.prove(self._secret, _SERVER, peer_nonce, nonce)
         await context.write(pb.ToTaskManager(epoch=self._epoch, hello=hello(nonce, proof)))
         second = await context.read()
         if second is _EOF or second.WhichOneof("message") != "hello":
             raise AuthenticationError("the peer ended the handshake")
-        if not auth.verify(self._secret, _CLIENT, theirs, nonce, second.hello.proof):
+        if not auth.verify(self._secret, _CLIENT, peer_nonce, nonce, second.hello.proof):
             raise AuthenticationError(
                 "the TaskManager does not know this cluster's secret",
                 hint="start it with the JobManager's secret file",
             )
-        return auth.prove(self._secret, _BLOBS, nonce, theirs).hex()
+        return auth.prove(self._secret, _BLOBS, nonce, peer_nonce).hex()
 
     async def _fetch_blob(
         self, request: pb.BlobRequest, context: Any
@@ -256,7 +257,7 @@ class ControlServer:
 
 
 class _ServerLink:
-    """The JobManager's end of a stream (see TaskManagerLink)."""
+    """The gRPC implementation of `TaskManagerLink`, used by the JobManager."""
 
     def __init__(self, peer: str, epoch: str) -> None:
         self.peer = peer
@@ -297,7 +298,7 @@ class _ServerLink:
 
 
 class GrpcJobManagerLink:
-    """A TaskManager's end of a stream (see JobManagerLink). Made by `connect`."""
+    """The gRPC implementation of `JobManagerLink`, created by `connect`."""
 
     def __init__(self, channel: grpc.aio.Channel, call: Any, epoch: str, blob_proof: str) -> None:
         self.epoch = epoch
@@ -311,7 +312,7 @@ class GrpcJobManagerLink:
         self._writer = asyncio.ensure_future(self._write_all())
 
     def send(self, message: pb.ToJobManager) -> None:
-        """See JobManagerLink."""
+        """Queue a message for the JobManager, or drop it if the link is closed."""
         message.epoch = self.epoch
         self._outbox.put(message)
 
@@ -320,11 +321,11 @@ class GrpcJobManagerLink:
 
     @property
     def closed_reason(self) -> str:
-        """See JobManagerLink."""
+        """The reason why the link was closed, or an empty string while it is open."""
         return self._reason
 
     async def fetch_blob(self, digest: str) -> bytes:
-        """See JobManagerLink."""
+        """Download a blob from the JobManager by its digest."""
         fetch: Any = self._channel.unary_stream(
             f"/{_GATEWAY}/FetchBlob",
             request_serializer=pb.BlobRequest.SerializeToString,
@@ -342,7 +343,7 @@ class GrpcJobManagerLink:
         return bytes(data)
 
     async def close(self) -> None:
-        """See JobManagerLink."""
+        """Flush the queued messages and close the channel."""
         self._end("the TaskManager closed its connection")
         with contextlib.suppress(asyncio.CancelledError):
             await asyncio.wait((self._writer,), timeout=HANDSHAKE_TIMEOUT_S)
@@ -363,11 +364,12 @@ class GrpcJobManagerLink:
                     message = await self._call.read()
                 if message is _EOF:
                     break
-                # From now on the JobManager sends heartbeats, whose absence means something.
+                # The JobManager sends heartbeats after registration, so apply the timeout from then
+                # on.
                 if message.HasField("registered"):
                     silence_s = message.registered.heartbeat_timeout_ms / 1000 or None
                 self._inbox.put(message)
-        except TimeoutError:  # the JobManager hangs, or its machine is gone
+        except TimeoutError:  # the JobManager hangs, or its machine is down
             reason = f"the JobManager was silent for {silence_s:g} s (heartbeat.timeout)"
             self._call.cancel()
         except grpc.RpcError as error:
@@ -385,17 +387,17 @@ class GrpcJobManagerLink:
 async def connect(
     address: str, secret: bytes, certificates: Certificates | None = None
 ) -> GrpcJobManagerLink:
-    """Dial a JobManager and shake hands.
+    """Connect to a JobManager and perform the handshake.
 
     Args:
-        address: "host:port", or "unix:" and the path of a socket.
-        secret: what both must know.
-        certificates: encrypt what is said; None: it is not.
+        address: "host:port", or "unix:" followed by a socket path.
+        secret: The cluster secret.
+        certificates: The TLS credentials, or None for an unencrypted connection.
 
     Raises:
-        ClusterUnreachableError: nobody answers there.
-        AuthenticationError: the two do not share a secret.
-        ClusterError: their versions do not fit.
+        ClusterUnreachableError: If no JobManager responds at the address.
+        AuthenticationError: If the JobManager has a different secret.
+        ClusterError: If the JobManager's versions are incompatible.
     """
     if certificates is None:
         channel = grpc.aio.insecure_channel(address, options=_OPTIONS)
@@ -430,32 +432,32 @@ async def connect(
 
 
 async def _shake_hands(call: Any, secret: bytes) -> tuple[str, str]:
-    """The leader's epoch and the proof for blob requests."""
+    """Perform the client handshake and return the leader epoch and the blob proof."""
     nonce = auth.new_nonce()
     await call.write(pb.ToJobManager(hello=hello(nonce)))
-    answer = await call.read()
-    if answer is _EOF:
+    reply = await call.read()
+    if reply is _EOF:
         raise ClusterUnreachableError("the JobManager ended the connection")
-    if answer.WhichOneof("message") == "refused":
-        raise ClusterError("the JobManager refused the connection", detail=answer.refused.reason)
-    if answer.WhichOneof("message") != "hello":
+    if reply.WhichOneof("message") == "refused":
+        raise ClusterError("the JobManager refused the connection", detail=reply.refused.reason)
+    if reply.WhichOneof("message") != "hello":
         raise AuthenticationError("the JobManager did not say who it is")
-    check_compatible(answer.hello, "the TaskManager", "the JobManager")
-    theirs = answer.hello.nonce
-    if not auth.verify(secret, _SERVER, theirs, nonce, answer.hello.proof):
+    check_compatible(reply.hello, "the TaskManager", "the JobManager")
+    peer_nonce = reply.hello.nonce
+    if not auth.verify(secret, _SERVER, peer_nonce, nonce, reply.hello.proof):
         raise AuthenticationError(
             "the JobManager does not know this cluster's secret",
             hint="both sides must use the same secret file (security.internal.secret-file)",
         )
-    proof = auth.prove(secret, _CLIENT, theirs, nonce)
-    await call.write(pb.ToJobManager(epoch=answer.epoch, hello=hello(nonce, proof)))
-    return answer.epoch, auth.prove(secret, _BLOBS, theirs, nonce).hex()
+    proof = auth.prove(secret, _CLIENT, peer_nonce, nonce)
+    await call.write(pb.ToJobManager(epoch=reply.epoch, hello=hello(nonce, proof)))
+    return reply.epoch, auth.prove(secret, _BLOBS, peer_nonce, nonce).hex()
 
 
 def _secured(
     certificates: Certificates,
 ) -> tuple[grpc.ChannelCredentials, list[tuple[str, int | str]]]:
-    """Credentials and options of a channel."""
+    """Return the credentials and options for a TLS channel."""
     credentials = grpc.ssl_channel_credentials(
         certificates.authority, certificates.key, certificates.certificate
     )
@@ -465,37 +467,37 @@ def _secured(
 def rest_address(
     address: str, certificates: Certificates | None = None, timeout_s: float = 5.0
 ) -> pb.RestAddress:
-    """Where the REST server of a JobManager is, whose rpc address this is. Blocks.
+    """Request the REST address from the JobManager at an RPC address. This call blocks.
 
     Args:
-        address, certificates: see `connect`.
-        timeout_s: how long to wait for an answer.
+        address, certificates: See `connect`.
+        timeout_s: The response timeout in seconds.
 
     Raises:
-        ClusterUnreachableError: nobody answers there.
+        ClusterUnreachableError: If no JobManager responds at the address.
     """
     if certificates is None:
-        dialled = grpc.insecure_channel(address, options=_OPTIONS)
+        new_channel = grpc.insecure_channel(address, options=_OPTIONS)
     else:
-        dialled = grpc.secure_channel(address, *_secured(certificates))
-    with dialled as channel:
+        new_channel = grpc.secure_channel(address, *_secured(certificates))
+    with new_channel as channel:
         call = channel.unary_unary(
             f"/{_CLIENT_GATEWAY}/GetRestAddress",
             request_serializer=pb.Empty.SerializeToString,
             response_deserializer=pb.RestAddress.FromString,
         )
         try:
-            answer: pb.RestAddress = call(pb.Empty(), timeout=timeout_s)
+            response: pb.RestAddress = call(pb.Empty(), timeout=timeout_s)
         except grpc.RpcError as error:
             raise _translate(error, f"the JobManager at {address} cannot be reached") from error
-    return answer
+    return response
 
 
 # ------------------------------------------------------------------------------------- errors
 
 
 def port_in_use(host: str, port: int) -> ClusterError:
-    """The error of a JobManager that cannot have its port."""
+    """Create the error for a JobManager that cannot bind its RPC port."""
     return ClusterError(
         f"the JobManager cannot listen on {host}:{port}",
         detail="the port is in use, or the address is not this machine's",
@@ -505,7 +507,7 @@ def port_in_use(host: str, port: int) -> ClusterError:
 
 
 def _translate(error: grpc.RpcError, what: str) -> ClusterError:
-    """The one door through which gRPC's errors become ours."""
+    """Convert a gRPC error to the corresponding `ClusterError`."""
     code = _code(error)
     if code is grpc.StatusCode.UNAUTHENTICATED:
         return AuthenticationError(what, detail=_details(error))
@@ -536,9 +538,11 @@ def _details(error: grpc.RpcError) -> str:
 
 @contextlib.contextmanager
 def _silent() -> Iterator[None]:
-    """grpc, which begins within, prints nothing of its own: what goes wrong is raised as well.
+    """Disable gRPC's own logging if gRPC is initialized inside this context.
 
-    It looks once how much it shall say. Processes of users' functions are to know nothing of it.
+    gRPC also raises its errors, so the log output is redundant. It reads `GRPC_VERBOSITY` only
+    once. The variable is removed afterward so that processes running user functions do not inherit
+    it. A value set by the user is left unchanged.
     """
     if _VERBOSITY in os.environ:
         yield

@@ -1,6 +1,7 @@
-"""Finds peers that are silent: a connection that breaks needs no heartbeat to be noticed.
+"""Heartbeat monitoring, which detects unresponsive peers whose connection is still open.
 
-Every message counts as a sign of life. The shell calls in with the time; nothing here reads it.
+Every message counts as a heartbeat. The caller passes timestamps in the events, so this module
+reads no clock.
 """
 
 from __future__ import annotations
@@ -14,50 +15,51 @@ K = TypeVar("K", bound=Hashable)
 
 
 class Tick(Struct, frozen=True):
-    """An interval has passed."""
+    """An event indicating that a heartbeat interval has elapsed."""
 
     at_ms: int
 
 
 class Joined(Generic[K], Struct, frozen=True):
-    """A peer is to be watched from now on."""
+    """An event that starts the monitoring of a peer."""
 
     peer: K
     at_ms: int
 
 
 class HeartbeatReceived(Generic[K], Struct, frozen=True):
-    """A peer sent something."""
+    """An event indicating that a message was received from a peer."""
 
     peer: K
     at_ms: int
 
 
 class Left(Generic[K], Struct, frozen=True):
-    """A peer is not to be watched any more."""
+    """An event that stops the monitoring of a peer."""
 
     peer: K
 
 
 class Request(Generic[K], Struct, frozen=True):
-    """Ask a peer for a sign of life."""
+    """A command to request a heartbeat from a peer."""
 
     peer: K
     sequence: int
 
 
 class HeartbeatTimedOut(Generic[K], Struct, frozen=True):
-    """A peer has not been heard of for longer than the timeout; it is no longer watched."""
+    """A notification that a peer exceeded the timeout and is no longer monitored."""
 
     peer: K
     silent_ms: int
 
 
 class HeartbeatMonitor(Generic[K]):
-    """Watches peers.
+    """A state machine that requests heartbeats from peers and detects timeouts.
 
     Args:
-        timeout_ms: a peer that is silent for longer is dead (heartbeat.timeout).
+        timeout_ms: The time without a message after which a peer is considered dead
+            (`heartbeat.timeout`).
     """
 
     def __init__(self, timeout_ms: int) -> None:
@@ -69,7 +71,7 @@ class HeartbeatMonitor(Generic[K]):
     def handle(
         self, event: Tick | Joined[K] | HeartbeatReceived[K] | Left[K]
     ) -> list[Request[K] | HeartbeatTimedOut[K]]:
-        """What follows from an event."""
+        """Process an event and return the resulting commands."""
         match event:
             case Joined():
                 self._heard_ms[event.peer] = event.at_ms
@@ -83,13 +85,13 @@ class HeartbeatMonitor(Generic[K]):
         return []
 
     def last_heard_ms(self, peer: K) -> int | None:
-        """When a peer was heard of; None for one that is not watched."""
+        """Return the time of a peer's last message, or None if the peer is not monitored."""
         return self._heard_ms.get(peer)
 
     def _tick(self, at_ms: int) -> list[Request[K] | HeartbeatTimedOut[K]]:
         if at_ms - self._ticked_ms > self._timeout_ms:
-            # This process itself stood still (it was suspended, for instance), so messages of its
-            # peers are still waiting to be read.
+            # This process was itself stalled (suspended, for example), so its peers' messages are
+            # still waiting to be read.
             self._heard_ms = dict.fromkeys(self._heard_ms, at_ms)
         self._ticked_ms = at_ms
         self._sequence += 1

@@ -1,12 +1,12 @@
 """The two ends of the control stream between a TaskManager and its JobManager.
 
-A TaskManager holds a `JobManagerLink`, the JobManager one `TaskManagerLink` for each TaskManager.
-What is sent arrives in order, once, or the link ends: its end is how either side notices the
-other's death. `rpc.grpc_link` carries it over the network; here the two ends are joined within
-one process (embedded clusters, tests). Everything belongs to one asyncio loop.
+A TaskManager has a `JobManagerLink`, and the JobManager has one `TaskManagerLink` per TaskManager.
+Messages are delivered once and in order until the link closes. Each side treats a closed link as
+the death of its peer. `rpc.grpc_link` implements links over the network. This module implements
+in-process links for embedded clusters and tests. A link must be used from a single asyncio loop.
 
-The link stamps the leader's epoch on what is sent, so that a message which was on its way to a
-deposed leader, or from one, is recognised.
+The link adds the leader epoch to every message, so that in-flight messages to or from a former
+leader can be recognized.
 """
 
 from __future__ import annotations
@@ -18,9 +18,9 @@ from typing import Generic, Protocol, TypeVar
 from flowyarn.errors import ClusterError, ClusterUnreachableError
 from flowyarn_engine.rpc import control_pb2 as pb
 
-#: The number of messages that may wait for a peer that does not read. A control plane exchanges
-#: tens a second. A peer that lags so far behind counts as dead, before its messages fill the
-#: memory.
+#: The maximum number of messages queued for a peer that is not reading. The control plane exchanges
+#: tens of messages per second. A peer that reaches this limit is considered dead, which bounds
+#: memory use.
 OUTBOX_MESSAGES_MAX = 100_000
 
 #: Returns a blob by its digest, or None if there is none.
@@ -28,72 +28,74 @@ BlobSource = Callable[[str], bytes | None]
 
 
 class JobManagerLink(Protocol):
-    """The TaskManager's end."""
+    """The TaskManager's end of the control stream."""
 
     epoch: str
 
     def send(self, message: pb.ToJobManager) -> None:
-        """Queue a message; returns at once, and drops it where the link has ended.
+        """Queue a message without blocking, or drop it if the link is closed.
 
-        The caller learns of the end by its iteration ending, and must not rely on `send` for it.
+        This method does not report a closed link. The caller detects that when iteration over the
+        link ends.
         """
         ...
 
     def __aiter__(self) -> AsyncIterator[pb.ToTaskManager]:
-        """What the JobManager sends. Ends, without an error, when the link does."""
+        """Iterate over the JobManager's messages. Iteration ends normally when the link closes."""
         ...
 
     async def fetch_blob(self, digest: str) -> bytes:
-        """A blob of a job, by its sha256 (hex).
+        """Fetch a job's blob by its hexadecimal SHA-256 digest.
 
         Raises:
-            ClusterError: the JobManager does not have it, or has gone.
+            ClusterError: If the JobManager does not have the blob or is unreachable.
         """
         ...
 
     async def close(self) -> None:
-        """End the link, after what was sent has left. May be called twice."""
+        """Flush the queued messages and close the link. This method is idempotent."""
         ...
 
     @property
     def closed_reason(self) -> str:
-        """Why the link ended; empty while it lives."""
+        """The reason why the link was closed, or an empty string while it is open."""
         ...
 
 
 class TaskManagerLink(Protocol):
-    """The JobManager's end."""
+    """The JobManager's end of the control stream."""
 
     peer: str
 
     def send(self, message: pb.ToTaskManager) -> None:
-        """Queue a message; returns at once, and drops it where the link has ended."""
+        """Queue a message without blocking, or drop it if the link is closed."""
         ...
 
     def __aiter__(self) -> AsyncIterator[pb.ToJobManager]:
-        """What the TaskManager sends. Ends, without an error, when the link does."""
+        """Iterate over the TaskManager's messages. Iteration ends normally when the link closes."""
         ...
 
     def close(self, reason: str) -> None:
-        """End the link after what was sent has left."""
+        """Close the link once the queued messages have been sent."""
         ...
 
     @property
     def closed_reason(self) -> str:
-        """Why the link ended; empty while it lives."""
+        """The reason why the link was closed, or an empty string while it is open."""
         ...
 
 
-#: Called by the server with each new link to a TaskManager; reads the link to its end.
+#: A callback that the server calls with each new TaskManager link. It reads the link until the link
+#: closes.
 Acceptor = Callable[[TaskManagerLink], Awaitable[None]]
 
 T = TypeVar("T")
 
 
 class MessageQueue(Generic[T]):
-    """One direction of a link: put without waiting, iterate until it ends. One loop, one reader.
+    """A non-blocking queue for one direction of a link, with a single reader on one loop.
 
-    Ending discards nothing: the reader gets what was put before.
+    After `end`, the reader still receives the items that were already queued.
     """
 
     def __init__(self) -> None:
@@ -101,7 +103,10 @@ class MessageQueue(Generic[T]):
         self.ended = False
 
     def put(self, item: T) -> bool:
-        """Whether the item was taken: not after the end, nor beyond OUTBOX_MESSAGES_MAX."""
+        """Queue an item and return whether it was accepted.
+
+        An ended queue rejects all items. Exceeding `OUTBOX_MESSAGES_MAX` ends the queue.
+        """
         if self.ended:
             return False
         if self._queue.qsize() >= OUTBOX_MESSAGES_MAX:
@@ -111,7 +116,7 @@ class MessageQueue(Generic[T]):
         return True
 
     def end(self) -> None:
-        """Nothing more will come."""
+        """Mark the end of the queue."""
         if not self.ended:
             self.ended = True
             self._queue.put_nowait(None)
@@ -126,7 +131,7 @@ class MessageQueue(Generic[T]):
 
 
 class _InProcessPair:
-    """Both directions and why they ended."""
+    """The two queues of an in-process link and the reason why it was closed."""
 
     def __init__(self) -> None:
         self.up: MessageQueue[pb.ToJobManager] = MessageQueue()
@@ -140,7 +145,7 @@ class _InProcessPair:
 
 
 class InProcessJobManagerLink:
-    """A TaskManager's end, in the JobManager's own process. Made by `connect_in_process`."""
+    """The in-process implementation of `JobManagerLink`, created by `connect_in_process`."""
 
     def __init__(self, pair: _InProcessPair, epoch: str, blobs: BlobSource) -> None:
         self.epoch = epoch
@@ -148,7 +153,7 @@ class InProcessJobManagerLink:
         self._blobs = blobs
 
     def send(self, message: pb.ToJobManager) -> None:
-        """See JobManagerLink."""
+        """Queue a message for the JobManager, or drop it if the link is closed."""
         message.epoch = self.epoch
         self._pair.up.put(message)
 
@@ -156,7 +161,7 @@ class InProcessJobManagerLink:
         return aiter(self._pair.down)
 
     async def fetch_blob(self, digest: str) -> bytes:
-        """See JobManagerLink."""
+        """Return a blob from the JobManager by its digest."""
         if self._pair.reason:
             raise ClusterUnreachableError(
                 f"blob {digest} cannot be fetched", detail=self._pair.reason
@@ -167,17 +172,17 @@ class InProcessJobManagerLink:
         return data
 
     async def close(self) -> None:
-        """See JobManagerLink."""
+        """Close both directions of the link."""
         self._pair.end("the TaskManager closed its connection")
 
     @property
     def closed_reason(self) -> str:
-        """See JobManagerLink."""
+        """The reason why the link was closed, or an empty string while it is open."""
         return self._pair.reason
 
 
 class InProcessTaskManagerLink:
-    """The JobManager's end, in one process with the TaskManager."""
+    """The in-process implementation of `TaskManagerLink`."""
 
     def __init__(self, pair: _InProcessPair, epoch: str) -> None:
         self.peer = "in process"
@@ -185,7 +190,7 @@ class InProcessTaskManagerLink:
         self._epoch = epoch
 
     def send(self, message: pb.ToTaskManager) -> None:
-        """See TaskManagerLink."""
+        """Queue a message for the TaskManager, or drop it if the link is closed."""
         message.epoch = self._epoch
         self._pair.down.put(message)
 
@@ -193,16 +198,16 @@ class InProcessTaskManagerLink:
         return aiter(self._pair.up)
 
     def close(self, reason: str) -> None:
-        """See TaskManagerLink."""
+        """Close both directions of the link."""
         self._pair.end(reason)
 
     @property
     def closed_reason(self) -> str:
-        """See TaskManagerLink."""
+        """The reason why the link was closed, or an empty string while it is open."""
         return self._pair.reason
 
 
-#: Tasks that serve in-process links. They are kept here, since the event loop has only weak
+#: Strong references to the tasks that serve in-process links. The event loop has only weak
 #: references.
 _serving: set[asyncio.Future[None]] = set()
 
@@ -210,14 +215,15 @@ _serving: set[asyncio.Future[None]] = set()
 def connect_in_process(
     accept: Acceptor, *, epoch: str, blobs: BlobSource
 ) -> InProcessJobManagerLink:
-    """Join a TaskManager to the JobManager of this process; both must run on the current loop.
+    """Connect a TaskManager to the JobManager in this process.
 
-    Messages are handed over as they are, not copied: whoever receives one must not change it.
+    Both must run on the current loop. Messages are not copied, so the receiver must not modify
+    them.
 
     Args:
-        accept: `accept` of the JobManager's connections.
-        epoch: the JobManager's leader epoch.
-        blobs: the JobManager's blobs.
+        accept: The JobManager's callback for new links.
+        epoch: The JobManager's leader epoch.
+        blobs: Returns the JobManager's blobs by digest.
     """
     pair = _InProcessPair()
 
@@ -234,7 +240,7 @@ def connect_in_process(
 
 
 def blob_missing(digest: str) -> ClusterError:
-    """The error of a blob that the JobManager does not have."""
+    """Create the error for a blob that the JobManager does not have."""
     return ClusterError(
         f"the JobManager has no blob {digest}",
         detail="it belongs to no job that runs",

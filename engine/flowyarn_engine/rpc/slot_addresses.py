@@ -1,4 +1,4 @@
-"""Where the slots of a job listen, as it travels: one message for all that read from them."""
+"""Encoding of a job's slot addresses as one message that all consumers share."""
 
 from __future__ import annotations
 
@@ -7,12 +7,12 @@ from collections.abc import Iterable
 
 from flowyarn_engine.rpc import control_pb2 as pb
 
-#: Names a slot of a job: the slot sharing group, and the slot's number in it.
+#: Identifies a slot of a job by its slot sharing group and its index in that group.
 SlotName = tuple[str, int]
 
 
 def pack(job_id: str, slots: Iterable[tuple[SlotName, pb.DataAddress]]) -> pb.SlotAddresses:
-    """The message that says where these slots are."""
+    """Encode slot addresses as a compressed message."""
     located = pb.LocatedSlots()
     for (group, index), address in slots:
         located.slots.add(group=group, index=index, address=address)
@@ -20,6 +20,6 @@ def pack(job_id: str, slots: Iterable[tuple[SlotName, pb.DataAddress]]) -> pb.Sl
 
 
 def unpack(message: pb.SlotAddresses) -> dict[SlotName, pb.DataAddress]:
-    """What a message of `pack` says."""
+    """Decode the slot addresses in a message created by `pack`."""
     located = pb.LocatedSlots.FromString(zlib.decompress(message.slots))
     return {(slot.group, slot.index): slot.address for slot in located.slots}

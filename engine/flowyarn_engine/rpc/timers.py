@@ -1,4 +1,4 @@
-"""The timers that decision cores ask for."""
+"""Execution of the timer commands that state machines emit."""
 
 from __future__ import annotations
 
@@ -9,11 +9,12 @@ from flowyarn_engine.rpc.commands import StartTimer, StopTimer, TimerKey
 
 
 class Timers:
-    """Carries out StartTimer and StopTimer.
+    """The executor of `StartTimer` and `StopTimer` commands.
 
     Args:
-        fired: called with the key of a timer that ran out.
-        call_later: as that of an asyncio loop; None: the running one's.
+        fired: Called with a timer's key when the timer fires.
+        call_later: A function like an asyncio loop's `call_later`. Defaults to that of the running
+            loop.
     """
 
     def __init__(
@@ -26,7 +27,7 @@ class Timers:
         self._running: dict[TimerKey, asyncio.TimerHandle] = {}
 
     def carry_out(self, command: StartTimer | StopTimer) -> None:
-        """Start a timer, anew if it runs, or stop it."""
+        """Start, restart or stop a timer."""
         if running := self._running.pop(command.key, None):
             running.cancel()
         if isinstance(command, StartTimer):
@@ -36,7 +37,7 @@ class Timers:
             )
 
     def close(self) -> None:
-        """Stop them all."""
+        """Cancel all timers."""
         for running in self._running.values():
             running.cancel()
         self._running.clear()

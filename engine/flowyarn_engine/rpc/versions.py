@@ -1,4 +1,4 @@
-"""Which peers can talk to each other."""
+"""Version compatibility checks between peers."""
 
 from __future__ import annotations
 
@@ -12,13 +12,13 @@ from flowyarn_engine.rpc import control_pb2 as pb
 #: additional optional fields do not count.
 PROTOCOL_VERSION = "3"
 
-#: Python's minor version. Only processes with the same one exchange pickles, since cloudpickled
-#: functions contain bytecode.
+#: The Python minor version. Processes exchange pickles only if their versions match, because
+#: cloudpickled functions contain bytecode.
 PYTHON_VERSION = f"{sys.version_info.major}.{sys.version_info.minor}"
 
 
 def hello(nonce: bytes, proof: bytes = b"") -> pb.Hello:
-    """The first message of either side."""
+    """Create a handshake message that contains the versions of this process."""
     return pb.Hello(
         protocol=PROTOCOL_VERSION,
         python=PYTHON_VERSION,
@@ -29,10 +29,10 @@ def hello(nonce: bytes, proof: bytes = b"") -> pb.Hello:
 
 
 def check_compatible(peer: pb.Hello, own_name: str, peer_name: str) -> None:
-    """Refuse a peer that speaks another protocol or runs another Python.
+    """Check that a peer uses the same protocol version and Python minor version.
 
     Raises:
-        ClusterError: names both sides' versions.
+        ClusterError: If a version differs. The message includes both versions.
     """
     if peer.protocol != PROTOCOL_VERSION:
         raise ClusterError(

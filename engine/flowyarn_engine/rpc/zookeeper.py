@@ -1,9 +1,12 @@
-"""Who leads a cluster with several JobManagers: ZooKeeper knows (`high-availability.type`).
+"""Leader discovery in ZooKeeper for clusters with several JobManagers.
 
-    <path.root>/<cluster id>/leader    ephemeral: the leader's, as long as its session lasts
+The option `high-availability.type` enables it. The leader owns the following ephemeral node for the
+duration of its session:
 
-The node holds the leader's address, once its ports are open. It is no proof of anything: whoever
-speaks to that address has it prove that it knows the cluster's secret, as with any other.
+    <path.root>/<cluster id>/leader
+
+The node contains the leader's address once its ports are open. The address is not trusted. The
+JobManager at that address must still authenticate with the cluster secret.
 """
 
 from __future__ import annotations
@@ -22,7 +25,7 @@ from flowyarn.errors import ClusterUnreachableError, ConfigurationError
 if TYPE_CHECKING:
     from kazoo.client import KazooClient
 
-#: How long ZooKeeper may take for its first answer (s).
+#: The timeout in seconds for connecting to ZooKeeper.
 CONNECT_S: Final = 10.0
 
 _quiet = logging.getLogger("flowyarn.zookeeper")
@@ -31,28 +34,28 @@ _quiet.setLevel(logging.CRITICAL + 1)  # silent, since errors are raised
 
 @dataclass(frozen=True)
 class LeaderAddress:
-    """Where a JobManager is.
+    """The addresses of the leading JobManager.
 
     Attributes:
-        rest: the URL of its REST server.
-        rpc: "host:port", for TaskManagers.
+        rest: The URL of the REST server.
+        rpc: The "host:port" address that TaskManagers connect to.
     """
 
     rest: str
     rpc: str
 
     def to_json(self) -> bytes:
-        """What stands in the leader's node."""
+        """Serialize the addresses for the leader node."""
         return json.dumps(asdict(self)).encode()
 
 
 def is_elected(configuration: Configuration) -> bool:
-    """Whether the cluster's JobManager is chosen by ZooKeeper."""
+    """Return whether the cluster elects its JobManager through ZooKeeper."""
     return configuration.get(options.HA_TYPE) == "zookeeper"
 
 
 def leader_node(configuration: Configuration) -> str:
-    """The path of the leader's node."""
+    """Return the ZooKeeper path of the leader node."""
     root = configuration.get(options.HA_ZOOKEEPER_ROOT).strip("/")
     cluster_id = configuration.get(options.HA_CLUSTER_ID).strip("/")
     return f"/{root}/{cluster_id}/leader"
@@ -60,11 +63,11 @@ def leader_node(configuration: Configuration) -> str:
 
 @contextmanager
 def session(configuration: Configuration, logger: logging.Logger = _quiet) -> Iterator[KazooClient]:
-    """A session with ZooKeeper.
+    """Open a ZooKeeper session and yield its client.
 
     Raises:
-        ConfigurationError: no quorum is named, or kazoo is not installed.
-        ClusterUnreachableError: ZooKeeper does not answer.
+        ConfigurationError: If no quorum is configured or kazoo is not installed.
+        ClusterUnreachableError: If ZooKeeper does not respond.
     """
     quorum = configuration.get(options.HA_ZOOKEEPER_QUORUM)
     if quorum is None:
@@ -96,11 +99,11 @@ def session(configuration: Configuration, logger: logging.Logger = _quiet) -> It
 
 
 def find_leader(configuration: Configuration) -> LeaderAddress:
-    """Where the cluster's JobManager is now.
+    """Return the addresses of the current leader.
 
     Raises:
-        ClusterUnreachableError: there is none at this moment, or ZooKeeper does not answer.
-        ConfigurationError: see `session`.
+        ClusterUnreachableError: If there is currently no leader or ZooKeeper does not respond.
+        ConfigurationError: See `session`.
     """
     node = leader_node(configuration)
     with session(configuration) as client:

@@ -1,10 +1,11 @@
-"""Keyed state: the contract between operators and whatever keeps it.
+"""The interface between operators and keyed state backends.
 
-An operator sets `backend.key` before each call of user code that may touch state; the state
-objects that the backend hands out always speak of that key. Everything is called on the
-task's thread, and so is what `snapshot` returns.
+An operator sets `backend.key` before each call to user code that may access state. The backend's
+state objects always refer to that key. All methods run on the task's thread, as does the iterator
+that `snapshot` returns.
 
-A backend knows key groups (state moves between subtasks by them) and nothing of operators.
+A backend does not depend on operators. It uses key groups, which are the unit in which state is
+redistributed among subtasks.
 """
 
 from __future__ import annotations
@@ -33,18 +34,18 @@ if TYPE_CHECKING:
     from flowyarn_engine.state.timers import TimerQueue
     from flowyarn_engine.state.values import Keep
 
-#: The name under which timers stand in a snapshot.
+#: The content type that identifies timers in a snapshot.
 TIMERS: Final = "timers"
 
 #: The name of a state, and the namespace of one of its tables.
 Namespace = tuple[str, int]
 
-#: Keys are read from a table in portions of this many.
+#: The number of keys that are read from a table per chunk.
 KEYS_AT_ONCE: Final = 1024
 
 
 class _NoKey:
-    """Stands for the current key where there is none: looking anything up by it fails."""
+    """A placeholder for a missing current key. Any lookup with it raises `StateError`."""
 
     def __hash__(self) -> NoReturn:
         raise StateError(
@@ -60,7 +61,7 @@ NO_KEY: Final = _NoKey()
 
 
 class Cursor:
-    """What a state object looks its value up by: `key` is set before user code runs."""
+    """The holder of a state object's lookup key, which is set before user code runs."""
 
     __slots__ = ("key",)
 
@@ -69,16 +70,19 @@ class Cursor:
 
 
 class KeyedStateBackend(ABC):
-    """Keeps the keyed state of one operator of one subtask. It is the cursor of plain states.
+    """The store for the keyed state of one operator in one subtask.
+
+    The backend also acts as the cursor for states that have no namespace.
 
     Args:
-        max_parallelism: the number of key groups.
-        clock: tells the processing time that time-to-live goes by.
-        key_groups: those of this subtask; all, if not given.
+        max_parallelism: The number of key groups.
+        clock: The source of processing time for state TTL.
+        key_groups: The key groups of this subtask. Defaults to all key groups.
 
     Attributes:
-        key: the current key: set by the operator, read by every state object.
-        in_memory: tables and their keys fit into memory, and may be kept in other forms there.
+        key: The current key, which the operator sets and the state objects read.
+        in_memory: Whether the tables and their keys fit in memory, so that operators may hold them
+            in other representations.
     """
 
     in_memory = False
@@ -95,26 +99,28 @@ class KeyedStateBackend(ABC):
         self._states: dict[tuple[str, type, int], tuple[State, TypeInformation]] = {}
 
     def keep_only(self, key: Any) -> None:
-        """Forget the state of all other keys: for BATCH mode, where state is in memory."""
+        """Discard the state of all other keys. Used for in-memory state in BATCH mode."""
         raise AssertionError(f"{type(self).__name__} holds many keys")
 
     def key_group(self, key: Any) -> int:
-        """The key group of a key."""
+        """Return the key group of a key."""
         return key_group(key, self._max_parallelism)
 
     def get_state(
         self, descriptor: StateDescriptor, cursor: Cursor | None = None, keep: Keep = as_it_is
     ) -> State:
-        """The state of that name; the same descriptor gives the same state.
+        """Return the state object for a descriptor, creating and caching it on first use.
 
         Args:
-            descriptor: says kind, name, type and time-to-live.
-            cursor: for state by key *and namespace* (a window): its `key` is then a tuple
-                `(key, namespace)`, set by the operator. None: state by key alone.
-            keep: makes last what is put into it: `own` for functions of the user's.
+            descriptor: The state's kind, name, type and TTL.
+            cursor: The cursor for state that is scoped by key and namespace, such as a window. The
+                operator sets its `key` to `(key, namespace)`. If None, the state is scoped by key
+                only.
+            keep: Applied to values before they are stored. Pass `own` for user functions, which may
+                modify a value later.
 
         Raises:
-            StateError: the name is taken by state of another kind.
+            StateError: If the name is already used by a state of another kind or type.
         """
         identity = (descriptor.name, type(descriptor), id(cursor))
         state, type_info = self._states.get(identity, (None, descriptor.type_info))
@@ -132,7 +138,7 @@ class KeyedStateBackend(ABC):
         return state
 
     def share_values(self) -> None:
-        """From now on nobody changes what is put into state: it need not be copied."""
+        """Stop copying values into the existing states. Callers must not modify stored values."""
         for state, _ in self._states.values():
             if hasattr(state, "_keep"):
                 state._keep = as_it_is
@@ -142,19 +148,19 @@ class KeyedStateBackend(ABC):
     ) -> None:
         """Call `function(key, state)` for every key that has a value in the state."""
         state = self.get_state(descriptor, keep=keep)
-        before = self.key
+        previous_key = self.key
         try:
             for keys in self._tables[descriptor.name].key_chunks(KEYS_AT_ONCE):
                 for self.key in keys:
                     function(self.key, state)
         finally:
-            self.key = before
+            self.key = previous_key
 
     def table(self, name: str, kind: str, by_namespace: bool, with_ttl: bool = False) -> StateTable:
-        """The table of a state, made or restored.
+        """Return the table of a state, creating it if it does not exist or was not restored.
 
         Raises:
-            StateError: the name is taken by a state of another kind.
+            StateError: If the name is already used by a state of another kind.
         """
         table = self._tables.get(name)
         if table is None:
@@ -175,58 +181,62 @@ class KeyedStateBackend(ABC):
     def new_table(
         self, name: str, kind: str, by_namespace: bool = False, with_ttl: bool = False
     ) -> StateTable:
-        """An empty table that `table` does not know."""
+        """Create an empty table without registering it in the backend."""
 
     def drop_table(self, table: StateTable) -> None:  # noqa: B027
-        """Release what a table of `new_table` holds."""
+        """Release the resources of a table created by `new_table`."""
 
     @abstractmethod
     def value_state(
         self, table: StateTable, cursor: Cursor | KeyedStateBackend, keep: Keep
     ) -> ValueState[Any]:
-        """The state object of a table of values."""
+        """Create a value state backed by `table`."""
 
     @abstractmethod
     def list_state(
         self, table: StateTable, cursor: Cursor | KeyedStateBackend, keep: Keep
     ) -> MergingListState:
-        """The state object of a table of lists."""
+        """Create a list state backed by `table`."""
 
     @abstractmethod
     def map_state(
         self, table: StateTable, cursor: Cursor | KeyedStateBackend, keep: Keep
     ) -> MapState[Any, Any]:
-        """The state object of a table of maps."""
+        """Create a map state backed by `table`."""
 
     def namespace(self, name: str, namespace: int) -> StateTable:
-        """Of several tables of values with one name, the one of a namespace, made or restored."""
+        """Return the value table for a name and namespace, creating it if necessary."""
         table = self._tables.get((name, namespace))
         if table is None:
             table = self._tables[name, namespace] = self.new_table(name, "value")
         return table
 
     def namespaces(self, name: str) -> list[int]:
-        """The namespaces that there are tables of."""
-        return [one[1] for one in self._tables if isinstance(one, tuple) and one[0] == name]
+        """Return the namespaces that have a table called `name`."""
+        return [
+            table_key[1]
+            for table_key in self._tables
+            if isinstance(table_key, tuple) and table_key[0] == name
+        ]
 
     def rename_namespace(self, name: str, namespace: int, to: str) -> None:
-        """Give a table of `namespace` another name, which has none of that namespace."""
+        """Rename the table of a namespace. The new name must be unused in that namespace."""
         table = self._tables[to, namespace] = self._tables.pop((name, namespace))
         table.name = to
 
     def drop_namespace(self, name: str, namespace: int) -> None:
-        """Forget a table of `namespace` with all its entries."""
+        """Remove the table of a namespace and all its entries."""
         self.drop_table(self._tables.pop((name, namespace)))
 
     def is_filled(self, name: str) -> bool:
-        """Whether a table of that name has entries, in any namespace."""
+        """Return whether a table called `name` has entries in any namespace."""
         return any(
             table.name == name and next(iter(table.key_chunks(1)), None) is not None
             for table in self._tables.values()
         )
 
     def timer_queue(self, name: str) -> TimerQueue:
-        """The timers of that name."""
+        """Return the timer queue called `name`, creating it if necessary."""
         queue = self._queues.get(name)
         if queue is None:
             queue = self._queues[name] = self.new_timer_queue()
@@ -234,13 +244,14 @@ class KeyedStateBackend(ABC):
 
     @abstractmethod
     def new_timer_queue(self) -> TimerQueue:
-        """A queue that `timer_queue` does not know."""
+        """Create a timer queue without registering it in the backend."""
 
     def snapshot(self, as_files: bool = False) -> Iterator[Piece]:
-        """Take the state as it is now; what is returned writes it in pieces, as it is iterated.
+        """Snapshot the current state and return an iterator that serializes it lazily.
 
         Args:
-            as_files: a backend that has its state in files may give those.
+            as_files: Whether a file-based backend may return its files instead of serialized
+                entries.
         """
         now_ms = self._clock.now_ms()
         tables = [
@@ -271,12 +282,12 @@ class KeyedStateBackend(ABC):
     def piece(
         self, name: str | Namespace, entries: dict[Any, Any], type_text: str | None = None
     ) -> Piece:
-        """Entries of a table of values, which the operator keeps in another form.
+        """Serialize entries of a value table that the operator holds in another representation.
 
         Args:
-            name: the table's.
-            entries: all, or some of them.
-            type_text: see `StateInfo.type`; None: that of the table, which is there.
+            name: The table's name, optionally with a namespace.
+            entries: All or some of the table's entries.
+            type_text: See `StateInfo.type`. If None, the table must exist and its type is used.
         """
         declared = self._tables[name].type if type_text is None else type_text
         name, namespace = name if isinstance(name, tuple) else (name, None)
@@ -285,12 +296,15 @@ class KeyedStateBackend(ABC):
         return Piece(info, len(entries), data)
 
     def abort_snapshot(self) -> None:
-        """Nobody wants what is left of the last cut."""
+        """Discard the unwritten part of the last snapshot."""
         for table in self._tables.values():
             table.abort_snapshot()
 
     def restore(self, piece: Piece) -> None:
-        """Take a piece of state back, before any is asked for: what belongs to this subtask."""
+        """Restore the entries of a snapshot piece that belong to this subtask.
+
+        Call this method before any state is accessed.
+        """
         state = piece.state
         first, last = self._key_groups
         assert piece.files is None, "a backend that is given files opens them itself"
@@ -313,20 +327,20 @@ class KeyedStateBackend(ABC):
             if foreign:
                 owners = [key[0] for key in entries] if state.by_namespace else list(entries)
                 groups = map(self.key_group, owners)
-                own = [first <= group <= last for group in groups]
-                entries = dict(compress(entries.items(), own))
+                is_local = [first <= group <= last for group in groups]
+                entries = dict(compress(entries.items(), is_local))
             table.put_all(entries)
 
     def _is_own(self, key: Any) -> bool:
-        """Whether a key is of this subtask's key groups."""
+        """Return whether a key belongs to this subtask's key groups."""
         return self._key_groups[0] <= self.key_group(key) <= self._key_groups[1]
 
     def close(self) -> None:  # noqa: B027
-        """Release everything."""
+        """Release all resources."""
 
 
 def usable_again(keys: list[Any], by_namespace: bool) -> list[Any]:
-    """Restored keys as operators look them up: a NaN is another one now."""
+    """Normalize restored keys for lookup, because an unpickled NaN is a different object."""
     if set(map(type, [key for key, _ in keys] if by_namespace else keys)) <= PLAIN_KEYS:
         return keys
     if by_namespace:
@@ -335,11 +349,11 @@ def usable_again(keys: list[Any], by_namespace: bool) -> list[Any]:
 
 
 def local_directory(configuration: Mapping[str, str], work_dir: str = "") -> str | None:
-    """Where temporary files go; None for the system's directory.
+    """Return the directory for temporary files, or None for the system default.
 
     Args:
-        configuration: the job's options, or a TaskManager's.
-        work_dir: the slot's work directory, if there is a slot.
+        configuration: The configuration of the job or the TaskManager.
+        work_dir: The slot's working directory, if any. It takes precedence over the configuration.
     """
     directories = Configuration(configuration).get(options.TMP_DIRS) or ""
     return work_dir or re.split("[,:]", directories)[0].strip() or None

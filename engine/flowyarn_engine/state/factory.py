@@ -1,4 +1,4 @@
-"""Which backend keeps the keyed state of a job."""
+"""Factory for the keyed state backend of a job."""
 
 from __future__ import annotations
 
@@ -17,17 +17,17 @@ def create_keyed_backend(
     work_dir: str = "",
     key_groups: range | None = None,
 ) -> KeyedStateBackend:
-    """The backend that `state.backend.type` names.
+    """Create the backend that `state.backend.type` selects (`hashmap` by default).
 
     Args:
-        configuration: the job's options.
-        max_parallelism: the number of key groups.
-        clock: tells the processing time that time-to-live goes by.
-        work_dir: the slot's work directory, or "".
-        key_groups: those of this subtask; all, if not given.
+        configuration: The job's options.
+        max_parallelism: The number of key groups.
+        clock: The source of processing time for state time-to-live (TTL).
+        work_dir: The slot's work directory, or an empty string.
+        key_groups: The key groups of this subtask. Defaults to all key groups.
 
     Raises:
-        ConfigurationError: there is none of that name.
+        ConfigurationError: If the backend type is not supported.
     """
     name = configuration.get("state.backend.type") or "hashmap"
     if name == "hashmap":

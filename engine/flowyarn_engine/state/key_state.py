@@ -1,7 +1,7 @@
-"""What one key has: its state and its timers, read for people, and put into another backend.
+"""Reads the state of a single key for inspection, and copies it into another backend.
 
-State is read through the objects that the function has been given, so every backend and every
-time-to-live has its say, as it would for the function itself.
+State is read through the state objects that the user function holds, so the backend and the
+time-to-live (TTL) settings apply exactly as they do for the function.
 """
 
 from __future__ import annotations
@@ -16,13 +16,13 @@ from flowyarn_engine.state.backends import KeyedStateBackend
 
 
 class KeyState(Struct, frozen=True):
-    """One state of one key, or of a window of it.
+    """The contents of one state for one key, or for one key and window.
 
     Attributes:
-        name: the descriptor's.
-        content: what the backend calls the state's table: "value", "list", "map" ...
-        value: what is in it. Of aggregating state it is the accumulator.
-        of_window: the state is of a window, not of the key alone.
+        name: The name of the state descriptor.
+        content: The kind of the state's table, such as "value", "list" or "map".
+        value: The stored value. For aggregating state, this is the accumulator.
+        of_window: Whether the state is scoped to a window in addition to the key.
     """
 
     name: str
@@ -32,14 +32,14 @@ class KeyState(Struct, frozen=True):
 
 
 def state_of_key(backend: KeyedStateBackend) -> list[KeyState]:
-    """The state of the backend's current key that is not empty."""
-    found = []
+    """Return the non-empty states of the backend's current key."""
+    key_states = []
     for (name, _, cursor), (state, _) in backend._states.items():
         value = _read(state)
         if value is not None:
             content = backend._tables[name].kind
-            found.append(KeyState(name, content, value, cursor != id(None)))
-    return found
+            key_states.append(KeyState(name, content, value, cursor != id(None)))
+    return key_states
 
 
 def _read(state: Any) -> Any:
@@ -55,7 +55,7 @@ def _read(state: Any) -> Any:
 def put_state(
     backend: KeyedStateBackend, key: Any, window: Any, states: Iterable[KeyState]
 ) -> None:
-    """Give a key this state, before the functions that use it are opened."""
+    """Set the states of a key. Call this before opening the functions that use them."""
     for state in states:
         table = backend.table(state.name, state.content, state.of_window)
         table.put((key, window) if state.of_window else key, state.value)

@@ -30,7 +30,7 @@ class HashMapStateBackend(KeyedStateBackend):
         if piece.files is None:
             super().restore(piece)
             return
-        # Imported late, since it loads RocksDB.
+        # Imported lazily because it loads RocksDB.
         from flowyarn_engine.state.rocks.files import entries_in
 
         first, last = self._key_groups
@@ -40,7 +40,7 @@ class HashMapStateBackend(KeyedStateBackend):
     def new_table(
         self, name: str, kind: str, by_namespace: bool = False, with_ttl: bool = False
     ) -> MemoryTable:
-        """A table that `table` does not know."""
+        """Create an empty table without registering it for lookup through `table`."""
         return MemoryTable(name, kind, by_namespace, with_ttl)
 
     def value_state(
@@ -60,5 +60,5 @@ class HashMapStateBackend(KeyedStateBackend):
         return HashMapMapState(table, cursor, keep)
 
     def new_timer_queue(self) -> TimerQueue:
-        """A queue that `timer_queue` does not know."""
+        """Create a timer queue without registering it for lookup through `timer_queue`."""
         return TimerQueue()

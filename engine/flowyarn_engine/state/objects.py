@@ -1,6 +1,7 @@
-"""The state objects that users hold; lists and maps are those of the hashmap backend.
+"""State objects for user functions.
 
-Each looks its value up by its cursor's `key`, which the operator sets before it calls user code.
+The list and map states here are specific to the hashmap backend. Each state object looks up its
+value by the `key` of its cursor, which the operator sets before it calls user code.
 """
 
 from __future__ import annotations
@@ -26,39 +27,39 @@ if TYPE_CHECKING:
 
 
 class MergingListState(ListState[Any]):
-    """A list a key."""
+    """Keyed list state whose namespaces can be merged."""
 
     @abstractmethod
     def merge_namespaces(self, key: Any, target: Any, sources: Iterable[Any]) -> None:
-        """Merge a key's lists in some namespaces into the one in `target`."""
+        """Merge the key's lists from the `sources` namespaces into `target`."""
 
 
 class Cell:
-    """One value a key: what reducing and aggregating state are built on."""
+    """Storage for one value per key, used by reducing and aggregating state."""
 
     def __init__(self, table: StateTable, cursor: Cursor | KeyedStateBackend) -> None:
         self.table = table
         self.cursor = cursor
 
     def read(self) -> Any:
-        """The value, or None."""
+        """Return the value of the current key, or None."""
         return self.table.get(self.cursor.key)
 
     def write(self, value: Any) -> None:
-        """Set the value; None forgets it."""
+        """Set the value of the current key, or delete it if `value` is None."""
         if value is None:
             self.table.delete(self.cursor.key)
         else:
             self.table.put(self.cursor.key, value)
 
     def delete(self) -> None:
-        """Forget the value."""
+        """Delete the value of the current key."""
         self.table.delete(self.cursor.key)
 
     def merge_namespaces(
         self, key: Any, target: Any, sources: Iterable[Any], merge: Callable[[Any, Any], Any]
     ) -> None:
-        """Merge a key's values in some namespaces into the one in `target`."""
+        """Merge the key's values from the `sources` namespaces into `target`."""
         merge_entries(self.table, key, target, sources, merge)
 
 
@@ -69,7 +70,10 @@ def merge_entries(
     sources: Iterable[Any],
     merge: Callable[[Any, Any], Any],
 ) -> None:
-    """Merge a key's entries in some namespaces into that of `target`, which may be one of them."""
+    """Merge the key's entries from the `sources` namespaces into `target`.
+
+    `sources` may include `target`.
+    """
     merged = table.get((key, target))
     for source in sources:
         value = None if source == target else table.get((key, source))
@@ -81,7 +85,7 @@ def merge_entries(
 
 
 class HashMapValueState(ValueState[Any]):
-    """One value a key, without time-to-live: the kind that is read for every record."""
+    """In-memory value state without TTL, optimized for a read on every record."""
 
     def __init__(self, table: MemoryTable, cursor: Cursor | KeyedStateBackend, keep: Keep) -> None:
         self.table = table
@@ -89,14 +93,14 @@ class HashMapValueState(ValueState[Any]):
         self._keep = keep
 
     def value(self) -> Any:
-        """The value of the current key, or None."""
+        """Return the value of the current key, or None."""
         table = self.table
         if table.cutting is None:
             return table.entries.get(self._cursor.key)
         return table.get(self._cursor.key)
 
     def update(self, value: Any) -> None:
-        """Set the value of the current key; None forgets it."""
+        """Set the value of the current key, or delete it if `value` is None."""
         if value is None:
             self.table.delete(self._cursor.key)
         else:
@@ -109,7 +113,7 @@ class HashMapValueState(ValueState[Any]):
 
 
 class TableValueState(ValueState[Any]):
-    """One value a key, without time-to-live, in any table."""
+    """Value state without TTL, backed by any `StateTable`."""
 
     def __init__(self, table: StateTable, cursor: Cursor | KeyedStateBackend, keep: Keep) -> None:
         self.table = table
@@ -117,11 +121,11 @@ class TableValueState(ValueState[Any]):
         self._keep = keep
 
     def value(self) -> Any:
-        """The value of the current key, or None."""
+        """Return the value of the current key, or None."""
         return self.table.get(self._cursor.key)
 
     def update(self, value: Any) -> None:
-        """Set the value of the current key; None forgets it."""
+        """Set the value of the current key, or delete it if `value` is None."""
         if value is None:
             self.table.delete(self._cursor.key)
         else:
@@ -132,7 +136,7 @@ class TableValueState(ValueState[Any]):
 
 
 class HashMapReducingState(ReducingState[Any]):
-    """One value a key, that additions are combined into."""
+    """Reducing state, which combines added values into one value per key."""
 
     def __init__(self, cell: Cell, reduce: Any, keep: Keep) -> None:
         self._cell = cell
@@ -140,7 +144,7 @@ class HashMapReducingState(ReducingState[Any]):
         self._keep = keep
 
     def get(self) -> Any:
-        """The combined value, or None."""
+        """Return the reduced value, or None if the state is empty."""
         return self._cell.read()
 
     def add(self, value: Any) -> None:
@@ -151,12 +155,12 @@ class HashMapReducingState(ReducingState[Any]):
         self._cell.delete()
 
     def merge_namespaces(self, key: Any, target: Any, sources: Iterable[Any]) -> None:
-        """Merge a key's values in some namespaces into the one in `target`."""
+        """Merge the key's values from the `sources` namespaces into `target`."""
         self._cell.merge_namespaces(key, target, sources, self._reduce)
 
 
 class HashMapAggregatingState(AggregatingState[Any, Any]):
-    """One accumulator a key."""
+    """Aggregating state, which stores one accumulator per key."""
 
     def __init__(self, cell: Cell, function: Any, keep: Keep) -> None:
         self._cell = cell
@@ -165,7 +169,7 @@ class HashMapAggregatingState(AggregatingState[Any, Any]):
         self._keep = keep
 
     def get(self) -> Any:
-        """The result of the accumulator, or None where nothing was added."""
+        """Return the result of the accumulator, or None if the state is empty."""
         accumulator = self._cell.read()
         return None if accumulator is None else self._function.get_result(accumulator)
 
@@ -180,12 +184,12 @@ class HashMapAggregatingState(AggregatingState[Any, Any]):
         self._cell.delete()
 
     def merge_namespaces(self, key: Any, target: Any, sources: Iterable[Any]) -> None:
-        """Merge a key's accumulators in some namespaces into the one in `target`."""
+        """Merge the key's accumulators from the `sources` namespaces into `target`."""
         self._cell.merge_namespaces(key, target, sources, self._merge)
 
 
 class HashMapListState(MergingListState):
-    """A list a key."""
+    """List state that stores one Python list per key."""
 
     def __init__(self, table: StateTable, cursor: Cursor | KeyedStateBackend, keep: Keep) -> None:
         self._table = table
@@ -193,7 +197,7 @@ class HashMapListState(MergingListState):
         self._keep = keep
 
     def get(self) -> list[Any]:
-        """The values of the current key, in the order in which they were added."""
+        """Return the values of the current key in insertion order."""
         return list(self._table.get(self._cursor.key) or ())
 
     def add(self, value: Any) -> None:
@@ -211,7 +215,7 @@ class HashMapListState(MergingListState):
         self._table.put(self._cursor.key, (self._table.get(self._cursor.key) or []) + added)
 
     def update(self, values: Iterable[Any]) -> None:
-        """Replace the list; an empty one forgets it."""
+        """Replace the list, or clear the state if `values` is empty."""
         replaced = list(map(self._keep, values))
         check_elements(replaced)
         if replaced:
@@ -223,12 +227,11 @@ class HashMapListState(MergingListState):
         self._table.delete(self._cursor.key)
 
     def merge_namespaces(self, key: Any, target: Any, sources: Iterable[Any]) -> None:
-        """Merge a key's lists in some namespaces into the one in `target`."""
         merge_entries(self._table, key, target, sources, operator.add)
 
 
 class HashMapMapState(MapState[Any, Any]):
-    """A dict a key."""
+    """Map state that stores one Python dict per key."""
 
     def __init__(self, table: StateTable, cursor: Cursor | KeyedStateBackend, keep: Keep) -> None:
         self._table = table
@@ -239,7 +242,7 @@ class HashMapMapState(MapState[Any, Any]):
         return self._table.get(self._cursor.key) or {}
 
     def get(self, key: Any) -> Any:
-        """The value under `key`, or None."""
+        """Return the value for `key`, or None."""
         return self._mapping().get(key)
 
     def put(self, key: Any, value: Any) -> None:
@@ -278,7 +281,6 @@ class HashMapMapState(MapState[Any, Any]):
         return list(self._mapping().values())
 
     def is_empty(self) -> bool:
-        """Whether there is nothing."""
         return not self._mapping()
 
     def clear(self) -> None:

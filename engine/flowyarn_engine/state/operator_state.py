@@ -1,6 +1,7 @@
-"""State of an operator's instance rather than of a key: broadcast, list and union state.
+"""Operator state (broadcast, list and union state), scoped to a subtask instead of a key.
 
-It is kept in memory. Broadcast state is the same in all subtasks: all read one copy.
+Operator state is stored in memory. Broadcast state is identical in all subtasks, so they all
+restore from a single copy.
 """
 
 from __future__ import annotations
@@ -27,14 +28,14 @@ from flowyarn_engine.state.values import Keep
 
 
 class HashMapBroadcastState(BroadcastState[Any, Any]):
-    """Broadcast state in a table."""
+    """Broadcast state backed by a `MemoryTable`."""
 
     def __init__(self, name: str, keep: Keep) -> None:
         self.table = MemoryTable(name, "value")
         self._keep = keep
 
     def get(self, key: Any) -> Any:
-        """The value of `key`, or None."""
+        """Return the value for `key`, or None."""
         return self.table.get(key)
 
     def contains(self, key: Any) -> bool:
@@ -50,7 +51,6 @@ class HashMapBroadcastState(BroadcastState[Any, Any]):
         return [value for _, value in self.table.items()]
 
     def is_empty(self) -> bool:
-        """Whether there is no entry."""
         return not self.table.entries
 
     def put(self, key: Any, value: Any) -> None:
@@ -61,7 +61,7 @@ class HashMapBroadcastState(BroadcastState[Any, Any]):
             self.put(key, value)
 
     def remove(self, key: Any) -> None:
-        """Delete the entry of `key`, if there is one."""
+        """Delete the entry for `key`, if it exists."""
         self.table.delete(key)
 
     def clear(self) -> None:
@@ -69,14 +69,14 @@ class HashMapBroadcastState(BroadcastState[Any, Any]):
 
 
 class ReadOnlyView(ReadOnlyBroadcastState[Any, Any]):
-    """Broadcast state for reading: it has no methods that write."""
+    """A read-only view of broadcast state."""
 
     def __init__(self, state: HashMapBroadcastState) -> None:
         self._state = state
         self._table = state.table
 
     def get(self, key: Any) -> Any:
-        """The value of `key`, or None."""
+        """Return the value for `key`, or None."""
         table = self._table
         return table.entries.get(key) if table.cutting is None else table.get(key)
 
@@ -93,11 +93,10 @@ class ReadOnlyView(ReadOnlyBroadcastState[Any, Any]):
         return self._state.values()
 
     def is_empty(self) -> bool:
-        """Whether there is no entry."""
         return self._state.is_empty()
 
     def clear(self) -> None:
-        """Refused: only the broadcast side may change broadcast state."""
+        """Raise `StateError`, because only the broadcast side may modify broadcast state."""
         raise StateError(
             "broadcast state was changed on the side that is not broadcast",
             hint="change it in process_broadcast_element",
@@ -105,7 +104,7 @@ class ReadOnlyView(ReadOnlyBroadcastState[Any, Any]):
 
 
 class OperatorListState(ListState[Any]):
-    """List or union state in a list."""
+    """Operator list state or union list state, backed by a Python list."""
 
     def __init__(self, items: list[Any], keep: Keep) -> None:
         self._items = items
@@ -128,10 +127,10 @@ class OperatorListState(ListState[Any]):
 
 
 class OperatorStateBackend(OperatorStateStore):
-    """Keeps the operator state of one operator of one subtask.
+    """The store for the operator state of one operator in one subtask.
 
     Attributes:
-        keep: makes last what functions put into it.
+        keep: Copies values that functions put into state, to protect them from later mutation.
     """
 
     def __init__(self) -> None:
@@ -155,11 +154,11 @@ class OperatorStateBackend(OperatorStateStore):
         return state
 
     def get_list_state(self, state_descriptor: ListStateDescriptor) -> OperatorListState:
-        """List state: its items are dealt out anew when the parallelism changes."""
+        """Return a list state, whose items are redistributed on rescaling."""
         return self._list_state(state_descriptor, self._lists, self._unions)
 
     def get_union_list_state(self, state_descriptor: ListStateDescriptor) -> OperatorListState:
-        """Union state: on restore every subtask gets the items of all."""
+        """Return a union list state, in which each subtask restores the items of all subtasks."""
         return self._list_state(state_descriptor, self._unions, self._lists)
 
     def _list_state(
@@ -181,22 +180,22 @@ class OperatorStateBackend(OperatorStateStore):
         return OperatorListState(lists.setdefault(name, []), self.keep)
 
     def broadcast_entries(self) -> dict[str, dict[Any, Any]]:
-        """What is in each broadcast state, by its name."""
+        """Return the entries of each broadcast state, by state name."""
         return {name: dict(state.items()) for name, state in self._broadcast.items()}
 
     def put_broadcast(self, name: str, entries: dict[Any, Any]) -> None:
-        """Put entries into the broadcast state of a name, whether it was asked for or not."""
+        """Add entries to the named broadcast state, creating the state if necessary."""
         self._broadcast_named(name).put_all(entries)
 
     def is_empty(self) -> bool:
-        """Whether nothing was ever asked for."""
+        """Return whether no state has been registered or restored."""
         return not (self._broadcast or self._lists or self._unions)
 
     def snapshot(self, with_broadcast: bool = True) -> Iterator[Piece]:
-        """Take the state as it is now: lists are written at once, they are short.
+        """Take a snapshot of the state. Lists are short, so they are serialized immediately.
 
         Args:
-            with_broadcast: write broadcast state, of which all subtasks have the same.
+            with_broadcast: Whether to include broadcast state, which is identical in all subtasks.
         """
         types = self._types
         pieces = [
@@ -214,12 +213,12 @@ class OperatorStateBackend(OperatorStateStore):
         return chain(pieces, (Piece(info, *part) for info, parts in broadcast for part in parts))
 
     def abort_snapshot(self) -> None:
-        """Nobody wants what is left of the last cut."""
+        """Discard the unwritten part of the snapshot in progress."""
         for state in self._broadcast.values():
             state.table.abort_snapshot()
 
     def restore(self, piece: Piece) -> None:
-        """Take back a piece that fell to this subtask."""
+        """Restore a snapshot piece that was assigned to this subtask."""
         name = piece.state.name
         if piece.state.distribution == "broadcast":
             table = self._broadcast_named(name).table

@@ -1,6 +1,7 @@
-"""Numbers and arrays of numpy in pickles, read without what numpy runs for them.
+"""Reads pickled NumPy scalars and arrays without NumPy's own unpickling functions.
 
-Its own functions trust what a pickle says of a type's size.
+NumPy's functions are unsafe for untrusted data because they trust the item size stored in the
+pickle.
 """
 
 from __future__ import annotations
@@ -9,12 +10,12 @@ import re
 from collections.abc import Callable
 from typing import Any, Final
 
-#: Numpy's codes of types whose values are plain bytes, without references to objects.
+#: NumPy type codes whose values are plain bytes without object references.
 _PLAIN_TYPE: Final = re.compile(r"[biufcSUMm?]\d*")
 
 
 class _Type:
-    """A dtype: its name, then what `dtype.__setstate__` would get."""
+    """A stand-in for a dtype that stores its name and the argument of `dtype.__setstate__`."""
 
     __slots__ = ("_name", "_state")
 
@@ -26,7 +27,7 @@ class _Type:
         self._state = state
 
     def read(self, data: bytes) -> Any:
-        """An array of that type."""
+        """Return `data` as an array of this dtype."""
         import numpy as np
 
         if not _PLAIN_TYPE.fullmatch(self._name):
@@ -47,8 +48,8 @@ def _from_buffer(data: bytes, kind: _Type, shape: Any, order: str) -> Any:
     return kind.read(data).reshape(shape, order=order).tolist()
 
 
-#: (module, name) -> function, for functions in pickles of arrays, including their names in older
-#: versions of numpy.
+#: Replacements for the callables in pickled arrays, by (module, name). The keys use the module
+#: names of older NumPy versions.
 FUNCTIONS: Final[dict[tuple[str, str], Callable[..., Any]]] = {
     ("numpy", "dtype"): _Type,
     ("numpy.core.multiarray", "scalar"): _scalar,

@@ -1,4 +1,4 @@
-"""Which classes a pickle needs, found without loading it: so none of its code runs."""
+"""Finds the classes that a pickle references without loading it or running its code."""
 
 from __future__ import annotations
 
@@ -6,21 +6,23 @@ import io
 import pickletools
 from collections.abc import Iterator
 
-#: The function that `pickling` writes in place of a class that was pickled by value; its arguments
-#: are the name of the class.
+#: The function that `pickling` writes in place of a class that was shipped by value. Its arguments
+#: are the module and name of the class.
 _BY_NAME = ("flowyarn_engine.state.pickling", "find_class")
 
 
 def names_in(data: bytes) -> set[str]:
-    """The classes and functions, as `module.name`, that pickles refer to; see `references_in`."""
+    """Return the result of `references_in` as `module.name` strings."""
     return {f"{module}.{name}" for module, name in references_in(data)}
 
 
 def references_in(data: bytes) -> set[tuple[str, str]]:
-    """The modules and names of classes and functions that pickles refer to; those of Python too.
+    """Return the (module, name) of every class and function that the pickles reference.
+
+    The result includes built-in and standard library names.
 
     Args:
-        data: pickles, joined.
+        data: Concatenated pickles.
     """
     references: set[tuple[str, str]] = set()
     stream = io.BytesIO(data)
@@ -30,7 +32,7 @@ def references_in(data: bytes) -> set[tuple[str, str]]:
 
 
 def _names(stream: io.BytesIO) -> Iterator[tuple[str, str]]:
-    """The names in the next pickle: each consists of the last two strings before its opcode."""
+    """Yield the references in the next pickle, each from the two strings before its opcode."""
     strings: list[str] = []
     memo: dict[int, str] = {}
     last: str | None = None

@@ -1,7 +1,7 @@
-"""State read without the program that wrote it: objects of its classes become `Record`s.
+"""Reads state without the program that wrote it, by loading objects as `Record`s.
 
-Nothing that a pickle names is imported or called, but for types of Python that only hold values. So
-a savepoint can be looked at whoever it came from.
+No name in a pickle is imported or called, except for Python's plain data types. It is therefore
+safe to inspect a savepoint from an untrusted source.
 """
 
 from __future__ import annotations
@@ -18,10 +18,10 @@ from zoneinfo import ZoneInfo
 
 from flowyarn.errors import StateError
 
-#: Types that are created as themselves. They are written in C, so a pickle cannot change them.
+#: Types that are unpickled normally. They are implemented in C, so a pickle cannot modify them.
 _PLAIN: Final[dict[tuple[str, str], Any]] = {
-    (one.__module__, one.__qualname__): one
-    for one in (
+    (data_type.__module__, data_type.__qualname__): data_type
+    for data_type in (
         *(date, datetime, time, timedelta, timezone, Decimal),
         *(set, frozenset, complex, deque, OrderedDict, defaultdict),
     )
@@ -29,11 +29,11 @@ _PLAIN: Final[dict[tuple[str, str], Any]] = {
 
 
 class Fields(dict[str, Any]):
-    """What an object consists of, by name; `f0`, `f1` ... where its pickle has no names."""
+    """The fields of an object by name. Unnamed fields are called `f0`, `f1` and so on."""
 
 
 class Record:
-    """An object as its pickle describes it: what its class would have been given."""
+    """A stand-in for a pickled object that records the data passed to its class."""
 
     __slots__ = ("_added", "_arguments", "_called", "_state")
 
@@ -42,7 +42,7 @@ class Record:
     _added: Any
 
     def __new__(cls, *arguments: Any, **named: Any) -> Record:
-        """Keep the arguments."""
+        """Create a record that stores the constructor arguments."""
         record = super().__new__(cls)
         record._arguments = arguments
         record._state = named or None
@@ -51,8 +51,8 @@ class Record:
         return record
 
     def __init__(self, *arguments: Any, **named: Any) -> None:
-        # Pickles that only call `__new__` never get here: their arguments are fields, not those of
-        # a call.
+        # Not reached for pickles that only call `__new__`. Their arguments are fields rather than
+        # call arguments.
         self._called = True
 
     def __setstate__(self, state: Any) -> None:
@@ -63,15 +63,15 @@ class Record:
         self._added[key] = value
 
     def append(self, value: Any) -> None:
-        """An item of a list's subclass."""
+        """Record an item of a pickled list subclass."""
         self.extend((value,))
 
     def extend(self, values: Iterable[Any]) -> None:
-        """Items of a list's subclass."""
+        """Record the items of a pickled list subclass."""
         self._added = [*(self._added or ()), *values]
 
     def value(self) -> Any:
-        """Its fields; or what it holds, if that is a single value, a list or a dict."""
+        """Return the object's fields, or its content if it wraps a single value, list or dict."""
         state = self._state
         if isinstance(state, tuple) and len(state) == 2 and isinstance(state[1], dict):
             # The state of a class with `__slots__` is a pair of dicts.
@@ -83,27 +83,27 @@ class Record:
         if self._added is not None:
             return self._added
         if self._called and len(self._arguments) == 1:
-            # The object is a member of an enum, or a container that is no list.
+            # The object is an enum member, or a container other than a list.
             return self._arguments[0]
         return numbered(self._arguments) if self._arguments else type(self).__qualname__
 
 
 def numbered(values: Iterable[Any]) -> Fields:
-    """Values that have no names as fields."""
+    """Return the values as fields named `f0`, `f1` and so on."""
     return Fields({f"f{index}": value for index, value in enumerate(values)})
 
 
 def _row(names: list[str] | None, values: Iterable[Any], *_: Any) -> Record:
-    """A Row: `Row.__reduce__` gives these."""
+    """Create the stand-in for a `Row` from the arguments that `Row.__reduce__` returns."""
     row = Record()
     row.__setstate__(dict(zip(names, values, strict=False)) if names else tuple(values))
     return row
 
 
 class _Attribute(Record):
-    """What `getattr` gave: a method, which a pickle calls, or a member of an enum.
+    """A stand-in for the result of `getattr`: a method that the pickle calls, or an enum member.
 
-    Python 3.11.0 to 3.11.3 writes members this way: by name, without their values.
+    Python 3.11.0 to 3.11.3 pickle enum members this way, by name and without their values.
     """
 
     __slots__ = ()
@@ -123,11 +123,12 @@ class _Uuid(Record):
 class _Unpickler(pickle.Unpickler):
     def __init__(self, file: io.BytesIO) -> None:
         super().__init__(file)
-        #: Stand-ins for pickled classes. Each reader has its own, since a pickle could change them.
+        #: Stand-ins for pickled classes. They are not shared between unpicklers, because a pickle
+        #: could modify them.
         self._classes: dict[tuple[str, str], Any] = {}
 
     def find_class(self, module: str, name: str) -> Any:
-        """What stands for a class or function."""
+        """Return the stand-in for a class or function."""
         stand_in = _PLAIN.get((module, name)) or self._classes.get((module, name))
         if stand_in is None:
             stand_in = self._classes[module, name] = self._made(module, name)
@@ -157,21 +158,23 @@ class _Unpickler(pickle.Unpickler):
 
 
 def _calling(function: Callable[..., Any]) -> type:
-    """A class whose call is one of the function: a pickle gets no hold of the function itself."""
-    return type("Call", (), {"__slots__": (), "__new__": lambda _, *given: function(*given)})
+    """Wrap a function in a class, so that a pickle can call the function but not access it."""
+    return type(
+        "Call", (), {"__slots__": (), "__new__": lambda _, *arguments: function(*arguments)}
+    )
 
 
 def records_in(data: bytes) -> Iterator[Any]:
-    """The values of bytes that `pickling.dumps` gave, joined, with Records in them.
+    """Yield the values of concatenated `pickling.dumps` results, with objects as `Record`s.
 
     Raises:
-        StateError: these are no such bytes.
+        StateError: If the data cannot be unpickled.
     """
     stream = io.BytesIO(data)
     while stream.tell() < len(data):
         try:
             yield _Unpickler(stream).load()
-        # Damaged or hostile bytes can cause any exception.
+        # Corrupt or malicious data can cause any exception.
         except Exception as error:
             raise StateError(
                 "the state is no pickle that can be read", detail=f"{type(error).__name__}: {error}"

@@ -1,9 +1,10 @@
-"""How state becomes bytes and comes back: pickles, one behind the other, with classes by name.
+"""Serialization of state as concatenated pickles that reference classes by name.
 
-A class of the program's own file has no module that a task could import: it travels to tasks by
-value. In state it stands by module and name all the same, so that old objects get the methods of
-the program that restores them. `find_class` knows where classes are: among those that came with
-functions of this process, or with the job's others (`program_classes`).
+A class defined in the program's main file has no module that a task could import, so it is shipped
+to tasks by value. State still references such a class by module and name, so that restored objects
+get the methods of the program that restores them. `find_class` looks for the class among those
+shipped with this process's functions, and then among those shipped with the job's other functions
+(see `program_classes`).
 """
 
 from __future__ import annotations
@@ -21,12 +22,12 @@ from flowyarn.errors import StateError
 from flowyarn.system import cloudpickle_io
 from flowyarn.system.moved_modules import home_of
 
-#: Old name -> new name of classes of ours that stand in savepoints. A class that moves alone or is
-#: renamed is added here (`test_pickling.py` knows which names matter); a module that moves is added
-#: to `system/moved_modules.py`.
+#: Maps the old to the new names of flowyarn classes that occur in savepoints. Add a class here when
+#: it is renamed or moved without its module (`test_pickling.py` tracks the relevant names). Add a
+#: moved module to `system/moved_modules.py` instead.
 MOVED: Final[dict[tuple[str, str], tuple[str, str]]] = {}
 
-#: The classes of the standard library that records may have.
+#: The standard library classes that are permitted in records.
 _DATA_CLASSES: Final = re.compile(
     r"(collections|fractions|ipaddress|pathlib|pathlib\._local|zoneinfo)\.[A-Z]\w+"
     r"|collections\.defaultdict|types\.SimpleNamespace|__main__\..*"
@@ -37,38 +38,38 @@ _DATA_PACKAGES: Final = re.compile(
 )
 
 #: Classes that this process's job pickled by value. `_index` maps "module:qualname" to the blob
-#: with the class, `_load` loads a blob, and `_loaded` keeps the loaded classes alive.
+#: that contains the class, `_load` loads a blob, and `_loaded` keeps the loaded classes alive.
 _index: Mapping[str, str] = {}
 _load: Callable[[str], Any] | None = None
 _loaded: dict[str, Any] = {}
 
 
 def program_classes(index: Mapping[str, str], load: Callable[[str], Any]) -> None:
-    """Say where classes are that came to no function of this process, should state need them.
+    """Register classes that state may need but that were not shipped to this process.
 
     Args:
-        index: "module:qualname" -> a blob.
-        load: gives what is in a blob.
+        index: Maps "module:qualname" to the blob that contains the class.
+        load: Loads the contents of a blob.
     """
     global _index, _load
     _index, _load = index, load
 
 
 def find_class(module: str, name: str) -> Any:
-    """The class, or function, of that name, as the program has it now.
+    """Return the current program's class or function with the specified name.
 
     Raises:
-        StateError: the program has none.
+        StateError: If the program does not define it.
     """
     module, name = MOVED.get((module, name), (home_of(module), name))
-    found = _by_value(module, name)
+    resolved = _by_value(module, name)
     blob = _index.get(f"{module}:{name}")
-    if found is None and blob is not None and blob not in _loaded:
+    if resolved is None and blob is not None and blob not in _loaded:
         assert _load is not None, "an index comes with a loader"
         _loaded[blob] = _load(blob)
-        found = _by_value(module, name)
-    if found is not None:
-        return found
+        resolved = _by_value(module, name)
+    if resolved is not None:
+        return resolved
     try:
         return pickle.Unpickler(io.BytesIO()).find_class(module, name)
     except (ImportError, AttributeError) as error:
@@ -80,7 +81,7 @@ def find_class(module: str, name: str) -> Any:
 
 
 def find_class_of_data(module: str, name: str, *, may_import: bool = True) -> Any:
-    """Return a class that a literal names: the program's own, or a library's data class.
+    """Return the class named in a literal, if it is a user class or a library's data class.
 
     Args:
         may_import: Whether a module may be imported, which runs its code. Pass False for a file
@@ -96,10 +97,12 @@ def find_class_of_data(module: str, name: str, *, may_import: bool = True) -> An
             f"the record has a class of the module {module!r}, which the program has not imported",
             hint="import the module at the top of the program",
         )
-    found = find_class(module, name)
+    data_class = find_class(module, name)
     # A module also exposes the classes that it has imported.
-    _check_data_class(str(getattr(found, "__module__", "builtins")), getattr(found, "__name__", ""))
-    return found
+    _check_data_class(
+        str(getattr(data_class, "__module__", "builtins")), getattr(data_class, "__name__", "")
+    )
+    return data_class
 
 
 def _check_data_class(module: str, name: str) -> None:
@@ -114,23 +117,23 @@ def _check_data_class(module: str, name: str) -> None:
 
 
 def _by_value(module: str, name: str) -> Any:
-    """The newest class of that name that came by value."""
-    for one in reversed(cloudpickle_io.classes_by_value()):
-        if (one.__module__, one.__qualname__) == (module, name):
-            return one
+    """Return the newest class with this name that was shipped by value, or None."""
+    for candidate in reversed(cloudpickle_io.classes_by_value()):
+        if (candidate.__module__, candidate.__qualname__) == (module, name):
+            return candidate
     return None
 
 
 def dumps(value: Any, what: str) -> bytes:
-    """The value's bytes.
+    """Pickle a value.
 
     Raises:
-        SerializationError: it cannot be pickled; the error calls it `what`.
+        SerializationError: If the value cannot be pickled. The message refers to it as `what`.
     """
     try:
         return pickle.dumps(value, cloudpickle_io.PROTOCOL)
-    # Pickling runs user code, which may raise anything. A second try with cloudpickle finds more
-    # classes, or raises the error to show.
+    # Pickling runs user code, which may raise any exception. Retry with cloudpickle, which supports
+    # more classes and otherwise raises the error to report.
     except Exception:
         return cloudpickle_io.dumps(
             value,
@@ -146,9 +149,9 @@ def dumps(value: Any, what: str) -> bytes:
 def _pickler() -> Any:
     class Pickler(cloudpickle_io.pickler_class()):  # type: ignore[misc]
         def reducer_override(self, obj: Any) -> Any:
-            """Classes by name, as far as one name has one class."""
-            # A function that defines a class makes a new one at each call, all of the same name;
-            # only one of them can be pickled by name.
+            """Pickle a class by name if the name resolves to that class."""
+            # A function that defines a class creates a new class of the same name on each call.
+            # Only one of these classes can be pickled by name.
             if isinstance(obj, type) and _by_value(obj.__module__, obj.__qualname__) is obj:
                 return find_class, (obj.__module__, obj.__qualname__)
             return super().reducer_override(obj)
@@ -162,14 +165,14 @@ class _Unpickler(pickle.Unpickler):
 
 
 def loads_all(data: bytes) -> Iterator[Any]:
-    """The values of bytes that `dumps` gave, joined."""
+    """Yield the values of concatenated `dumps` results."""
     stream = io.BytesIO(data)
     while stream.tell() < len(data):
         yield _Unpickler(stream).load()
 
 
 def load(stream: io.BytesIO) -> Any:
-    """The next value; faster than `loads_all` where no class has moved since it was written."""
+    """Read the next value. Faster than `loads_all` if no class has moved since pickling."""
     start = stream.tell()
     try:
         return pickle.load(stream)
@@ -179,7 +182,7 @@ def load(stream: io.BytesIO) -> Any:
 
 
 def loads(data: bytes) -> Any:
-    """The first value of some bytes; fast as `load` is."""
+    """Return the first value in `data`, using the same fast path as `load`."""
     try:
         return pickle.loads(data)
     except (ImportError, AttributeError):

@@ -1,12 +1,12 @@
-"""Snapshots: what operators give when a barrier passes, and the file that it becomes.
+"""State snapshots, which operators take at a checkpoint barrier, and their file format.
 
-An operator gives *pieces*: some hundred entries of one state, pickled. It takes its state at once,
-but makes pieces only as they are asked for, on the task's thread between two batches; so writing
-stops nobody for long and needs no second copy of the state as bytes. Restoring takes pieces, from
-either backend.
+An operator's snapshot consists of *pieces*, each with a few hundred pickled entries of one state.
+The operator captures its state immediately but creates the pieces on demand, on the task thread
+between two batches. Writing a snapshot therefore never blocks processing for long and needs no
+serialized copy of the whole state. A restore accepts pieces from either backend.
 
-A state file is a header, the pieces, and an index of *sections*: all pieces of one state of one
-operator, which stand together. Everything has a checksum:
+A state file consists of a header, the pieces and an index of *sections*. A section is the
+contiguous run of all pieces of one state of one operator. The pieces and the index have checksums:
 
     magic, version | (length, entries, piece, crc32) ... | index, crc32, offset of the index, magic
 """
@@ -23,7 +23,8 @@ from typing import Any, BinaryIO, Final, Literal, NamedTuple, Protocol
 from flowyarn.errors import StateError
 from flowyarn_engine.state import pickling
 
-#: The version of snapshot files. It grows when older versions can no longer read them.
+#: The version of the snapshot file format. Increment it when older releases can no longer read the
+#: files.
 FORMAT_VERSION: Final = 1
 
 _MAGIC: Final = b"FLOWYARN-STATE"
@@ -32,28 +33,29 @@ _PIECE: Final = struct.Struct(">IQ")  # the header of a piece: length in bytes, 
 _CHECKSUM: Final = struct.Struct(">I")
 _END: Final = struct.Struct(">QI")  # the end of the file: offset and crc32 of the index
 
-#: The type of a piece that is a whole RocksDB database; its tables are in `Piece.files`.
+#: The content type of a piece that is an entire RocksDB database, stored in `Piece.files`.
 DATABASE: Final = "rocksdb"
 
-#: How a restore distributes the entries of a state: "keyed" by key group; "list" each to one
-#: subtask; "union" all to all subtasks; "broadcast" those of one subtask, which are the same
-#: everywhere, to all.
+#: The redistribution mode of a state on restore. "keyed" assigns entries by key group. "list"
+#: assigns each entry to one subtask. "union" sends all entries to all subtasks. "broadcast" sends
+#: one subtask's entries, which are identical everywhere, to all subtasks.
 Distribution = Literal["keyed", "list", "union", "broadcast"]
 
 
 @dataclass(frozen=True)
 class StateInfo:
-    """What a state is, as far as reading it takes.
+    """The metadata needed to read a state.
 
     Attributes:
-        name: unique in an operator, together with distribution and namespace.
-        content: what its entries are: of keyed state the kind of its table, or "timers".
-        by_namespace: its keys are `(key, namespace)`.
-        with_ttl: its values are kept with the time of their last access.
-        namespace: which of the tables of that name it is, where there are several.
-        key_groups: of keyed state: the first and the last it may have entries of.
-        type: what it was declared as, see `types`; "": not known.
-        key_type: of keyed state: the declared type of the key, if there is one.
+        name: The state name. Together with `distribution` and `namespace`, it is unique within an
+            operator.
+        content: The kind of entries. For keyed state, this is the table's kind or "timers".
+        by_namespace: Whether the keys are `(key, namespace)` tuples.
+        with_ttl: Whether values are stored with their last access time.
+        namespace: Identifies the table if several tables have the same name.
+        key_groups: For keyed state, the first and last key group that may have entries.
+        type: The declared type (see the `types` module), or "" if unknown.
+        key_type: For keyed state, the declared type of the key, if any.
     """
 
     name: str
@@ -68,35 +70,35 @@ class StateInfo:
 
     @property
     def table(self) -> str | tuple[str, int]:
-        """What a backend knows its table by."""
+        """The key under which a backend registers this state's table."""
         return self.name if self.namespace is None else (self.name, self.namespace)
 
 
 class PieceFiles(Protocol):
-    """Files that belong to a piece. They never change, and a name is that of one file for ever."""
+    """The immutable files of a piece. A name is never reused for a different file."""
 
     @property
     def names(self) -> Collection[str]:
-        """What they are called."""
+        """The file names."""
 
     def fetch(self, paths: Mapping[str, str]) -> None:
-        """Bring files to this machine.
+        """Copy files to this machine.
 
         Args:
-            paths: for each name the local path, at which nothing is yet.
+            paths: Maps each file name to a local path that does not exist yet.
 
         Raises:
-            FlowyarnError: a file cannot be read or written.
+            FlowyarnError: If a file cannot be read or written.
         """
 
 
 class Piece(NamedTuple):
-    """Some entries of one state.
+    """A chunk of the entries of one state.
 
     Attributes:
-        entries: how many they are.
-        data: pickles, one or several: `(keys, values)` of tables, else a list.
-        files: what else belongs to it, if it is a database.
+        entries: The number of entries.
+        data: One or more pickles, each `(keys, values)` for a table and a list otherwise.
+        files: The database files, if the piece is a database.
     """
 
     state: StateInfo
@@ -108,19 +110,19 @@ class Piece(NamedTuple):
 def items_piece(
     name: str, items: list[Any], distribution: Distribution = "list", type_text: str = ""
 ) -> Piece:
-    """Items that belong to no key, as they are now."""
+    """Serialize non-keyed items into a piece immediately."""
     data = pickling.dumps(items, f"state {name!r}")
     return Piece(StateInfo(name, distribution, "items", type=type_text), len(items), data)
 
 
 def items_of(piece: Piece) -> list[Any]:
-    """The items of a piece."""
+    """Return the items of a piece created by `items_piece`."""
     return [item for items in pickling.loads_all(piece.data) for item in items]
 
 
 @dataclass(frozen=True)
 class Section:
-    """Where the pieces of a state stand in a file."""
+    """The location of a state's pieces in a state file."""
 
     operator_id: str
     state: StateInfo
@@ -132,11 +134,11 @@ class Section:
 def encode_snapshot(
     operators: Mapping[str, Iterable[Piece]], sections: list[Section]
 ) -> Iterator[bytes]:
-    """A state file in parts: its header, a part for each piece, its index.
+    """Yield a state file in parts: the header, one part per piece, and the index.
 
     Args:
-        operators: the pieces of each operator, made as they are needed.
-        sections: gets those of the parts that were given so far.
+        operators: The pieces of each operator, which are consumed lazily.
+        sections: An output list that receives the sections of the parts yielded so far.
     """
     header = _MAGIC + _VERSION.pack(FORMAT_VERSION)
     yield header
@@ -159,19 +161,19 @@ def encode_snapshot(
 
 
 def write_snapshot(file: BinaryIO, operators: Mapping[str, Iterable[Piece]]) -> Iterator[int]:
-    """Write the pieces of each operator.
+    """Return an iterator that writes the pieces of each operator to a state file.
 
-    The size of each part is yielded, so that others have their turn: the file is complete when the
-    iterator is through.
+    Each iteration writes one part and yields its size in bytes, so the caller can do other work in
+    between. The file is complete when the iterator is exhausted.
     """
     return map(file.write, encode_snapshot(operators, []))
 
 
 def check_header(file: BinaryIO) -> None:
-    """See that this is a state file that can be read.
+    """Check that a file is a state file in a supported format version.
 
     Raises:
-        StateError: it is not.
+        StateError: If the header is invalid or the version is not supported.
     """
     file.seek(0)
     head = file.read(len(_MAGIC) + _VERSION.size)
@@ -186,10 +188,11 @@ def check_header(file: BinaryIO) -> None:
 
 
 def read_index(file: BinaryIO) -> list[Section]:
-    """The sections of a state file.
+    """Return the sections of a state file.
 
     Raises:
-        StateError: it is none, is not complete, or is of a version that is not known.
+        StateError: If the file is not a state file, is incomplete or damaged, or has an unsupported
+            version.
     """
     check_header(file)
     end = file.seek(0, 2) - _END.size - len(_MAGIC)
@@ -211,10 +214,10 @@ def _section(state: dict[str, Any], **place: Any) -> Section:
 
 
 def read_pieces(file: BinaryIO, section: Section) -> Iterator[Piece]:
-    """The pieces of a section, one after the other.
+    """Yield the pieces of a section in order.
 
     Raises:
-        StateError: they are not what was written.
+        StateError: If a piece is truncated or its checksum does not match.
     """
     offset, end = section.offset, section.offset + section.length
     while offset < end:

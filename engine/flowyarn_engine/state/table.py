@@ -1,11 +1,11 @@
-"""The table: what a state's entries are kept in, as state objects and operators see it.
+"""State tables, which store the entries of a state for state objects and operators.
 
-A table leads from keys, or `(key, namespace)` tuples, to values that are not None. Operators that
-treat many records at once work on the dicts that it lends them.
+A table maps keys, or `(key, namespace)` tuples, to values other than None. Operators that process
+records in batches work directly on dicts that they borrow from the table.
 
-A snapshot begins with a *cut*: the table's entries as they are then, to be written in pieces while
-processing goes on. In memory (`MemoryTable`) that is a copy of the dict, not of its values: whoever
-gets a value that may change makes the cut write that entry first.
+A snapshot captures the table's current entries and then writes them in pieces while processing
+continues. `MemoryTable` captures them with a shallow copy of its dict. Before it returns a mutable
+value, it serializes that entry for the snapshot in progress.
 """
 
 from __future__ import annotations
@@ -26,15 +26,15 @@ if TYPE_CHECKING:
 #: Marks an entry in a cache as deleted.
 DELETED: Final = object()
 
-#: A piece of a snapshot has this many entries, which are pickled in less than a millisecond.
+#: The number of entries per snapshot piece, small enough to pickle in under a millisecond.
 PIECE_ENTRIES: Final = 512
 
-#: A piece of a table's snapshot: number of entries, and their bytes.
+#: A piece of a table's snapshot, as (number of entries, serialized entries).
 Part = tuple[int, bytes]
 
 
 def iter_chunks(values: list[Any], size: int) -> Iterator[list[Any]]:
-    """A list in parts of at most `size`."""
+    """Yield consecutive slices of at most `size` values."""
     for first in range(0, len(values), size):
         yield values[first : first + size]
 
@@ -42,16 +42,16 @@ def iter_chunks(values: list[Any], size: int) -> Iterator[list[Any]]:
 class StateTable(ABC):
     """The entries of one state.
 
-    Lists and maps of the rocksdb backend are read and written in parts, by state objects of their
-    own: their tables have no `get`, `put` and `writable`.
+    The rocksdb backend reads and writes lists and maps incrementally through dedicated state
+    objects. The tables of those states do not implement `get`, `put` or `writable`.
 
     Attributes:
-        name: the state's.
+        name: The state name.
         kind: "value", "list", "map", "reducing" or "aggregating".
-        by_namespace: the keys are `(key, namespace)`.
-        with_ttl: values are kept with the time of their last access.
-        ttl: when they expire, as soon as the state was asked for.
-        type: what the state was declared as, see `types`; "": not known.
+        by_namespace: Whether the keys are `(key, namespace)` tuples.
+        with_ttl: Whether values are stored with their last access time.
+        ttl: The time-to-live settings, available once the state has been requested.
+        type: The declared type of the state (see the `types` module), or "" if unknown.
     """
 
     __slots__ = ("by_namespace", "kind", "name", "ttl", "type", "with_ttl")
@@ -67,11 +67,11 @@ class StateTable(ABC):
         self.type = ""
 
     def expire(self, ttl: TimeToLive | None) -> None:
-        """Drop what expires, also what nobody reads any more."""
+        """Set the TTL and enable cleanup of expired entries, even those that are never read."""
         self.ttl = ttl
 
     def get(self, key: Any) -> Any:
-        """The value of a key, the caller's to change; None where there is none."""
+        """Return the value for `key`, or None. The caller may mutate the value."""
         raise NotImplementedError
 
     def put(self, key: Any, value: Any) -> None:
@@ -79,14 +79,14 @@ class StateTable(ABC):
         raise NotImplementedError
 
     def writable(self, keys: Iterable[Any]) -> dict[Any, Any]:
-        """A dict in which these keys can be read and written directly, until the next batch.
+        """Return a dict for reading and writing `keys` directly, valid until the next batch.
 
-        For tables whose entries are never deleted.
+        Use this only for tables whose entries are never deleted.
         """
         raise NotImplementedError
 
     def get_all(self, keys: Collection[Any]) -> dict[Any, Any]:
-        """Each key once with its value, the caller's to change; None where there is none."""
+        """Map each distinct key to its value, or to None. The caller may mutate the values."""
         entries = self.writable(keys)
         values = map(entries.get, keys)
         return {
@@ -100,60 +100,62 @@ class StateTable(ABC):
 
     @abstractmethod
     def delete(self, key: Any) -> None:
-        """Forget a key."""
+        """Delete the entry for `key`."""
 
     def whole(self) -> dict[Any, Any] | None:
-        """All entries in one dict, as `writable` would lend it; None where there is none now."""
+        """Return all entries in a dict like that of `writable`, or None if currently
+        unavailable.
+        """
         return None
 
     @abstractmethod
     def items(self) -> Iterator[tuple[Any, Any]]:
-        """Every key with its value."""
+        """Iterate over all (key, value) pairs."""
 
     def keys(self) -> list[Any]:
-        """Every key that has a value."""
+        """Return all keys that have a value."""
         return [key for key, _ in self.items()]
 
     @abstractmethod
     def key_chunks(self, size: int) -> Iterator[list[Any]]:
-        """Every key that has a value, some at a time."""
+        """Iterate over all keys that have a value, in chunks of at most `size`."""
 
     @abstractmethod
     def snapshot(self, now_ms: int) -> Iterator[Part]:
-        """Take the entries as they are now, but for what is expired at `now_ms`.
+        """Take a snapshot of the entries that have not expired at `now_ms`.
 
-        What is returned pickles them as it is iterated, on the thread that uses the table. Another
-        cut ends it.
+        The returned iterator pickles the entries lazily and must be consumed on the thread that
+        uses the table. Starting another snapshot invalidates the iterator.
         """
 
     def abort_snapshot(self) -> None:  # noqa: B027
-        """Nobody wants the rest of the last cut."""
+        """Discard the unwritten part of the snapshot in progress."""
 
     def part(self, entries: Iterable[tuple[Any, Any]], now_ms: int) -> Part:
-        """Some entries as a part of a snapshot."""
+        """Serialize entries into a snapshot part, omitting expired values."""
         if self.ttl is not None:
             unexpired, kind = self.ttl.unexpired, self.kind
-            looked_at = ((key, unexpired(kind, value, now_ms)) for key, value in entries)
-            entries = [(key, value) for key, value in looked_at if value is not None]
+            filtered = ((key, unexpired(kind, value, now_ms)) for key, value in entries)
+            entries = [(key, value) for key, value in filtered if value is not None]
         pairs = list(entries)
         keys, values = [key for key, _ in pairs], [value for _, value in pairs]
-        what = f"state {self.name!r}"
+        description = f"state {self.name!r}"
         try:
-            return len(pairs), pickling.dumps((keys, values), what)
+            return len(pairs), pickling.dumps((keys, values), description)
         except SerializationError:
-            # Entries are pickled one by one to name the key whose value fails.
+            # Pickle the entries one at a time to report the key whose value fails.
             for key, value in pairs:
-                pickling.dumps(value, f"{what} of key {short(key)}")
+                pickling.dumps(value, f"{description} of key {short(key)}")
             raise
 
 
 class MemoryTable(StateTable):
-    """A table in memory.
+    """An in-memory state table.
 
     Attributes:
-        entries: all of them.
-        cutting: the cut that is not written yet, or None. An operator may work on `entries`
-            directly as long as there is none, and must look anew with every batch.
+        entries: All entries of the table.
+        cutting: The snapshot in progress, or None. An operator may access `entries` directly only
+            while this is None, and must check again for every batch.
     """
 
     __slots__ = ("cutting", "entries")
@@ -166,13 +168,11 @@ class MemoryTable(StateTable):
         self.cutting: _Cut | None = None
 
     def expire(self, ttl: TimeToLive | None) -> None:
-        """Drop what expires, also what nobody reads any more."""
         if ttl is not None and self.ttl is None:
             ttl.clean_up(self)
         self.ttl = ttl
 
     def get(self, key: Any) -> Any:
-        """The value of a key, the caller's to change; None where there is none."""
         value = self.entries.get(key)
         if self.cutting is not None and not is_immutable(value):
             self.cutting.write_first((key,))
@@ -188,32 +188,33 @@ class MemoryTable(StateTable):
         self.entries.pop(key, None)
 
     def writable(self, keys: Iterable[Any]) -> dict[Any, Any]:
-        """A dict in which these keys can be read and written directly, until the next batch."""
         if self.cutting is not None:
             self.cutting.write_first(keys)
         return self.entries
 
     def whole(self) -> dict[Any, Any] | None:
-        """All entries, unless a snapshot is being written."""
+        """Return all entries, or None while a snapshot is being written."""
         return self.entries if self.cutting is None else None
 
     def keep_only(self, key: Any) -> None:
-        """Forget all other keys."""
+        """Delete the entries of all keys except `key`."""
         entries = self.entries
         if self.by_namespace:
-            # Two tuples are equal if they hold the same NaN object, though NaN is unequal to
-            # itself.
-            own = (key,)
-            self.entries = {one: value for one, value in entries.items() if one[:1] == own}
+            # Compare tuples so that a NaN key matches. Tuples that hold the same NaN object are
+            # equal, although NaN is not equal to itself.
+            key_prefix = (key,)
+            self.entries = {
+                entry_key: value
+                for entry_key, value in entries.items()
+                if entry_key[:1] == key_prefix
+            }
         else:
             self.entries = {key: entries[key]} if key in entries else {}
 
     def keys(self) -> list[Any]:
-        """Every key that has a value."""
         return list(self.entries)
 
     def items(self) -> Iterator[tuple[Any, Any]]:
-        """Every key with its value."""
         for keys in self.key_chunks(PIECE_ENTRIES):
             entries = self.writable(keys)
             for key in keys:
@@ -221,24 +222,21 @@ class MemoryTable(StateTable):
                     yield key, entries[key]
 
     def key_chunks(self, size: int) -> Iterator[list[Any]]:
-        """The keys, some at a time."""
         return iter_chunks(self.keys(), size)
 
     def snapshot(self, now_ms: int) -> Iterator[Part]:
-        """Take the entries as they are now."""
         self.abort_snapshot()
         self.cutting = _Cut(self, now_ms)
         return self.cutting.parts()
 
     def abort_snapshot(self) -> None:
-        """Nobody wants the rest of the last cut."""
         if self.cutting is not None:
             self.cutting.dropped = True
             self.cutting = None
 
 
 class _Cut:
-    """The entries of a table as they were, on their way into a snapshot."""
+    """A point-in-time copy of a table's entries that is being written to a snapshot."""
 
     def __init__(self, table: MemoryTable, now_ms: int) -> None:
         self._table = table
@@ -249,21 +247,20 @@ class _Cut:
         self.dropped = False
 
     def write_first(self, keys: Iterable[Any]) -> None:
-        """Write the entries of these keys now, if their values may change."""
+        """Serialize the entries of `keys` now, unless all their values are immutable."""
         unwritten = self._unwritten
         entries = {key: unwritten[key] for key in keys if key in unwritten}
         if entries and not all_immutable(entries.values()):
             try:
                 self._first.append(self._table.part(entries.items(), self._now_ms))
             except SerializationError as error:
-                # The error belongs to the snapshot, not to the user function that is reading the
-                # state.
+                # Fail the snapshot, not the user function that is reading the state.
                 self._error = error
             for key in entries:
                 del unwritten[key]
 
     def parts(self) -> Iterator[Part]:
-        """Write what is left, piece by piece."""
+        """Yield the serialized parts until all entries have been written."""
         take = self._unwritten.popitem
         while not self.dropped and (self._unwritten or self._first or self._error):
             if self._error is not None:

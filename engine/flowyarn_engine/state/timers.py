@@ -1,6 +1,7 @@
-"""Timers: for each key (and namespace) and time at most one, fired in the order of their times.
+"""The timer queue, which fires timers in timestamp order.
 
-Timers of equal time fire in the order in which they were registered.
+There is at most one timer per key, namespace and timestamp. Timers with the same timestamp fire in
+registration order.
 """
 
 from __future__ import annotations
@@ -15,39 +16,39 @@ from typing import Any, Final
 from flowyarn_engine.state import pickling
 from flowyarn_engine.state.table import PIECE_ENTRIES, Part, iter_chunks
 
-#: The names of an operator's timers, beside those of its states.
+#: The state names under which an operator's timers are stored.
 EVENT_TIMERS: Final = "_timers/event-time"
 PROCESSING_TIMERS: Final = "_timers/processing-time"
 
-#: A timer: when it is due (ms), its key, its namespace or None.
+#: A timer, as (timestamp in ms, key, namespace or None).
 Timer = tuple[int, Any, Any]
 
 _TIME: Final = itemgetter(0)
 
-#: A bucket holds the timers of 2**10 ms. If there are too many buckets, each gets 16 times as long.
+#: A bucket spans 2**10 ms. If there are too many buckets, the span grows by a factor of 16.
 _BUCKET_BITS: Final = 10
 _BUCKETS_MAX: Final = 4_096
 
-#: A bucket with fewer timers than this is a list, which may hold a timer twice; a larger one is a
-#: dict without duplicates. (To look for duplicates at each registration would cost more than all
-#: the rest.)
+#: A bucket with fewer timers than this is a list and may contain duplicates. A larger bucket is a
+#: dict without duplicates. Checking for duplicates on every registration would cost more than all
+#: other work combined.
 _LISTED_MAX: Final = 16_384
 
 #: A time (ms) that is earlier than every timer.
 _NEVER_MS: Final = -(2**64)
 
-#: Late timers may include this many deleted ones, beyond as many as there are live ones, before
-#: they are cleaned up.
+#: The heap of added timers is compacted when its size exceeds twice the number of live timers in
+#: the current bucket by more than this.
 _DELETED_MAX: Final = 64
 
 
 class TimerQueue:
     """The timers of one time domain.
 
-    Later ones lie in buckets, each about a second long, in the order of registration. A bucket is
-    sorted when its time comes; then it is the near one, and what is registered for its time after
-    that goes to a heap. So timers are sorted a few at a time, while they are in the
-    processor's cache. (A ladder queue with one rung: Tang, Goh and Thng, ACM TOMACS 15(3), 2005.)
+    Future timers are stored in registration order in buckets of about one second. When a bucket
+    becomes due, it is sorted and becomes the current bucket. Timers registered for its time range
+    after that are pushed onto a heap. Timers are thus sorted in small groups that fit in the CPU
+    cache. This is a ladder queue with one rung (Tang, Goh and Thng, ACM TOMACS 15(3), 2005).
     """
 
     def __init__(self) -> None:
@@ -55,17 +56,18 @@ class TimerQueue:
 
     def _clear(self) -> None:
         self._later: dict[int, list[Timer] | dict[Timer, None]] = {}
-        self._buckets: list[int] = []  # a heap of the numbers of later buckets
+        self._buckets: list[int] = []  # min-heap of future bucket numbers
         self._bucket_bits = _BUCKET_BITS
-        # The timers of the current bucket, sorted in reverse: the next one is last.
+        # The timers of the current bucket in reverse order, so the next timer is last.
         self._near: list[Timer] = []
         self._near_end_ms = _NEVER_MS
-        #: A heap of (time, number, timer): timers that were added after their bucket had been
+        #: A heap of (timestamp, sequence number, timer) for timers added after their bucket was
         #: sorted.
         self._added: list[tuple[int, int, Timer]] = []
         self._numbers = count(1)
-        #: The timers of the current bucket that are still to fire, each with its number in the heap
-        #: of added ones, or 0. None while no timer was added or deleted: then all of them fire.
+        #: Maps each pending timer of the current bucket to its sequence number in `_added`, or to
+        #: 0. None until a timer is added or deleted, which means that all timers in `_near` are
+        #: pending.
         self._alive: dict[Timer, int] | None = None
 
     def add(self, timestamp_ms: int, key: Any, namespace: Any = None) -> None:
@@ -93,22 +95,22 @@ class TimerQueue:
 
     def _widen_buckets(self) -> None:
         self._bucket_bits += 4
-        later: dict[int, list[Timer] | dict[Timer, None]] = {}
+        merged_buckets: dict[int, list[Timer] | dict[Timer, None]] = {}
         for number, bucket in self._later.items():
-            wide = later.setdefault(number >> 4, {})
-            assert isinstance(wide, dict)
-            wide.update(dict.fromkeys(bucket))
-        self._later = later
-        self._buckets = sorted(later)
+            merged_bucket = merged_buckets.setdefault(number >> 4, {})
+            assert isinstance(merged_bucket, dict)
+            merged_bucket.update(dict.fromkeys(bucket))
+        self._later = merged_buckets
+        self._buckets = sorted(merged_buckets)
 
     def delete(self, timestamp_ms: int, key: Any, namespace: Any = None) -> None:
-        """Take a timer back; nothing happens when there is none."""
+        """Delete a timer if it exists."""
         timer = (timestamp_ms, key, namespace)
         if timestamp_ms < self._near_end_ms:
             alive = self._near_alive()
             alive.pop(timer, None)
             if len(self._added) > 2 * len(alive) + _DELETED_MAX:
-                self._added = [one for one in self._added if alive.get(one[2]) == one[1]]
+                self._added = [entry for entry in self._added if alive.get(entry[2]) == entry[1]]
                 heapify(self._added)
             return
         number = timestamp_ms >> self._bucket_bits
@@ -124,20 +126,23 @@ class TimerQueue:
         return self._alive
 
     def __bool__(self) -> bool:
-        """Whether there is any; there may be none after all where some were deleted."""
+        """Return whether the queue has timers. Deleted timers can cause a false positive."""
         return bool(self._near or self._added or self._buckets)
 
     def next_ms(self) -> int | None:
-        """No timer is due before this; None where there is none. (Often it is too early.)"""
-        near = [one[0] for one in (*self._near[-1:], *self._added[:1])]
+        """Return a lower bound (often loose) on the next timestamp, or None if there are no
+        timers.
+        """
+        near = [entry[0] for entry in (*self._near[-1:], *self._added[:1])]
         if near:
             return min(near)
         return self._buckets[0] << self._bucket_bits if self._buckets else None
 
     def due(self, time_ms: int) -> Iterator[Timer]:
-        """Take the timers that are due at `time_ms`, one by one: (timestamp, key, namespace).
+        """Remove and yield the timers that are due at `time_ms`, as (timestamp, key, namespace).
 
-        Timers may be registered and deleted meanwhile; what becomes due so comes in its turn.
+        Timers may be registered and deleted during iteration. New timers that are already due are
+        yielded in timestamp order with the remaining timers.
         """
         while True:
             near, added = self._near, self._added
@@ -147,7 +152,7 @@ class TimerQueue:
                 _, number, timer = heappop(added)
             elif near:
                 if self._alive is None and near[0][0] <= time_ms:
-                    # The quick way, while no timer is added or deleted: all of them are due.
+                    # Fast path: the entire bucket is due and no timer has been added or deleted.
                     while near and self._alive is None:
                         yield near.pop()
                     continue
@@ -173,22 +178,22 @@ class TimerQueue:
         self._alive = None
 
     def of_key(self, key: Any) -> list[tuple[int, Any]]:
-        """The times of a key's timers, with their namespaces, in order. Looks at all timers."""
+        """Return the (timestamp, namespace) of a key's timers in order. Scans all timers."""
         near = self._near if self._alive is None else self._alive
-        every = chain(near, *self._later.values())
-        own = dict.fromkeys((timer[0], timer[2]) for timer in every if timer[1] == key)
-        return sorted(own, key=_TIME)
+        all_timers = chain(near, *self._later.values())
+        key_timers = dict.fromkeys((timer[0], timer[2]) for timer in all_timers if timer[1] == key)
+        return sorted(key_timers, key=_TIME)
 
     def snapshot(self) -> Iterator[Part]:
-        """Take the timers as they are now; what is returned writes them in pieces.
+        """Take a snapshot of the timers and return an iterator that serializes it in pieces.
 
-        Those of equal time are in the order of their registration.
+        Timers with the same timestamp remain in registration order.
         """
         near = self._near[::-1] if self._alive is None else list(self._alive)
         return _written([near, *map(list, self._later.values())])
 
     def take_later(self, left_max: int) -> list[Timer]:
-        """Take the later ones off, in order, so that at most `left_max` are left."""
+        """Remove the latest timers so that at most `left_max` remain, and return them in order."""
         near = self._near[::-1] if self._alive is None else self._alive
         timers = sorted(dict.fromkeys(chain(near, *self._later.values())), key=_TIME)
         if len(timers) <= left_max:
@@ -204,7 +209,7 @@ class TimerQueue:
 def _written(buckets: list[list[Timer]]) -> Iterator[Part]:
     while buckets:
         bucket = buckets.pop()
-        if len(bucket) < _LISTED_MAX:  # a bucket that is a list may hold a timer twice
+        if len(bucket) < _LISTED_MAX:  # a list bucket may contain duplicates
             bucket = list(dict.fromkeys(bucket))
         for timers in iter_chunks(bucket, PIECE_ENTRIES):
             yield len(timers), pickling.dumps(timers, "the keys of timers")

@@ -1,9 +1,9 @@
-"""Time-to-live of state: values that expire some time after they were last written (or read).
+"""State time-to-live (TTL), which expires values after their last write or, optionally, read.
 
-A table with time-to-live keeps `(value, last access in ms)`: for single values as the entry, for
-lists one pair an element, for maps one pair a value. What is expired is dropped when it is met,
-and left out of snapshots. What nobody meets is looked for: on rocksdb by its tables whenever they
-write, on hashmap by `Cleanup`.
+A table with TTL stores `(value, last access in ms)` pairs: one per entry for single values, one per
+element for lists, and one per value for maps. Expired values are deleted on access and omitted from
+snapshots. Values that are never accessed again are cleaned up incrementally. The rocksdb tables do
+this whenever they write, and the hashmap backend uses `Cleanup`.
 """
 
 from __future__ import annotations
@@ -20,12 +20,12 @@ if TYPE_CHECKING:
 
 Stamped = tuple[Any, int]
 
-#: A time-to-live is divided into this many spans; the keys written in each are remembered.
+#: The number of time spans per TTL period. `Cleanup` tracks the keys written in each span.
 _SPANS: Final = 4
 
 
 class TimeToLive:
-    """When values expire, and what refreshes them."""
+    """The TTL settings of a state, which determine when values expire and are refreshed."""
 
     def __init__(self, config: StateTtlConfig, clock: Clock) -> None:
         self.now_ms = clock.now_ms
@@ -37,28 +37,28 @@ class TimeToLive:
         )
         strategy = config.get_cleanup_strategies().get_incremental_cleanup_strategy()
         self.cleanup_size: int = 0 if strategy is None else strategy.get_cleanup_size()
-        #: Called with each key whose state was written, and the time (ms).
+        #: Called with the key and the time (ms) whenever state is written.
         self.wrote: Callable[[Any, int], object] = _nobody_looks
 
     @classmethod
     def of(cls, descriptor: StateDescriptor, clock: Clock) -> TimeToLive | None:
-        """The time-to-live that a descriptor asks for, or None."""
+        """Return the TTL settings of a descriptor, or None if TTL is disabled."""
         config = descriptor.ttl_config
         if config is None or not config.is_enabled():
             return None
         return cls(config, clock)
 
     def clean_up(self, table: MemoryTable) -> None:
-        """Look for what expires in a table of the hashmap backend, unless that was not wanted."""
+        """Start incremental cleanup for a hashmap table, unless cleanup is disabled."""
         if self.cleanup_size > 0:
             self.wrote = Cleanup(table, self).wrote
 
     def expired(self, stamp_ms: int, now_ms: int) -> bool:
-        """Whether a value last touched at `stamp_ms` is expired."""
+        """Return whether a value last accessed at `stamp_ms` has expired."""
         return stamp_ms + self.ttl_ms <= now_ms
 
     def alive(self, entries: dict[Any, Stamped | None]) -> dict[Any, Any]:
-        """The values of entries; None where there is none, or it is expired."""
+        """Return the values without timestamps, with None for missing or expired entries."""
         oldest_ms = self.now_ms() - self.ttl_ms
         return {
             key: None if entry is None or entry[1] <= oldest_ms else entry[0]
@@ -66,40 +66,42 @@ class TimeToLive:
         }
 
     def stamped(self, values: dict[Any, Any]) -> dict[Any, Stamped]:
-        """Values as entries that are written now."""
+        """Pair each value with the current time and record the writes for cleanup."""
         now_ms = self.now_ms()
         for key in values:
             self.wrote(key, now_ms)
         return {key: (value, now_ms) for key, value in values.items()}
 
     def unexpired(self, kind: str, entry: Any, now_ms: int) -> Any:
-        """What of an entry is still alive; None where nothing is."""
+        """Return the unexpired part of an entry, or None if all of it has expired."""
         if kind == "list":
-            return [one for one in entry if not self.expired(one[1], now_ms)] or None
+            return [stamped for stamped in entry if not self.expired(stamped[1], now_ms)] or None
         if kind == "map":
-            return {k: one for k, one in entry.items() if not self.expired(one[1], now_ms)} or None
+            return {
+                k: stamped for k, stamped in entry.items() if not self.expired(stamped[1], now_ms)
+            } or None
         return None if self.expired(entry[1], now_ms) else entry
 
 
 def _nobody_looks(key: Any, now_ms: int) -> None:
-    """Nothing expires but what is met, or the table sees to it itself."""
+    """Ignore a write. Used if cleanup is disabled or the table performs its own cleanup."""
 
 
 class Cleanup:
-    """Deletes what expired though nobody reads it: some entries whenever others are written.
+    """Incremental cleanup of expired entries that are never read, triggered by writes.
 
-    Keys are noted by when they were written, in spans of a part of the time-to-live; a span is
-    looked through when everything written in it has expired, or was written again since.
+    Keys are grouped by write time into spans that each cover a fraction of the TTL. A span is
+    scanned once every value written in it has either expired or been rewritten.
     """
 
     def __init__(self, table: MemoryTable, ttl: TimeToLive) -> None:
         self._table = table
         self._ttl = ttl
         self._span_ms = max(1, ttl.ttl_ms // _SPANS)
-        #: Pairs of a span's end and the keys written in it, oldest first.
+        #: Pairs of (span end in ms, keys written in the span), oldest first.
         self._spans: deque[tuple[int, set[Any]]] = deque()
-        #: The keys of the newest span, and the time (ms) until which a write needs nothing but to
-        #: add its key.
+        #: The keys of the newest span, and the time (ms) until which a write only has to add its
+        #: key to them.
         self._written: set[Any] = set()
         self._next_ms = 0
         restored = table.keys()
@@ -107,8 +109,8 @@ class Cleanup:
             self._spans.append((ttl.now_ms() + self._span_ms, set(restored)))
 
     def wrote(self, key: Any, now_ms: int) -> None:
-        """Note a key, and look at some that are due."""
-        # The usual case: nothing has expired, and the newest span is not over.
+        """Record a write to `key`, and clean up a limited number of keys from an expired span."""
+        # Fast path: no span has expired and the newest span is still open.
         if now_ms < self._next_ms:
             self._written.add(key)
             return
@@ -138,7 +140,7 @@ class Cleanup:
 
 
 def change_layout(table: StateTable, with_ttl: bool, now_ms: int) -> None:
-    """Rewrite restored entries for a state that got, or lost, its time-to-live."""
+    """Add or remove the timestamps of restored entries after TTL was enabled or disabled."""
 
     def one(value: Any) -> Any:
         return (value, now_ms) if with_ttl else value[0]

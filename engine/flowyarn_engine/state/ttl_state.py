@@ -1,4 +1,4 @@
-"""State objects whose values expire, and which object a descriptor gets."""
+"""State objects with time-to-live (TTL), and the factory for keyed state objects."""
 
 from __future__ import annotations
 
@@ -35,7 +35,7 @@ if TYPE_CHECKING:
 
 
 class TtlCell(Cell):
-    """The single value of the current key, which expires."""
+    """A `Cell` whose values expire."""
 
     def __init__(
         self, table: StateTable, cursor: Cursor | KeyedStateBackend, ttl: TimeToLive
@@ -44,7 +44,7 @@ class TtlCell(Cell):
         self._ttl = ttl
 
     def read(self) -> Any:
-        """The value, or None."""
+        """Return the value of the current key, or None, and apply the TTL settings."""
         entry: Stamped | None = self.table.get(self.cursor.key)
         if entry is None:
             return None
@@ -64,7 +64,6 @@ class TtlCell(Cell):
         self._ttl.wrote(key, now_ms)
 
     def write(self, value: Any) -> None:
-        """Set the value; None forgets it."""
         if value is None:
             self.delete()
         else:
@@ -73,7 +72,7 @@ class TtlCell(Cell):
     def merge_namespaces(
         self, key: Any, target: Any, sources: Iterable[Any], merge: Callable[[Any, Any], Any]
     ) -> None:
-        """Merge what is alive; the result lives as if it were written now."""
+        """Merge the unexpired values. Combining two values restarts the TTL."""
         now_ms = self._ttl.now_ms()
         namespaces = [target, *sources]
         for namespace in namespaces:
@@ -89,10 +88,10 @@ class TtlCell(Cell):
 
 
 class TtlListState(MergingListState):
-    """A list a key, whose elements expire one by one.
+    """List state whose elements expire individually.
 
     Args:
-        state: the list of `(value, last access in ms)`.
+        state: The underlying list of `(value, last access in ms)` pairs.
     """
 
     def __init__(
@@ -106,14 +105,14 @@ class TtlListState(MergingListState):
         entry: Any = self._state.get() or []
         now_ms = self._ttl.now_ms()
         expired_ms = now_ms - self._ttl.ttl_ms
-        alive = [one for one in entry if one[1] > expired_ms]
+        alive = [stamped for stamped in entry if stamped[1] > expired_ms]
         if self._ttl.on_read and alive:
             self._state.update([(value, now_ms) for value, _ in alive])
             self._ttl.wrote(self._cursor.key, now_ms)
         elif len(alive) != len(entry):
             self._state.update(alive)
-        shown = entry if self._ttl.show_expired else alive
-        return [value for value, _ in shown]
+        visible = entry if self._ttl.show_expired else alive
+        return [value for value, _ in visible]
 
     def add(self, value: Any) -> None:
         self.add_all([value])
@@ -136,16 +135,16 @@ class TtlListState(MergingListState):
         self._state.clear()
 
     def merge_namespaces(self, key: Any, target: Any, sources: Iterable[Any]) -> None:
-        """Merge a key's lists in some namespaces into the one in `target`; nothing lives longer."""
+        """Merge the key's lists from `sources` into `target` without refreshing their TTL."""
         self._state.merge_namespaces(key, target, sources)
         self._ttl.wrote((key, target), self._ttl.now_ms())
 
 
 class TtlMapState(MapState[Any, Any]):
-    """A dict a key, whose values expire one by one.
+    """Map state whose values expire individually.
 
     Args:
-        state: the map to `(value, last access in ms)`.
+        state: The underlying map with `(value, last access in ms)` pairs as values.
     """
 
     def __init__(
@@ -156,7 +155,7 @@ class TtlMapState(MapState[Any, Any]):
         self._ttl = ttl
 
     def _look_at(self, key: Any, found: Stamped | None) -> Stamped | None:
-        """What is to be shown of a value that was read; drops or refreshes it."""
+        """Delete or refresh an entry that was read, and return it if it is visible."""
         if found is None:
             return None
         ttl = self._ttl
@@ -170,7 +169,7 @@ class TtlMapState(MapState[Any, Any]):
         return found
 
     def get(self, key: Any) -> Any:
-        """The value under `key`, or None."""
+        """Return the value for `key`, or None."""
         value = self._look_at(key, self._state.get(key))
         return None if value is None else value[0]
 
@@ -191,8 +190,8 @@ class TtlMapState(MapState[Any, Any]):
         return self._look_at(key, self._state.get(key)) is not None
 
     def items(self) -> list[tuple[Any, Any]]:
-        entries = [(key, self._look_at(key, one)) for key, one in self._state.items()]
-        return [(key, one[0]) for key, one in entries if one is not None]
+        entries = [(key, self._look_at(key, stamped)) for key, stamped in self._state.items()]
+        return [(key, stamped[0]) for key, stamped in entries if stamped is not None]
 
     def keys(self) -> list[Any]:
         return [key for key, _ in self.items()]
@@ -201,7 +200,6 @@ class TtlMapState(MapState[Any, Any]):
         return [value for _, value in self.items()]
 
     def is_empty(self) -> bool:
-        """Whether there is nothing."""
         return not self.items()
 
     def clear(self) -> None:
@@ -209,7 +207,7 @@ class TtlMapState(MapState[Any, Any]):
 
 
 class CellValueState(ValueState[Any]):
-    """One value a key, with time-to-live."""
+    """Value state with TTL."""
 
     def __init__(self, cell: TtlCell, keep: Keep) -> None:
         self.table = cell.table
@@ -217,11 +215,11 @@ class CellValueState(ValueState[Any]):
         self._keep = keep
 
     def value(self) -> Any:
-        """The value of the current key, or None."""
+        """Return the value of the current key, or None."""
         return self._cell.read()
 
     def update(self, value: Any) -> None:
-        """Set the value of the current key; None forgets it."""
+        """Set the value of the current key, or delete it if `value` is None."""
         self._cell.write(self._keep(value))
 
     def clear(self) -> None:
@@ -235,13 +233,12 @@ def create_state(
     clock: Clock,
     keep: Keep = as_it_is,
 ) -> State:
-    """The state object for a descriptor."""
+    """Create the state object for a descriptor."""
     ttl = TimeToLive.of(descriptor, clock)
     by_namespace = cursor is not backend
 
     def table(kind: str) -> StateTable:
-        # A state by key and window may have the same name as a state by key alone: the prefix tells
-        # them apart.
+        # Per-window state may have the same name as per-key state. The prefix distinguishes them.
         name = f"window/{descriptor.name}" if by_namespace else descriptor.name
         opened = backend.table(name, kind, by_namespace, ttl is not None)
         opened.type = following(f"state {descriptor.name!r}", opened.type, descriptor.type_info)
@@ -253,10 +250,10 @@ def create_state(
         return Cell(held_table, cursor) if ttl is None else TtlCell(held_table, cursor, ttl)
 
     if isinstance(descriptor, ValueStateDescriptor):
-        held_table = table("value")
+        state_table = table("value")
         if ttl is not None:
-            return CellValueState(TtlCell(held_table, cursor, ttl), keep)
-        return backend.value_state(held_table, cursor, keep)
+            return CellValueState(TtlCell(state_table, cursor, ttl), keep)
+        return backend.value_state(state_table, cursor, keep)
     if isinstance(descriptor, ListStateDescriptor):
         values = backend.list_state(table("list"), cursor, keep)
         return values if ttl is None else TtlListState(values, cursor, ttl)

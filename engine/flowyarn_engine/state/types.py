@@ -1,7 +1,8 @@
-"""A state's declared type, as snapshots have it, and which may follow it when the program changed.
+"""Encoding of declared state types in snapshots, and compatibility checks on restore.
 
-Values are stored as the Python objects that they are: a type says what a function finds there. In
-snapshots it is JSON: the name of the type, or a list of that and the types of its parts.
+Values are stored as plain Python objects, so a type only describes the values that a function will
+read. Snapshots store a type as JSON: either the type name, or a list of the name and the component
+types.
 """
 
 from __future__ import annotations
@@ -12,25 +13,25 @@ from typing import Any, Final
 from flowyarn.common.typeinfo import PickledBytesTypeInfo, TypeInformation
 from flowyarn.errors import StateError
 
-#: The name of a type that says nothing about the values.
+#: The name of the type that places no constraint on values.
 _ANY: Final = "any"
 
-#: A type as a list of its name and its parts; a type without parts is just its name.
+#: A list of a type's name and component types, or only the name if it has no components.
 Tree = Any
 
 
 def following(what: str, saved: str, declared: TypeInformation, *more: str, hint: str = "") -> str:
-    """The type that a state has from now on, as snapshots have it.
+    """Check a state's declared type against its saved type and return the new type as JSON.
 
     Args:
-        what: the state, in words.
-        saved: the type that it was saved with; "" if that is not known.
-        declared: the type of its values, as the program has it.
-        more: what else must be the same, in words.
-        hint: what helps if it is not.
+        what: A description of the state for error messages.
+        saved: The type in the snapshot, or "" if unknown.
+        declared: The value type that the program declares.
+        more: Descriptions of additional properties that must also match.
+        hint: The hint for the error. A generic hint is used by default.
 
     Raises:
-        StateError: its values would be taken for others.
+        StateError: If the types are incompatible.
     """
     now = [*more, _tree(declared)] if more else _tree(declared)
     if saved and not _fits(before := json.loads(saved), now):
@@ -45,8 +46,12 @@ def following(what: str, saved: str, declared: TypeInformation, *more: str, hint
 def _tree(type_info: TypeInformation) -> Tree:
     if isinstance(type_info, PickledBytesTypeInfo):
         return _ANY
-    parts = [_tree(one) for one in type_info._identity() if isinstance(one, TypeInformation)]
-    # Names of fields do not count when types are compared, as in Flink.
+    parts = [
+        _tree(component)
+        for component in type_info._identity()
+        if isinstance(component, TypeInformation)
+    ]
+    # As in Flink, field names are ignored when types are compared.
     type_name = type(type_info).__name__ if parts else repr(type_info)
     type_name = type_name.replace("TypeInfo", "")
     return [type_name, *parts] if parts else type_name

@@ -1,7 +1,8 @@
-"""What is put into state: it stays as it is then, whatever the function does with it afterwards.
+"""Copying and validation of values that are written to state.
 
-Functions get state's values themselves, not copies: so large ones cost nothing to read, and one
-that is changed in place is changed in the state, as on Flink's heap.
+Values are copied on write, so a function can mutate its own object afterwards without affecting the
+state. Reads return the stored object without copying, so large values are cheap to read. Mutating a
+value that was read changes the state, as with Flink's heap backend.
 """
 
 from __future__ import annotations
@@ -12,15 +13,15 @@ from typing import Any
 from flowyarn.errors import StateError
 from flowyarn.records.values import as_it_is
 
-#: Makes a copy that lasts: `own`, or `as_it_is` for values that only the engine has.
+#: Copies a value for storage: `own`, or `as_it_is` for values that only the engine references.
 Keep = Callable[[Any], Any]
 
 
 def combining(function: Callable[[Any, Any], Any], keep: Keep) -> Callable[[Any, Any], Any]:
-    """A function that makes a state's new value of its old one and something else.
+    """Wrap a function that combines a state's old value with another value.
 
-    It may change the old value and give it back. Whatever else it gives it may use again: the state
-    gets a copy.
+    The function may mutate and return the old value. Any other result is copied with `keep`,
+    because the function may reuse that object.
     """
     if keep is as_it_is:
         return function
@@ -33,7 +34,7 @@ def combining(function: Callable[[Any, Any], Any], keep: Keep) -> Callable[[Any,
 
 
 def check_elements(values: Iterable[Any]) -> None:
-    """Refuse None in a list, as Flink does."""
+    """Raise `StateError` if a list element is None, which Flink also rejects."""
     for value in values:
         if value is None:
             raise StateError("None was added to list state", hint="add values that are not None")

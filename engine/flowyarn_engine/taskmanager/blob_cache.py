@@ -1,4 +1,4 @@
-"""A TaskManager's copies of the blobs of its jobs: one directory a job, one file a blob."""
+"""A TaskManager's local blob cache, with one directory per job and one file per blob."""
 
 from __future__ import annotations
 
@@ -11,10 +11,10 @@ Fetch = Callable[[str], Awaitable[bytes]]
 
 
 class BlobCache:
-    """Fetches each blob once and forgets a job's when its last slot is gone.
+    """Fetches each blob once and deletes a job's blobs when its last slot is released.
 
     Args:
-        root: a directory of this cache's own; made when first needed.
+        root: A directory used only by this cache. It is created on first use.
     """
 
     def __init__(self, root: Path) -> None:
@@ -23,14 +23,14 @@ class BlobCache:
         self._users: dict[str, int] = {}
 
     def directory(self, job_id: str) -> Path:
-        """Where a job's blobs are."""
+        """Return the directory that holds a job's blobs."""
         return self._root / job_id
 
     async def acquire(self, job_id: str, digests: Iterable[str], fetch: Fetch) -> Path:
-        """Have all blobs of a job, for one more slot; the directory.
+        """Acquire a job's blobs for one slot, fetching them if needed, and return their directory.
 
         Raises:
-            FlowyarnError: one cannot be fetched; then nothing was acquired.
+            FlowyarnError: If a blob cannot be fetched. In that case, nothing is acquired.
         """
         self._users[job_id] = self._users.get(job_id, 0) + 1
         if job_id not in self._fetching:
@@ -44,7 +44,7 @@ class BlobCache:
         return self.directory(job_id)
 
     def release(self, job_id: str) -> None:
-        """A slot of the job is gone."""
+        """Release one slot's reference to a job's blobs, and delete them if it was the last."""
         self._users[job_id] -= 1
         if self._users[job_id] == 0:
             del self._users[job_id]

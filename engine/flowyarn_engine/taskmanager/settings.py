@@ -1,4 +1,4 @@
-"""What the configuration says about a TaskManager."""
+"""TaskManager settings derived from the configuration."""
 
 from __future__ import annotations
 
@@ -16,15 +16,17 @@ from flowyarn_engine.state.backends import local_directory
 
 
 class TaskManagerSettings(Struct, frozen=True):
-    """Limits and intervals of a TaskManager; the defaults are Flink's where it has them.
+    """The limits and intervals of a TaskManager. Defaults match Flink's where applicable.
 
     Attributes:
-        cancellation_grace_s: task.cancellation.grace: how long functions may take to close.
-        registration_timeout_s: taskmanager.registration.timeout.
-        registration_backoff_s, registration_backoff_max_s: between two tries to register.
-        memory_bytes: what this process and all slots may occupy together; None: what there is.
-        data_ports: taskmanager.data.port.
-        tmp_dir: where blobs and slots' directories are; None: the system's temporary directory.
+        cancellation_grace_s: The time that functions may take to close (`task.cancellation.grace`).
+        registration_timeout_s: The value of `taskmanager.registration.timeout`.
+        registration_backoff_s: The initial delay between registration attempts.
+        registration_backoff_max_s: The maximum delay between registration attempts.
+        memory_bytes: The combined memory limit of this process and all slots, or None for no limit.
+        data_ports: The value of `taskmanager.data.port`.
+        tmp_dir: The parent directory for blobs and slot directories, or None for the system's
+            temporary directory.
     """
 
     cancellation_grace_s: float = 0.5
@@ -37,7 +39,7 @@ class TaskManagerSettings(Struct, frozen=True):
 
     @staticmethod
     def of(configuration: Configuration) -> TaskManagerSettings:
-        """What a configuration says."""
+        """Read the settings from a configuration."""
         return TaskManagerSettings(
             cancellation_grace_s=configuration.get(options.CANCELLATION_GRACE).to_seconds(),
             registration_timeout_s=configuration.get(
@@ -49,20 +51,21 @@ class TaskManagerSettings(Struct, frozen=True):
         )
 
     def ports_of_slot(self, index: int) -> tuple[int, ...]:
-        """Return the ports of which a slot takes the first free one."""
+        """Return the candidate data ports of a slot, which binds the first free port."""
         first, *others = self.data_ports
         return self.data_ports if others or not first else (first + index,)
 
     def make_tmp_dir(self, *, is_alone: bool = False) -> None:
-        """Make the configured directory for temporary files, if it is not there yet.
+        """Create the configured temporary directory if it does not exist, and validate it.
 
         Args:
-            is_alone: no other user's processes see this one's files, as in a pod, whose volumes
-                everybody may write.
+            is_alone: Whether other users' processes are unable to see this process's files, as in a
+                Kubernetes pod. This skips the permission check, because pod volumes are
+                world-writable.
 
         Raises:
-            ConfigurationError: it cannot be made, nothing can be written there, or everybody could
-                put another program in the place of a job's.
+            ConfigurationError: If the directory cannot be created, is not writable, or would allow
+                any user to replace a job's code.
         """
         if self.tmp_dir is None:
             return

@@ -1,11 +1,12 @@
-"""A TaskManager's slots: who has which, what runs in them, and what is to end.
+"""The state machine that manages a TaskManager's slots and the tasks in them.
 
-Events in, commands out; no clock, no I/O. What it promises:
-- a slot is offered once, and not when it was given back meanwhile;
-- the end of a task is told once, whoever tells of it;
-- what is to end does end: user code that does not let go costs its slot's process;
-- a slot is free again when its process is gone, and not before;
-- only the leader that this TaskManager is registered with is obeyed.
+It turns events into commands and uses no clock or I/O. It provides these guarantees:
+
+- A slot is offered once, and not at all if it was freed in the meantime.
+- A task's terminal state is reported once, regardless of its origin.
+- Cancellation always completes. If user code hangs, its slot process is killed.
+- A slot becomes free only when its process has exited.
+- Only messages from the leader that this TaskManager registered with are accepted.
 """
 
 from __future__ import annotations
@@ -20,13 +21,14 @@ from flowyarn_engine.rpc import control_pb2 as pb
 from flowyarn_engine.rpc.commands import StartTimer, StopTimer, TimerKey, failure
 from flowyarn_engine.taskmanager.diagnostics.watchdog import mark_blocked
 
-#: How often a cancelled task that still runs is told again (ms), since user code may swallow
-#: TaskCancelled.
+#: The interval at which cancellation is resent to a task that is still running, because user code
+#: may swallow `TaskCancelled`.
 CANCEL_AGAIN_MS: Final = 250
-#: A task that ends before its input does may take this long to complete results (ms), in addition
-#: to the grace that user code gets: files on HDFS take half a second each.
+#: The time that a task that stops before the end of its input may take to finalize its output, in
+#: addition to the grace period for user code. Each file on HDFS takes half a second.
 COMPLETION_MS_MAX: Final = 10_000
-#: How often tasks that run send statistics to the JobManager, in addition to heartbeats (ms).
+#: The interval at which running tasks report statistics to the JobManager, in addition to
+#: heartbeats.
 STATISTICS_INTERVAL_MS: Final = 1_000
 
 _TERMINAL: Final = (pb.FINISHED, pb.CANCELED, pb.FAILED)
@@ -35,7 +37,7 @@ _TERMINAL: Final = (pb.FINISHED, pb.CANCELED, pb.FAILED)
 
 
 class Connected(Struct, frozen=True):
-    """There is a link to a JobManager, the leader of that epoch."""
+    """A connection to the JobManager that is the leader in `epoch` was established."""
 
     epoch: str
 
@@ -48,7 +50,9 @@ class Received(Struct, frozen=True):
 
 
 class ReleaseAll(Struct, frozen=True):
-    """The link has ended, or this TaskManager is to: nobody is listened to any more."""
+    """The connection was lost or the TaskManager is stopping. Later JobManager messages are
+    ignored.
+    """
 
     reason: str
 
@@ -62,14 +66,14 @@ class ProcessMessage(Struct, frozen=True):
 
 
 class ProcessEnded(Struct, frozen=True):
-    """A slot's process is gone, or could not be made; it said all that it had to say before."""
+    """A slot process exited or failed to start. All of its messages precede this event."""
 
     allocation_id: str
     how: str
 
 
 class TimerFired(Struct, frozen=True):
-    """A timer that was started ran out."""
+    """A timer fired."""
 
     key: TimerKey
     at_ms: int
@@ -81,13 +85,13 @@ Event = Connected | Received | ReleaseAll | ProcessMessage | ProcessEnded | Time
 
 
 class Send(Struct, frozen=True):
-    """Send a message to the JobManager; the shell adds the memory to a heartbeat."""
+    """Send a message to the JobManager. The executor adds memory usage to heartbeats."""
 
     message: pb.ToJobManager
 
 
 class StartProcess(Struct, frozen=True):
-    """Make a process for a slot; further commands about it wait until it is there."""
+    """Start a slot process. Later commands for the slot are queued until it has started."""
 
     allocation_id: str
     index: int
@@ -103,13 +107,13 @@ class ToProcess(Struct, frozen=True):
 
 
 class KillProcess(Struct, frozen=True):
-    """End a slot's process at once."""
+    """Kill a slot process immediately."""
 
     allocation_id: str
 
 
 class AllReleased(Struct, frozen=True):
-    """What ReleaseAll asked for is done: no slot is left."""
+    """Signal that `ReleaseAll` has completed and no slots remain."""
 
 
 Command = Send | StartProcess | ToProcess | KillProcess | StartTimer | StopTimer | AllReleased
@@ -118,25 +122,25 @@ Command = Send | StartProcess | ToProcess | KillProcess | StartTimer | StopTimer
 
 
 class TaskSlotState(Enum):
-    """Where a slot stands, as Flink calls it."""
+    """The lifecycle state of a slot, named as in Flink."""
 
     ALLOCATED = "ALLOCATED"  # the slot's process is being started
-    ACTIVE = "ACTIVE"  # the slot was offered to the JobManager and takes tasks
-    RELEASING = "RELEASING"  # the slot's process is ending
+    ACTIVE = "ACTIVE"  # the slot was offered to the JobManager and accepts tasks
+    RELEASING = "RELEASING"  # the slot's process is shutting down
 
 
 class TaskSlot(Struct, eq=False):
     """An allocated slot.
 
     Attributes:
-        index: which of the TaskManager's slots, from 0.
-        slot_id: of its process; unique in the cluster.
-        attempts: of its tasks that have not ended.
-        cancelling: those of them that were told to end, and until when they have to.
-        completes_until_ms: until then a task of it may complete results.
-        metrics: what its tasks reported last.
-        failure: why its process ends, where that is known before.
-        successor: it is to get a new process for this job when the old one is gone.
+        index: The zero-based index of the slot in the TaskManager.
+        slot_id: The ID of the slot process, unique in the cluster.
+        attempts: The execution attempts that have not terminated, by ID.
+        cancelling: The deadline in milliseconds of each attempt that is being canceled.
+        completes_until_ms: The deadline for the slot's tasks to finalize their output.
+        metrics: The latest metrics of each task.
+        failure: The reason that the process is terminating, if it is known in advance.
+        successor: The job for which to start a new process after the current process exits.
     """
 
     index: int
@@ -153,20 +157,20 @@ class TaskSlot(Struct, eq=False):
 
     @property
     def timer(self) -> TimerKey:
-        """Its timer: for the next word to cancelled tasks, or the end of its process."""
+        """The key of the timer that resends cancellations or kills the slot process."""
         return ("slot", self.allocation_id)
 
 
 class TaskSlotTable:
-    """Decides for the slots of a TaskManager.
+    """The state machine for the slots of a TaskManager.
 
     Args:
-        info: who this TaskManager is.
-        grace_ms: task.cancellation.grace: how long functions may take to close.
-        killable: slots are processes of their own, not the user's.
+        info: The identity of this TaskManager.
+        grace_ms: The time that functions may take to close (`task.cancellation.grace`).
+        killable: Whether slots run in separate processes instead of the user's process.
 
     Attributes:
-        slots: those that are allocated, by allocation.
+        slots: The allocated slots, by allocation ID.
     """
 
     def __init__(self, info: pb.TaskManagerInfo, grace_ms: int, killable: bool = True) -> None:
@@ -181,7 +185,7 @@ class TaskSlotTable:
         self._commands: list[Command] = []
 
     def handle(self, event: Event) -> list[Command]:
-        """What follows from an event; the caller carries the commands out in order."""
+        """Process an event and return the commands that the caller must execute in order."""
         match event:
             case Connected():
                 self._epoch = event.epoch
@@ -210,7 +214,7 @@ class TaskSlotTable:
         if self._epoch:
             self._commands.append(Send(message))
 
-    # ------------------------------------------------------------------ what the leader says
+    # ------------------------------------------------------------------------- JobManager messages
 
     def _received(self, message: pb.ToTaskManager, at_ms: int) -> None:
         match message.WhichOneof("message"):
@@ -231,10 +235,10 @@ class TaskSlotTable:
                             slot.cancelling.setdefault(attempt_id, at_ms + self._grace_ms)
                     self._press(slot, at_ms)
             case "slot_addresses":
-                located = pb.ToSlot(slot_addresses=message.slot_addresses)
+                addresses = pb.ToSlot(slot_addresses=message.slot_addresses)
                 for slot in map(self._active, self.slots):
                     if slot is not None and slot.job_id == message.slot_addresses.job_id:
-                        self._to_process(slot, located)
+                        self._to_process(slot, addresses)
             case "for_slot":
                 if slot := self._active(message.for_slot.allocation_id):
                     self._to_process(slot, message.for_slot.message)
@@ -246,12 +250,12 @@ class TaskSlotTable:
         return slot if slot is not None and slot.state is TaskSlotState.ACTIVE else None
 
     def _allocate(self, allocation_id: str, job: pb.JobInformation) -> None:
-        """Give a job a slot; one that it has already gets a new process (the job restarts)."""
+        """Allocate a slot to a job. On a job restart, an existing allocation gets a new process."""
         if slot := self.slots.get(allocation_id):
             self._release(slot, "its job restarts", successor=job)
             return
-        taken = {slot.index for slot in self.slots.values()}
-        free = [index for index in range(self._info.slots) if index not in taken]
+        used_indexes = {slot.index for slot in self.slots.values()}
+        free = [index for index in range(self._info.slots) if index not in used_indexes]
         if free:
             self._start(free[0], allocation_id, job)
             return
@@ -271,7 +275,7 @@ class TaskSlotTable:
     def _release(
         self, slot: TaskSlot, reason: str, successor: pb.JobInformation | None = None
     ) -> None:
-        """Let a slot's process end, by force when the grace is over."""
+        """Shut down a slot process, and kill it if the grace period expires."""
         slot.successor = successor
         if slot.state is TaskSlotState.RELEASING:
             return
@@ -311,7 +315,7 @@ class TaskSlotTable:
     def _to_process(self, slot: TaskSlot, message: pb.ToSlot) -> None:
         self._commands.append(ToProcess(slot.allocation_id, message))
 
-    # ------------------------------------------------------------------ what slots say
+    # ------------------------------------------------------------------------------- slot messages
 
     def _said(self, slot: TaskSlot, message: pb.FromSlot, at_ms: int) -> None:
         content = message.WhichOneof("message")
@@ -320,7 +324,7 @@ class TaskSlotTable:
         elif content == "task_state" and message.task_state.state == pb.CANCELING:
             slot.completes_until_ms = at_ms + COMPLETION_MS_MAX
         elif slot.state is TaskSlotState.RELEASING:
-            pass  # messages of a slot that is being released interest nobody any more
+            pass  # ignore messages from a slot that is being released
         elif content == "ready":
             self._offer(slot, message.ready)
         elif content == "task_state":
@@ -329,7 +333,7 @@ class TaskSlotTable:
             slot.metrics.update((task.attempt_id, task) for task in message.metrics.tasks)
             if content == "blocked":
                 self._blocked(slot, message.blocked)
-            # Statistics are reported more often than heartbeats, for people who watch a job.
+            # Report statistics more often than heartbeats, for users who are monitoring a job.
             if at_ms >= self._statistics_due_ms:
                 self._statistics_due_ms = at_ms + STATISTICS_INTERVAL_MS
                 self._report(sequence=0)
@@ -363,20 +367,23 @@ class TaskSlotTable:
         self._tell(pb.ToJobManager(slot_allocated=pb.SlotAllocated(offer=offer)))
 
     def _report(self, sequence: int) -> None:
-        """Tell what the tasks reported last."""
+        """Send a heartbeat with the latest metrics of all tasks."""
         tasks = [task for slot in self.slots.values() for task in slot.metrics.values()]
-        beat = pb.TaskManagerHeartbeat(sequence=sequence, tasks=tasks)
-        self._tell(pb.ToJobManager(heartbeat=beat))
+        heartbeat = pb.TaskManagerHeartbeat(sequence=sequence, tasks=tasks)
+        self._tell(pb.ToJobManager(heartbeat=heartbeat))
 
     # ------------------------------------------------------------------ tasks
 
     def _task_state(self, slot: TaskSlot, state: pb.TaskState) -> None:
-        """Pass on where a task stands, unless its end was told already."""
+        """Forward a task's state to the JobManager, unless a terminal state was already
+        reported.
+        """
         attempt_id = state.attempt.id
         if attempt_id not in slot.attempts:
             return
         if state.state in _TERMINAL:
-            # Reports the operators' last metrics; those of the task itself come with its state.
+            # Report the operators' final metrics. The task's own metrics are part of its state
+            # update.
             if attempt_id in slot.metrics:
                 self._report(sequence=0)
             self._forget(slot, attempt_id)
@@ -389,22 +396,24 @@ class TaskSlotTable:
         slot.metrics.pop(attempt_id, None)
 
     def _press(self, slot: TaskSlot, at_ms: int) -> None:
-        """Tell cancelled tasks (again); when the grace is over, end their process."""
+        """Send or resend cancellation requests, or kill the process if the grace period has
+        expired.
+        """
         if not slot.cancelling:
             return
-        left_ms = max(min(slot.cancelling.values()), slot.completes_until_ms) - at_ms
-        if left_ms <= 0:
+        remaining_ms = max(min(slot.cancelling.values()), slot.completes_until_ms) - at_ms
+        if remaining_ms <= 0:
             self._end_by_force(slot)
             return
         cancel = pb.CancelTasks(allocation_id=slot.allocation_id, attempt_ids=slot.cancelling)
         self._to_process(slot, pb.ToSlot(cancel_tasks=cancel))
-        self._commands.append(StartTimer(slot.timer, min(CANCEL_AGAIN_MS, left_ms)))
+        self._commands.append(StartTimer(slot.timer, min(CANCEL_AGAIN_MS, remaining_ms)))
 
     def _end_by_force(self, slot: TaskSlot) -> None:
-        """Kill the process of cancelled tasks, and say that they are cancelled.
+        """Kill a slot process and report the tasks that were being canceled as canceled.
 
-        With it go the tasks that nobody cancelled too; those are lost, not cancelled. In the
-        user's own process, which nobody kills, the thread of a cancelled task is left behind.
+        Any other tasks in the process are lost rather than canceled. If the slot runs in the user's
+        process, which is never killed, the threads of the canceled tasks are abandoned.
         """
         grace = f"task.cancellation.grace ({self._grace_ms} ms)"
         slot.failure = failure("SlotKilled", f"cancelled tasks did not end within {grace}")

@@ -1,7 +1,8 @@
-"""A TaskManager's shell: posts what happens to the core of slots.py, and does what it says.
+"""The I/O layer of a TaskManager, which drives the state machine in `slots`.
 
-One asyncio loop. It holds the link to the JobManager, the slots' processes, their files and the
-timers, and watches their memory.
+It runs on one asyncio event loop, passes events to the state machine, and executes the resulting
+commands. It manages the JobManager connection, the slot processes, their files and the timers, and
+it monitors the memory usage of slots.
 """
 
 from __future__ import annotations
@@ -34,26 +35,27 @@ from flowyarn_engine.taskmanager.settings import TaskManagerSettings
 
 logger = logging.getLogger(__name__)
 
-#: How often the memory of slots is checked (s). A growing list takes 40 MiB in that time. It is
-#: better that we kill the slot than that YARN, which checks every three seconds, kills the whole
-#: container.
+#: The interval between checks of slot memory usage, in seconds. A growing list can allocate 40 MiB
+#: in that time. Killing one slot is better than having YARN, which checks every three seconds, kill
+#: the whole container.
 MEMORY_WATCH_S: Final = 0.1
 
-#: Makes a new connection to the JobManager.
+#: Opens a new connection to the JobManager.
 Connect = Callable[[], Awaitable[JobManagerLink]]
 
 
 class TaskExecutor:
-    """See the module's text.
+    """Runs a TaskManager: connects to the JobManager and manages the slot processes.
 
     Args:
-        info: who this TaskManager is.
-        settings: from the configuration.
-        connect: makes a link; raises ClusterError where that fails.
-        launcher: makes slots; closed by `close`.
-        secret: proves the slots' data connections to each other.
-        certificates: encrypt those that leave this machine; None: they are not.
-        bind_host: where slots listen for data connections.
+        info: The identity of this TaskManager.
+        settings: The settings read from the configuration.
+        connect: Opens a connection to the JobManager, or raises `ClusterError`.
+        launcher: Starts slots. It is closed by `close`.
+        secret: The shared secret that authenticates data connections between slots.
+        certificates: The TLS certificates for data connections to other machines, or None to
+            disable encryption.
+        bind_host: The host on which slots listen for data connections.
     """
 
     def __init__(
@@ -78,31 +80,31 @@ class TaskExecutor:
         self._core = slots.TaskSlotTable(info, grace_ms, killable=not launcher.in_process)
         self._link: JobManagerLink | None = None
         self._handles: dict[str, SlotHandle] = {}
-        #: Allocation ID -> the directory of a slot that has its own process.
+        #: The working directory of each slot that has its own process, by allocation ID.
         self._work_dirs: dict[str, str] = {}
-        #: Slot id -> commands that wait until the slot's process exists.
+        #: Commands that are queued until the slot process has started, by allocation ID.
         self._waiting: dict[str, list[slots.Command]] = {}
         self._timers = Timers(lambda key: self._post(slots.TimerFired(key, _now_ms())))
-        #: The last measurement of the slots' memory; None where it has no limit.
+        #: The latest measurement of slot memory usage, or None if there is no memory limit.
         self._memory: SlotsMemory | None = None
         self._directory: Path | None = None
         self._blobs: BlobCache | None = None
         self._background: set[asyncio.Future[None]] = set()
         self._released = asyncio.Event()
         self._closed: asyncio.Future[None] | None = None
-        #: After a standstill of this long (ms) the JobManager may have taken this TaskManager for
-        #: dead, and replaced its slots. 0: unknown.
+        #: After a stall of this many milliseconds, the JobManager may have declared this
+        #: TaskManager dead and replaced its slots. 0 means unknown.
         self._standstill_ms = 0
         #: Set when the JobManager has accepted the registration.
         self.registered = asyncio.Event()
 
-    # ------------------------------------------------------------------------------- its life
+    # ----------------------------------------------------------------------------------- lifecycle
 
     async def run(self) -> None:
-        """Serve until told to shut down or closed.
+        """Run until the JobManager requests a shutdown or `close` is called.
 
         Raises:
-            ClusterError: the JobManager refused, or could not be reached in time.
+            ClusterError: If the JobManager rejects the registration or cannot be reached in time.
         """
         say_if_missing(logger)
         if self._settings.memory_bytes is not None:
@@ -119,34 +121,36 @@ class TaskExecutor:
                 await self._release_all("the connection to the JobManager was lost")
 
     async def _connected(self) -> JobManagerLink:
-        """A link, after as many tries as the registration timeout allows."""
+        """Connect to the JobManager, retrying with exponential backoff until the timeout."""
         loop = asyncio.get_running_loop()
         deadline = loop.time() + self._settings.registration_timeout_s
-        pause_s = self._settings.registration_backoff_s
+        backoff_s = self._settings.registration_backoff_s
         level = logging.INFO
         while True:
             try:
                 return await self._connect()
             except ClusterError as error:
-                if loop.time() + pause_s > deadline or not isinstance(
+                if loop.time() + backoff_s > deadline or not isinstance(
                     error, ClusterUnreachableError
                 ):
                     raise
                 logger.log(level, "the JobManager cannot be reached yet: %s", error.message)
                 level = logging.DEBUG
-            await asyncio.sleep(pause_s)
-            pause_s = min(pause_s * 2, self._settings.registration_backoff_max_s)
+            await asyncio.sleep(backoff_s)
+            backoff_s = min(backoff_s * 2, self._settings.registration_backoff_max_s)
 
     async def close(self, reason: str = "it was stopped") -> None:
-        """End all slots, say goodbye, let go of everything. Who calls again waits for it too."""
+        """Deregister, stop all slots and release all resources. Repeated calls also wait for
+        this.
+        """
         if self._closed is None:
             self._closed = asyncio.ensure_future(self._close(reason))
         await asyncio.shield(self._closed)
 
     async def _close(self, reason: str) -> None:
         if self._link is not None:
-            # The goodbye is sent first, so that jobs fail with this reason and not with one of its
-            # consequences.
+            # Send the goodbye message first so that jobs fail with the root cause instead of a
+            # secondary error.
             self._link.send(pb.ToJobManager(goodbye=pb.Goodbye(reason=reason)))
         await self._release_all(reason)
         if self._link is not None:
@@ -170,15 +174,15 @@ class TaskExecutor:
     # ------------------------------------------------------------------------ events, commands
 
     def _received(self, message: pb.ToTaskManager) -> bool:
-        """Handle a message of the JobManager's; True where it says that this was the last."""
+        """Handle a message from the JobManager. Return True if it requests a shutdown."""
         match message.WhichOneof("message"):
             case "log_request":
                 chunk = answer_log_request(message.log_request, self.info.log_dir)
                 self._carry_out(slots.Send(pb.ToJobManager(log_chunk=chunk)))
             case "registered":
                 logger.info("registered with the JobManager as %s", self.info.resource_id)
-                # The last heartbeat may have left up to one interval before the standstill, so only
-                # half of the timeout counts.
+                # The last heartbeat may have been sent up to one interval before a stall, so use
+                # only half of the timeout.
                 self._standstill_ms = message.registered.heartbeat_timeout_ms // 2
                 self.registered.set()
             case "refused":
@@ -228,7 +232,7 @@ class TaskExecutor:
     # ------------------------------------------------------------------------------- processes
 
     async def _start(self, command: slots.StartProcess) -> None:
-        """Make a slot's process, with its files."""
+        """Prepare a slot's files and start its process."""
         allocation_id = command.allocation_id
         assert self._link is not None, "told to start a slot by nobody"
         logger.info("slot %s starts job=%s", command.slot_id, command.job.job_id)
@@ -244,15 +248,15 @@ class TaskExecutor:
             standstill_ms=self._standstill_ms,
         )
         cleanup = ExitStack()  # removes what the slot leaves behind
-        ended = partial(self._ended, allocation_id, cleanup)
+        on_exit = partial(self._ended, allocation_id, cleanup)
         try:
             if not self._launcher.in_process:
                 name = f"slot-{command.index}-{allocation_id[:8]}"
                 await self._give_files(start, name, cleanup)
                 self._work_dirs[allocation_id] = start.work_dir
                 cleanup.callback(self._work_dirs.pop, allocation_id)
-            said = partial(self._said, allocation_id)
-            handle = await self._launcher.launch(start, said, ended)
+            on_message = partial(self._said, allocation_id)
+            handle = await self._launcher.launch(start, on_message, on_exit)
         except (FlowyarnError, OSError) as error:
             reason = failure(type(error).__name__, str(error))
             if isinstance(error, OSError):
@@ -260,14 +264,14 @@ class TaskExecutor:
                 reason.detail = f"on {self.info.resource_id}, with its files in {self._directory}"
             del self._waiting[allocation_id]
             self._said(allocation_id, pb.FromSlot(failed=pb.SlotFailed(reason=reason)))
-            ended("it was not started")
+            on_exit("it was not started")
             return
         self._handles[allocation_id] = handle
         for waiting in self._waiting.pop(allocation_id):
             self._carry_out(waiting)
 
     async def _give_files(self, start: pb.StartSlot, name: str, cleanup: ExitStack) -> None:
-        """Let a slot have its job's blobs, and a directory to work in, until it ends."""
+        """Acquire the job's blobs and create a working directory for the lifetime of a slot."""
         if self._blobs is None:
             self._directory = Path(tempfile.mkdtemp(prefix="flowyarn-", dir=self._settings.tmp_dir))
             self._launcher.remove_at_end(self._directory)
@@ -276,7 +280,7 @@ class TaskExecutor:
         job = start.job
         blobs = await self._blobs.acquire(job.job_id, job.blobs, self._link.fetch_blob)
         cleanup.callback(self._blobs.release, job.job_id)
-        # The directory has a short name, since the path of a Unix socket in it may have at most 107
+        # Keep the directory name short because the path of a Unix socket in it is limited to 107
         # bytes.
         work_dir = self._directory / name
         work_dir.mkdir(mode=0o700)
@@ -295,7 +299,7 @@ class TaskExecutor:
         self._post(slots.ProcessEnded(allocation_id, text))
 
     async def _watch_memory(self, memory_bytes: int) -> None:
-        """End the slot whose processes occupy more than their share."""
+        """Kill slots whose processes exceed their share of the memory limit."""
         while True:
             await asyncio.sleep(MEMORY_WATCH_S)
             pids = {name: slot.pid for name, slot in self._handles.items()}
@@ -307,7 +311,9 @@ class TaskExecutor:
                 self._handles[name].kill()
 
     async def _watch_gil(self) -> None:
-        """Report the slots in which a call holds the GIL, because they cannot do so themselves."""
+        """Report slots that are blocked by a call holding the GIL, as they cannot report it
+        themselves.
+        """
         while True:
             await asyncio.sleep(watchdog.CHECK_S)
             for allocation_id, work_dir in list(self._work_dirs.items()):
@@ -315,7 +321,7 @@ class TaskExecutor:
                     self._said(allocation_id, pb.FromSlot(blocked=pb.Blocked(call=call)))
 
     def _add_memory(self, name: str, tasks: Iterable[pb.TaskMetrics]) -> None:
-        """Add to the metrics of a slot's tasks how much of its share it occupies, if it has one."""
+        """Add a slot's memory usage and limit to its task metrics, if it has a limit."""
         if self._memory is not None and name in self._memory.used_bytes:
             for task in tasks:
                 task.values["slotMemoryUsed"] = self._memory.used_bytes[name]

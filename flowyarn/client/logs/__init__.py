@@ -1,1 +1,1 @@
-"""Logs of a cluster's processes: where they come from, their lines, merging and following."""
+"""Fetching, parsing, merging and following the logs of a cluster's processes."""

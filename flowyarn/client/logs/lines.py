@@ -1,4 +1,4 @@
-"""Lines of log files: cut out of bytes, given a time. No I/O but reading what it is given."""
+"""Splitting of log streams into lines and parsing of timestamps. Opens no files itself."""
 
 from __future__ import annotations
 
@@ -13,11 +13,11 @@ from typing import BinaryIO, Final
 from flowyarn.client.logs.source import LogFile
 from flowyarn.errors import UsageError
 
-#: Longer lines are shown in parts.
+#: Longer lines are split into several parts.
 LINE_BYTES_MAX: Final = 1 << 20
 
-#: The forms of times in logs: 2026-11-23 23:30:42,844 of Python's logging; ISO 8601; 26/11/23
-#: 23:30:42 of skein's Java.
+#: Supported timestamp formats: Python logging (2026-11-23 23:30:42,844), ISO 8601, and skein's Java
+#: processes (26/11/23 23:30:42).
 _TIME = re.compile(
     r"(\d{4}-\d\d-\d\d[T ]\d\d:\d\d|\d\d/\d\d/\d\d \d\d:\d\d):(\d\d)(?:[.,](\d{1,9}))?"
     r"(Z|[+-]\d\d:?\d\d)?"
@@ -31,10 +31,10 @@ class LogLine:
     """A line of a log file.
 
     Attributes:
-        offset: of its first byte in the file.
-        text: without the newline; bytes that are not UTF-8 are replaced.
-        time: its own, or that of the line before it, in seconds since 1970.
-        begins: it is the first one of a message. (A traceback is of the message before it.)
+        offset: The file offset of the line's first byte.
+        text: The line without its newline. Invalid UTF-8 bytes are replaced.
+        time: The timestamp of this line, or else of the previous line, in seconds since the epoch.
+        begins: Whether the line starts a message. A traceback belongs to the preceding message.
     """
 
     file: LogFile
@@ -45,11 +45,11 @@ class LogLine:
 
 
 def cut(stream: BinaryIO, offset: int, *, final: bool) -> Iterator[tuple[int, bytes]]:
-    """The whole lines of what is left of a stream, with their offsets.
+    """Yield the offset and the bytes of each remaining complete line in a stream.
 
     Args:
-        offset: in the file, of the stream's next byte.
-        final: what comes after the last newline is a line too: nobody will add to it.
+        offset: The file offset of the stream's next byte.
+        final: Whether to also yield an unterminated last line, because no more data will follow.
     """
     while raw := stream.readline(LINE_BYTES_MAX):
         if not final and not raw.endswith(b"\n") and len(raw) < LINE_BYTES_MAX:
@@ -59,15 +59,16 @@ def cut(stream: BinaryIO, offset: int, *, final: bool) -> Iterator[tuple[int, by
 
 
 def text_of(raw: bytes) -> str:
-    """A line's text without its end; what would change the terminal is left in."""
+    """Decode a line and strip its line ending. Terminal control characters are preserved."""
     return raw.rstrip(b"\r\n").decode("utf-8", "replace")
 
 
 def time_of(text: str, utc_offset: int | None) -> float | None:
-    """The time at a line's beginning, in seconds since 1970; None if there is none.
+    """Return a line's leading timestamp in seconds since the epoch, or None if it has none.
 
     Args:
-        utc_offset: of local times, in seconds; None: this machine's.
+        utc_offset: The UTC offset of local timestamps in seconds, or None for this machine's time
+            zone.
     """
     match = _TIME.match(text)
     if match is None:
@@ -82,10 +83,10 @@ def time_of(text: str, utc_offset: int | None) -> float | None:
 
 
 def parse_since(text: str, now: float) -> float:
-    """The value of --since: how long ago (10m), or a time (2026-11-23T10:00), in epoch seconds.
+    """Parse --since, a duration (10m) or a time (2026-11-23T10:00), into epoch seconds.
 
     Raises:
-        UsageError: it is neither.
+        UsageError: If the value is neither a duration nor a time.
     """
     if match := _DURATION.fullmatch(text.strip()):
         return now - float(match[1]) * _UNITS[match[2]]
@@ -113,7 +114,7 @@ def _zone(text: str) -> int:
 
 @functools.lru_cache(maxsize=4096)
 def _minute(text: str, utc_offset: int | None) -> float | None:
-    """When that minute began."""
+    """Return the start of a minute in seconds since the epoch, or None if it is invalid."""
     pattern = "%y/%m/%d %H:%M" if text[2] == "/" else "%Y-%m-%d %H:%M"
     try:
         parts = time.strptime(text.replace("T", " "), pattern)

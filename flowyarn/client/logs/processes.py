@@ -1,4 +1,4 @@
-"""Which processes' logs are wanted, and whether there were any."""
+"""Selection of the processes whose logs are shown."""
 
 from __future__ import annotations
 
@@ -10,11 +10,12 @@ from flowyarn.errors import ClusterError
 
 
 class Processes:
-    """A choice of processes; asked about each that there is, it remembers them.
+    """A process filter that records every process it is called with.
 
     Args:
-        only_job_manager: the JobManager's alone.
-        container: a container by its id, by the number at its end, or by its short name.
+        only_job_manager: Whether to select only the JobManager.
+        container: The container to select, by its ID, the number at the end of its ID, or its short
+            name.
     """
 
     def __init__(self, only_job_manager: bool = False, container: str | None = None) -> None:
@@ -23,16 +24,16 @@ class Processes:
         self._seen: dict[LogProcess, bool] = {}
 
     def __call__(self, process: LogProcess) -> bool:
-        """Whether it is wanted."""
+        """Return whether the process is selected."""
         if process not in self._seen:
             self._seen[process] = self._matches(process)
         return self._seen[process]
 
     def check(self, report: Callable[[str], None]) -> None:
-        """See that what was named is there.
+        """Check that the requested process exists.
 
         Raises:
-            ClusterError: it is not.
+            ClusterError: If processes were seen but none of them matched.
         """
         if not self._seen or any(self._seen.values()):
             return
@@ -45,32 +46,34 @@ class Processes:
 
 
 def process_of_task_manager(source: LogSource, task_manager: str) -> str:
-    """The id of the process that is the TaskManager of that id.
+    """Return the ID of the process that runs a TaskManager.
 
-    A TaskManager says its id when it is up, at the beginning of its log.
+    A TaskManager logs its ID at startup, near the beginning of its log.
 
     Raises:
-        ClusterError: there is no such TaskManager, or the logs cannot be found.
+        ClusterError: If the TaskManager does not exist or the logs cannot be found.
     """
-    said = re.compile(rb"\bid=" + re.escape(task_manager.encode()) + rb"\s")
-    there = {}
+    id_pattern = re.compile(rb"\bid=" + re.escape(task_manager.encode()) + rb"\s")
+    candidates = {}
     for file in source.look().files:
         process = file.process
         if process.role != TASK_MANAGER:
             continue
         if _named(process, task_manager):
             return process.id
-        there[process.id] = process
+        candidates[process.id] = process
         try:
-            if file.name == f"{TASK_MANAGER}.log" and said.search(next(iter(file.read(0)), b"")):
+            if file.name == f"{TASK_MANAGER}.log" and id_pattern.search(
+                next(iter(file.read(0)), b"")
+            ):
                 return process.id
         except ClusterError:
-            continue  # a process that does not answer is reported when its lines are wanted
-    raise _missing(task_manager, there.values())
+            continue  # an unresponsive process is reported when its lines are read
+    raise _missing(task_manager, candidates.values())
 
 
 def _missing(name: str, there: Iterable[LogProcess]) -> ClusterError:
-    others = ", ".join(sorted(f"{one.short} ({one.id})" for one in there))
+    others = ", ".join(sorted(f"{process.short} ({process.id})" for process in there))
     return ClusterError(
         f"there are no logs of {name}", detail=f"there are logs of: {others or 'nothing'}"
     )

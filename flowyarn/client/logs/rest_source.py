@@ -1,4 +1,4 @@
-"""The log files of a running cluster, asked of its JobManager: of this and of its TaskManagers."""
+"""JobManager and TaskManager logs of a running cluster, fetched through the REST API."""
 
 from __future__ import annotations
 
@@ -12,21 +12,21 @@ from flowyarn.client.logs.source import JOB_MANAGER, TASK_MANAGER, LogFile, LogL
 from flowyarn.client.rest_client import RestClient
 from flowyarn.errors import ClusterError, ClusterUnreachableError
 
-#: A JobManager that has answered before and is silent for this long (s) counts as ended.
+#: A JobManager that has responded before is considered terminated after this much silence (s).
 SILENCE_S: Final = 5.0
-#: For each kind of log: its path in Flink's REST API below a process, and the suffix of the file.
+#: The REST path below a process and the file suffix for each kind of log.
 _FILES: Final = (("log", "log"), ("stdout", "out"))
 
 
 class RestLogs:
-    """A LogSource (see there): what the REST server of a cluster gives.
+    """A `LogSource` that reads from a cluster's REST server.
 
-    Of a TaskManager that is gone it gives nothing any more.
+    The logs of terminated TaskManagers are not available.
 
     Args:
-        client: of the cluster.
-        report: is told when the cluster has gone.
-        wanted: which processes.
+        client: The cluster's REST client.
+        report: Called with a message when the cluster is no longer reachable.
+        wanted: A predicate that selects the processes.
     """
 
     def __init__(
@@ -41,10 +41,10 @@ class RestLogs:
         self._answered_at: float | None = None
 
     def look(self) -> LogListing:
-        """See LogSource.
+        """List the current log files of the selected processes.
 
         Raises:
-            ClusterError: the JobManager does not answer, or does not want to.
+            ClusterError: If the JobManager is unreachable or rejects the request.
         """
         try:
             task_managers = self._client.get("/taskmanagers")["taskmanagers"]
@@ -58,9 +58,9 @@ class RestLogs:
         self._answered_at = time.monotonic()
         host = urlsplit(self._client.url).hostname or ""
         processes = {"/jobmanager": LogProcess(JOB_MANAGER, JOB_MANAGER, host, "jm")}
-        for one in task_managers:
-            name = str(one["id"])
-            place = urlsplit(str(one.get("path", ""))).hostname or name
+        for task_manager in task_managers:
+            name = str(task_manager["id"])
+            place = urlsplit(str(task_manager.get("path", ""))).hostname or name
             processes[f"/taskmanagers/{quote(name, safe='')}"] = LogProcess(
                 name, TASK_MANAGER, place, f"tm-{name}"
             )
@@ -79,7 +79,7 @@ class RestLogs:
             except ClusterUnreachableError:
                 return
             except ClusterError:
-                continue  # there is no such file, or the TaskManager has just gone
+                continue  # the file does not exist, or the TaskManager has just exited
             size = int(answer.headers.get("x-flow-log-size", 0))
             modified = int(answer.headers.get("x-flow-log-modified", 0)) / 1000
             read = partial(self._read, f"{path}/{part}", size)
@@ -87,10 +87,10 @@ class RestLogs:
             yield LogFile(process, name, size, modified, None, complete=False, read=read)
 
     def _read(self, path: str, size: int, offset: int) -> Iterator[bytes]:
-        """The file in parts, as large as the server gives them, as far as it went at the look."""
+        """Yield the file in chunks chosen by the server, until the listed size is reached."""
         while offset < size:
             answer = self._client.fetch(f"{path}?start={offset}")
             if not answer.body or int(answer.headers.get("x-flow-log-start", 0)) != offset:
-                return  # the file was truncated meanwhile, which the next look notices
+                return  # the file was truncated, which the next poll detects
             yield answer.body
             offset += len(answer.body)

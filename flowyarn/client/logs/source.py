@@ -1,4 +1,4 @@
-"""What log files come from: the contract between those who find them and those who show them."""
+"""The interface between log sources and the code that displays logs."""
 
 from __future__ import annotations
 
@@ -11,13 +11,13 @@ JOB_MANAGER, TASK_MANAGER = "jobmanager", "taskmanager"
 
 @dataclass(frozen=True)
 class LogProcess:
-    """A process that logs: on YARN, a container.
+    """A process that writes logs. On YARN, this is a container.
 
     Attributes:
-        id: the container's, or the TaskManager's; "jobmanager" where neither is known.
+        id: The container ID or TaskManager ID, or "jobmanager" if neither is known.
         role: "jobmanager" or "taskmanager".
-        host: of its machine.
-        short: a name for the beginning of a line, unique in its cluster.
+        host: The host that the process runs on.
+        short: A short name that prefixes log lines and is unique within the cluster.
     """
 
     id: str
@@ -28,15 +28,16 @@ class LogProcess:
 
 @dataclass(frozen=True)
 class LogFile:
-    """A log file as it was when somebody looked.
+    """A log file at the time it was listed.
 
     Attributes:
-        size: bytes; it may have grown since.
-        modified: when it was written to last, seconds since 1970.
-        utc_offset: of its machine's local time, in seconds east of UTC; None: as here.
-        complete: nobody writes to it any more.
-        read: gives its bytes from an offset on, to the end that it has then. It raises
-            ClusterError where that cannot be had now, and may do so after some of them.
+        size: The size in bytes. The file may have grown since.
+        modified: The last modification time, in seconds since the epoch.
+        utc_offset: The time zone of the file's host in seconds east of UTC, or None for this
+            machine's time zone.
+        complete: Whether the file is no longer being written.
+        read: Yields the bytes from an offset to the current end of the file. Raises `ClusterError`
+            if the data is currently unavailable, possibly after yielding part of it.
     """
 
     process: LogProcess
@@ -50,11 +51,11 @@ class LogFile:
 
 @dataclass(frozen=True)
 class LogListing:
-    """What there was when somebody looked.
+    """The log files of a cluster at one point in time.
 
     Attributes:
-        ended: the cluster is over and these are all the files that it leaves, in full.
-        settling: it is over, and they are about to be there.
+        ended: Whether the cluster has terminated and the listing contains all its files in full.
+        settling: Whether the cluster has terminated but its files are still being collected.
     """
 
     files: Sequence[LogFile]
@@ -66,12 +67,12 @@ class LogSource(Protocol):
     """Finds the log files of a cluster."""
 
     def look(self) -> LogListing:
-        """The files that there are now.
+        """List the log files that currently exist.
 
-        Called again and again while somebody follows. A file that was there before may be missing
-        from an answer (its machine does not speak), and come back in a later one.
+        This method is called repeatedly while logs are followed. A file may be missing from one
+        listing because its host is not responding, and reappear in a later listing.
 
         Raises:
-            ClusterError: nothing can be found out, now or at all.
+            ClusterError: If the files cannot be listed, temporarily or permanently.
         """
         ...

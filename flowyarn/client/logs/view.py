@@ -1,7 +1,8 @@
-"""Shows the lines of all log files of a cluster as one: merged by time, once or as they come.
+"""A view of all log files of a cluster, merged by timestamp, read once or followed.
 
-Each file has a position, which moves past whole lines only, and only when they have been given out:
-so nothing is lost or doubled whatever fails in between, wherever the file is read from next.
+Each file has a read position that advances only past complete lines, and only as they are emitted.
+No line is lost or duplicated after a failure, even if the file is then read from a different
+location.
 """
 
 from __future__ import annotations
@@ -21,24 +22,24 @@ from flowyarn.client.logs.lines import LogLine, cut, text_of, time_of
 from flowyarn.client.logs.source import LogFile, LogListing, LogSource
 from flowyarn.errors import ClusterError
 
-#: The time between two looks at the logs while following them (s).
+#: The polling interval while following logs (s).
 POLL_S: Final = 0.5
-#: Following ends after this many failed looks in a row (about a minute).
+#: Following stops after this many consecutive failed polls (about a minute).
 FAILURES_MAX: Final = 120
-#: The logs of a cluster that has just ended are looked for this often (10 s).
+#: The number of polls for the logs of a cluster that has just terminated (10 s in total).
 SETTLE_TRIES: Final = 20
-#: At the end, reading the rest of the logs is tried this often.
+#: The number of attempts to read the remaining logs after the cluster has terminated.
 LAST_TRIES: Final = 20
 #: The number of files that are fetched at the same time.
 _READERS: Final = 8
 #: Fetched lines are kept in memory up to this size, and then on disk.
 _SPOOL_BYTES: Final = 1 << 20
-#: An assumed length of a line, which tells how much to fetch first for the last N lines.
+#: The estimated line length, used to size the first fetch for the last N lines.
 _LINE_BYTES: Final = 200
 _TAIL_BYTES_MIN: Final = 64 * 1024
-#: If that was not enough, this many times as much is fetched.
+#: The factor by which the fetch size grows if a fetch returned too few lines.
 _TAIL_FACTOR: Final = 8
-#: This many bytes before the position are compared, to see whether it is still the same file.
+#: The number of bytes before the read position that are compared to detect a replaced file.
 _CHECK_BYTES: Final = 64
 _ROTATED: Final = re.compile(r"\.\d+$")
 
@@ -47,14 +48,15 @@ Report = Callable[[str], None]
 
 @dataclass(frozen=True, kw_only=True)
 class LogFilter:
-    """Which lines are wanted.
+    """Criteria for selecting log lines.
 
     Attributes:
-        files: a pattern of file names ("*.log"), or their ending as it is shown before the lines
-            (".out"); None: all that the program and flowyarn write.
-        since: seconds since 1970.
-        grep: each of them has to match some line of a message, which is shown whole.
-        last: only so many lines from the end.
+        files: A file name pattern ("*.log"), or a suffix as shown in the line prefix (".out"). None
+            selects all files that the program and flowyarn write.
+        since: The earliest timestamp to include, in seconds since the epoch.
+        grep: Patterns that must each match at least one line of a message. A matching message is
+            shown in full.
+        last: The maximum number of lines to show, counted from the end.
     """
 
     files: str | None = None
@@ -63,7 +65,7 @@ class LogFilter:
     last: int | None = None
 
     def wants_file(self, name: str) -> bool:
-        """Whether a file of that name is wanted."""
+        """Return whether the file name passes the filter."""
         if self.files is None:
             return name not in _OF_YARN
         if self.files.startswith("."):
@@ -71,14 +73,14 @@ class LogFilter:
         return fnmatchcase(name, self.files)
 
     def wants(self, message: Sequence[LogLine]) -> bool:
-        """Whether the lines of a message are."""
+        """Return whether the message passes the filter."""
         if self.since is not None and message[0].time < self.since:
             return False
-        return all(any(one.search(line.text) for line in message) for one in self.grep)
+        return all(any(pattern.search(line.text) for line in message) for pattern in self.grep)
 
 
-#: Files that YARN leaves in a container's log directory about its start. They are shown only if
-#: they are asked for by name.
+#: Launch files that YARN writes to a container's log directory. They are shown only if requested by
+#: name.
 _OF_YARN = frozenset(
     ("launch_container.sh", "directory.info", "prelaunch.err", "prelaunch.out")
     + ("container-localizer-syslog",)
@@ -87,14 +89,15 @@ _OF_YARN = frozenset(
 
 @dataclass
 class _Position:
-    """Where in a file its next line begins.
+    """The read position in a file, at the start of the next line.
 
     Attributes:
-        check: the bytes before it.
-        time: of the line before it.
-        dated: a line before it had a time of its own: those without one go on with a message.
-        wanted: whether the message before it was.
-        seen: the size up to which there was no further whole line.
+        check: The bytes before the position.
+        time: The timestamp of the previous line.
+        dated: Whether an earlier line had its own timestamp. If so, lines without a timestamp
+            continue the previous message.
+        wanted: Whether the previous message passed the filter.
+        seen: The file size up to which no further complete line was found.
     """
 
     offset: int = 0
@@ -107,11 +110,12 @@ class _Position:
 
 @dataclass
 class _Fetched:
-    """Bytes of a file, read up to where its next line begins.
+    """Bytes fetched from a file, with the stream positioned at the start of the next line.
 
     Attributes:
-        base: the offset in the file of the first of them.
-        whole: they go to the file's end; what failed in between comes with the next look.
+        base: The file offset of the first fetched byte.
+        whole: Whether the data reaches the end of the file. After a failed read, the next poll
+            fetches the rest.
     """
 
     file: LogFile
@@ -122,13 +126,13 @@ class _Fetched:
 
 
 class LogView:
-    """The lines of a source.
+    """The merged and filtered lines of a log source.
 
     Args:
-        source: finds the files.
-        choice: of the lines.
-        report: is told, once each, what could not be read.
-        pause: waits before the next look; called with seconds.
+        source: The source that lists the files.
+        choice: The filter for the lines.
+        report: Called once for each distinct read error.
+        pause: Called with a duration in seconds to wait before the next poll.
     """
 
     def __init__(
@@ -140,47 +144,48 @@ class LogView:
         self._pause = pause
         self._positions: dict[tuple[str, str], _Position] = {}
         self._told: set[str] = set()
-        #: Whether this is the last look: then an unfinished last line is shown, too.
+        #: Whether this is the last poll, in which case an unterminated last line is shown too.
         self._all = False
 
     def lines(self) -> Iterator[LogLine]:
-        """All lines that there are now.
+        """Return the lines that are currently available.
 
         Raises:
-            ClusterError: the files cannot be found.
+            ClusterError: If the files cannot be found.
         """
         self._all = True
-        look = self._source.look()
+        listing = self._source.look()
         for _ in range(SETTLE_TRIES):
-            if not look.settling:
+            if not listing.settling:
                 break
             self._pause(POLL_S)
-            look = self._source.look()
+            listing = self._source.look()
         else:
             self._report("not all logs of the cluster have been collected yet: ask again later")
-        names = sorted({file.name for file in look.files})
+        names = sorted({file.name for file in listing.files})
         pattern = self._choice.files
         if names and pattern is not None and not any(map(self._choice.wants_file, names)):
             self._report(f"no file is called {pattern}; there are {', '.join(names)}")
-        return self._first(look)
+        return self._first(listing)
 
     def follow(self, idle: Callable[[], None] = lambda: None) -> Iterator[LogLine]:
-        """All lines, as they come, until the cluster is over and all of it has been shown.
+        """Yield lines as they are written, until the cluster has terminated and all are read.
 
         Args:
-            idle: called when there is nothing more to show at the moment.
+            idle: Called whenever no more lines are currently available.
 
         Raises:
-            ClusterError: the files cannot be found, at first or for about a minute.
+            ClusterError: If listing the files fails on the first attempt, or later for about a
+                minute.
         """
-        look = self._source.look()
-        yield from self._first(look)
+        listing = self._source.look()
+        yield from self._first(listing)
         failures = 0
-        while not look.ended:
+        while not listing.ended:
             idle()
             self._pause(POLL_S)
             try:
-                look = self._source.look()
+                listing = self._source.look()
             except ClusterError as error:
                 failures += 1
                 if failures >= FAILURES_MAX:
@@ -188,12 +193,12 @@ class LogView:
                 self._tell(f"{error.message}: {error.detail or 'trying again'}")
                 continue
             failures = 0
-            yield from self._news(look)
+            yield from self._news(listing)
         for _ in range(LAST_TRIES):
-            if not any(self._has_news(file) for file in look.files):
+            if not any(self._has_news(file) for file in listing.files):
                 return
             self._pause(POLL_S)
-            yield from self._news(look)
+            yield from self._news(listing)
 
     def _first(self, look: LogListing) -> Iterator[LogLine]:
         chosen = self._news(look, first=True)
@@ -202,17 +207,17 @@ class LogView:
         return iter(deque(chosen, maxlen=self._choice.last))
 
     def _news(self, look: LogListing, *, first: bool = False) -> Iterator[LogLine]:
-        """What is wanted of what was added to the files since the look before, merged by time."""
+        """Return the matching lines added since the previous poll, merged by timestamp."""
         streams = []
-        # Rotated files come last: only their successor, once it was read, tells which of the known
-        # files has got this name.
+        # Read rotated files last. Rotation is detected while reading the active file, and only then
+        # are the positions assigned to the rotated names.
         for rotated in (False, True):
             files = [file for file in look.files if bool(_ROTATED.search(file.name)) is rotated]
             grown = [file for file in files if self._has_news(file)]
             if grown:
                 with ThreadPoolExecutor(min(_READERS, len(grown))) as pool:
                     fetched = pool.map(self._fetch_end if first else self._fetch, grown)
-                    streams += [self._chosen(one) for one in fetched if one is not None]
+                    streams += [self._chosen(chunk) for chunk in fetched if chunk is not None]
         return heapq.merge(*streams, key=_time)
 
     def _has_news(self, file: LogFile) -> bool:
@@ -229,7 +234,7 @@ class LogView:
     # ---------------------------------------------------------------------------------- fetching
 
     def _fetch_end(self, file: LogFile) -> _Fetched | None:
-        """As much of a file's end as the choice can want, the first time that it is read."""
+        """Fetch as much of a file's tail as the filter needs. Used for the first read."""
         choice = self._choice
         position = self._position(file)
         if choice.since is not None and file.modified < choice.since - 1:
@@ -240,7 +245,7 @@ class LogView:
         size = max(_TAIL_BYTES_MIN, (choice.last or 0) * _LINE_BYTES)
         while True:
             start = max(0, file.size - size)
-            # The byte before `start` is fetched, too: it tells whether a line begins at `start`.
+            # Also fetch the byte before `start` to determine whether a line begins at `start`.
             position.offset = start and start - 1
             fetched = self._fetch(file)
             if start == 0 or fetched is None:
@@ -265,7 +270,7 @@ class LogView:
         return since is not None and earliest is not None and earliest < since
 
     def _fetch(self, file: LogFile) -> _Fetched | None:
-        """The bytes from a file's position on; None where they cannot be had now."""
+        """Fetch the bytes after the read position, or return None if they are unavailable."""
         position = self._position(file)
         if file.size < position.offset and not file.complete:
             self._replaced(file, position)
@@ -288,7 +293,7 @@ class LogView:
         return None
 
     def _replaced(self, file: LogFile, position: _Position) -> None:
-        """Another file has the name now; ours was given the next one (`.1`), or is gone."""
+        """Handle a log rotation by moving each position to the next name (`.1`, `.2`, ...)."""
         shifted: _Position | None = position
         name, count = file.name, 0
         while shifted is not None:
@@ -300,7 +305,7 @@ class LogView:
         position.offset, position.check, position.seen = 0, b"", -1
 
     def _chosen(self, fetched: _Fetched) -> Iterator[LogLine]:
-        """The lines of the messages that are wanted."""
+        """Yield the lines of the messages that pass the filter."""
         message: list[LogLine] = []
         for line in self._cut(fetched):
             if line.begins and message:
@@ -311,26 +316,26 @@ class LogView:
             yield from self._if_wanted(message, fetched.position)
 
     def _if_wanted(self, message: list[LogLine], position: _Position) -> list[LogLine]:
-        """The message, or nothing; what goes on with one from before is wanted if that was."""
-        goes_on = not message[0].begins
-        position.wanted = (goes_on and position.wanted) or self._choice.wants(message)
+        """Return the message if it matches or continues a matching message, else no lines."""
+        is_continuation = not message[0].begins
+        position.wanted = (is_continuation and position.wanted) or self._choice.wants(message)
         return message if position.wanted else []
 
     def _cut(self, fetched: _Fetched) -> Iterator[LogLine]:
-        """The lines of what was fetched; the file's position moves along."""
+        """Yield the fetched lines and advance the file's read position."""
         file, position = fetched.file, fetched.position
         time = position.time
         final = fetched.whole and (file.complete or self._all)
         for offset, raw in cut(fetched.data, position.offset, final=final):
             text = text_of(raw)
-            found = time_of(text, file.utc_offset)
-            if found is not None:
-                time = found
+            timestamp = time_of(text, file.utc_offset)
+            if timestamp is not None:
+                time = timestamp
             elif time is None:
                 time = self._time_ahead(fetched)
-            begins = found is not None or not position.dated
+            begins = timestamp is not None or not position.dated
             position.offset, position.time = offset + len(raw), time
-            position.dated = position.dated or found is not None
+            position.dated = position.dated or timestamp is not None
             position.check = (position.check + raw)[-_CHECK_BYTES:]
             yield LogLine(file, offset, text, time, begins)
         end = fetched.base + fetched.data.seek(0, io.SEEK_END)
@@ -338,7 +343,7 @@ class LogView:
         fetched.data.close()
 
     def _time_ahead(self, fetched: _Fetched) -> float:
-        """A time for lines before the first one that has one: that one's, else the file's."""
+        """Return the next timestamp in the data, or else the file's modification time."""
         place = fetched.data.tell()
         following = fetched.data.read(_TAIL_BYTES_MIN).splitlines()
         fetched.data.seek(place)

@@ -1,7 +1,7 @@
-"""Archives that are the same, byte for byte, for the same contents; written fast.
+"""Fast creation of reproducible archives, which are byte-identical for the same contents.
 
-A tar in sorted order without times and owners, compressed in pieces on all cores: a gzip file may
-be a sequence of gzip members.
+The tar entries are sorted and have no timestamps or owners. A gzip file may consist of several
+members, so chunks are compressed in parallel on all cores.
 """
 
 from __future__ import annotations
@@ -18,23 +18,23 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import IO, Final
 
-#: The size of the input of a gzip member: large enough to compress well, small enough to keep many
-#: cores busy.
+#: The uncompressed size of a gzip member. It is large enough to compress well and small enough to
+#: keep many cores busy.
 _PIECE_BYTES: Final = 2 * 1024 * 1024
 _GZIP_HEADER: Final = b"\x1f\x8b\x08\x00\x00\x00\x00\x00\x04\xff"
-#: gzip's fastest level: environments consist mostly of code, which it halves.
+#: The fastest gzip level. Environments consist mostly of code, which this level compresses by half.
 FASTEST: Final = 1
 
 
 @dataclass(frozen=True)
 class Member:
-    """A file of an archive.
+    """A file in an archive.
 
     Attributes:
-        name: its path in the archive.
-        read: gives its contents.
-        executable: its mode is 755, else 644.
-        link: it is a symbolic link to this.
+        name: The path in the archive.
+        read: Returns the file's contents.
+        executable: Whether the mode is 755 instead of 644.
+        link: The target if the member is a symbolic link, otherwise "".
     """
 
     name: str
@@ -45,13 +45,13 @@ class Member:
 
 @dataclass(frozen=True)
 class ArchiveResult:
-    """What became of an archive.
+    """The digest and statistics of a written archive.
 
     Attributes:
-        sha256: of its bytes.
-        size: in bytes.
-        unpacked: bytes of the files in it.
-        files: how many there are.
+        sha256: The SHA-256 digest of the archive.
+        size: The archive size in bytes.
+        unpacked: The total uncompressed size of the files in bytes.
+        files: The number of files.
     """
 
     sha256: str
@@ -66,19 +66,19 @@ def write_archive(
     progress: Callable[[int], None] = lambda _: None,
     level: int = FASTEST,
 ) -> ArchiveResult:
-    """Write a .tar.gz.
+    """Write a .tar.gz archive.
 
     Args:
-        members: their names differ.
-        path: the file to be written.
-        progress: told from time to time how many bytes were packed.
-        level: of gzip's compression, 1 to 9.
+        members: The files to include. Their names must be unique.
+        path: The output file.
+        progress: Called after each file with the number of bytes packed so far.
+        level: The gzip compression level, from 1 to 9.
     """
     unpacked = files = 0
     with open(path, "wb") as file, ThreadPoolExecutor(os.cpu_count()) as pool:
         sink = _ParallelGzip(file, pool, level)
         with tarfile.open(fileobj=sink, mode="w|", format=tarfile.PAX_FORMAT) as tar:
-            for member in sorted(members, key=lambda one: one.name):
+            for member in sorted(members, key=lambda entry: entry.name):
                 info = tarfile.TarInfo(member.name)
                 info.mode = 0o755 if member.executable else 0o644
                 if member.link:
@@ -96,7 +96,7 @@ def write_archive(
 
 
 class _ParallelGzip(io.RawIOBase):
-    """What is written to it is compressed in pieces, by several threads, in order."""
+    """A stream that compresses chunks in several threads and writes them in order."""
 
     def __init__(self, file: IO[bytes], pool: ThreadPoolExecutor, level: int) -> None:
         super().__init__()

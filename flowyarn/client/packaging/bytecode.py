@@ -1,6 +1,4 @@
-"""Compiled modules for an environment: localised directories are not written to, so they come
-along.
-"""
+"""Precompiled bytecode, shipped with an environment because localized directories are read-only."""
 
 from __future__ import annotations
 
@@ -19,7 +17,7 @@ _HEADER_BYTES: Final = 16
 
 
 def cache_name(module: str) -> str:
-    """`a/b.py` as `a/__pycache__/b.cpython-311.pyc`."""
+    """Return the bytecode path of a module: `a/__pycache__/b.cpython-311.pyc` for `a/b.py`."""
     directory, _, name = module.rpartition("/")
     stem = name.removesuffix(".py")
     return (
@@ -28,24 +26,25 @@ def cache_name(module: str) -> str:
 
 
 def compiled(source: Path, data: bytes, cache: Path) -> bytes | None:
-    """The byte code of a module, to be loaded without a look at its source.
+    """Return the contents of a .pyc file that Python loads without checking the source.
 
     Args:
-        source: where the module is; byte code beside it is used if it is of this source.
-        data: the source.
-        cache: a directory for what had to be compiled here.
+        source: The module's path. Its existing bytecode is reused if it is up to date.
+        data: The source code.
+        cache: The directory in which newly compiled bytecode is cached.
 
     Returns:
-        None if it cannot be compiled: a template, or another Python's.
+        The bytecode, or None if the source does not compile, for example because it is a template
+        or targets another Python version.
     """
     digest = importlib.util.source_hash(data)
     header = importlib.util.MAGIC_NUMBER + _FLAGS + digest
     body = _beside(source, digest)
     if body is not None:
         return header + body
-    kept = cache / f"{sys.implementation.cache_tag}-{digest.hex()}"
+    cache_file = cache / f"{sys.implementation.cache_tag}-{digest.hex()}"
     try:
-        return header + kept.read_bytes()
+        return header + cache_file.read_bytes()
     except FileNotFoundError:
         pass
     try:
@@ -54,14 +53,14 @@ def compiled(source: Path, data: bytes, cache: Path) -> bytes | None:
         return None
     # The code has no path yet: the interpreter sets it when it loads the file.
     body = marshal.dumps(code)
-    partial = kept.with_name(f"{kept.name}.{os.getpid()}")
+    partial = cache_file.with_name(f"{cache_file.name}.{os.getpid()}")
     partial.write_bytes(body)
-    partial.rename(kept)
+    partial.rename(cache_file)
     return header + body
 
 
 def _beside(source: Path, digest: bytes) -> bytes | None:
-    """What Python itself has compiled, if it is of this source."""
+    """Return the bytecode that Python has cached for a source file, if it is up to date."""
     try:
         path = importlib.util.cache_from_source(str(source), optimization="")
         with open(path, "rb") as file:

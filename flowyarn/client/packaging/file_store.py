@@ -1,4 +1,4 @@
-"""Where a job's large files are kept so that they need not travel through its JobManager."""
+"""Storage for a job's large files, so that they are not shipped through the JobManager."""
 
 from __future__ import annotations
 
@@ -7,26 +7,26 @@ from typing import Protocol
 
 
 class FileStore(Protocol):
-    """Files by the sha256 of their bytes, on a file system that every node of a cluster reads."""
+    """A store of files keyed by SHA-256 digest, on a file system that all nodes can read."""
 
     def keep(self, sha256: str, suffix: str, path: Path, what: str) -> str:
-        """Have a file there; its URL. One that is there already is not uploaded again.
+        """Upload a file unless the store already contains it, and return its URL.
 
         Args:
-            sha256: of the file.
-            suffix: of its name, e.g. ".tar.gz".
-            path: the file on this machine.
-            what: it is, for a person who waits.
+            sha256: The file's digest.
+            suffix: The file name suffix, such as ".tar.gz".
+            path: The local file.
+            what: A description of the file for progress messages.
 
         Raises:
-            ClusterError: it cannot be written.
+            ClusterError: If the file cannot be written.
         """
         ...
 
     def has(self, sha256: str, suffix: str) -> bool:
-        """Whether a file is there, without having it on this machine."""
+        """Return whether the store contains a file. No local copy is needed."""
         ...
 
     def url(self, sha256: str, suffix: str) -> str:
-        """Where a file is, or would be."""
+        """Return the URL of a file, whether or not the file exists."""
         ...

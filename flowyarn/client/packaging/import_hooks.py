@@ -1,8 +1,9 @@
-"""Modules that no task could import, because the program has changed what importing means.
+"""Pickling by value for programs whose import hooks make their modules unimportable in tasks.
 
-Those who have `pyflink` mean `flowyarn` under `python` do so, by a finder of their own on
-`sys.meta_path` or by other names for our modules in `sys.modules`. All modules of the program's
-travel by value then, as `__main__` does anyway. (Under `flow run` tasks have these names, too.)
+A program started with `python` may alias `pyflink` to `flowyarn`, either with a custom finder on
+`sys.meta_path` or with aliases in `sys.modules`. In that case, all of the program's modules are
+pickled by value, as `__main__` always is. (Under `flow run`, the tasks have the `pyflink` aliases
+too.)
 """
 
 from __future__ import annotations
@@ -19,11 +20,11 @@ import msgspec
 from flowyarn.pyflink_names import stands_in_for_pyflink
 
 _INSTALLED = (
-    *{sysconfig.get_path(one) for one in ("stdlib", "platstdlib", "purelib", "platlib")},
+    *{sysconfig.get_path(name) for name in ("stdlib", "platstdlib", "purelib", "platlib")},
     # The standard library is a zip file in environments that were packed for a cluster.
     os.path.dirname(sysconfig.__file__),
-    # The directory of flowyarn's libraries: that of the user's own packages, or of another
-    # environment.
+    # The directory of flowyarn's dependencies, which may be the user site directory or belong to
+    # another environment.
     os.path.dirname(os.path.dirname(msgspec.__file__)),
 )
 _OURS = ("flowyarn", "__editable___flowyarn")
@@ -31,7 +32,7 @@ _OURS = ("flowyarn", "__editable___flowyarn")
 
 @contextmanager
 def program_travels_by_value_if_hooked() -> Iterator[None]:
-    """Let cloudpickle ship the program's modules by value inside, if an import hook is in use."""
+    """Pickle the program's modules by value within the context if an import hook is in use."""
     if not _imports_are_changed():
         yield
         return
@@ -56,12 +57,12 @@ def program_travels_by_value_if_hooked() -> Iterator[None]:
 
 
 def _imports_are_changed() -> bool:
-    finders = (sys.modules.get(getattr(one, "__module__", "")) for one in sys.meta_path)
+    finders = (sys.modules.get(getattr(finder, "__module__", "")) for finder in sys.meta_path)
     if any(module is not None and _is_of_program(module) for module in finders):
         return True
-    known = (*_OURS, "pyflink") if stands_in_for_pyflink() else _OURS
+    expected_prefixes = (*_OURS, "pyflink") if stands_in_for_pyflink() else _OURS
     return any(
-        not name.startswith(known)
+        not name.startswith(expected_prefixes)
         and isinstance(module, ModuleType)
         and str(vars(module).get("__name__")).startswith(_OURS)
         for name, module in list(sys.modules.items())
@@ -69,7 +70,7 @@ def _imports_are_changed() -> bool:
 
 
 def _is_of_program(module: ModuleType) -> bool:
-    """Whether it is neither Python's, nor installed, nor flowyarn's."""
+    """Return whether a module is not part of Python, an installed package or flowyarn."""
     if module.__name__ == "__main__":
         return True
     file = getattr(module, "__file__", None)

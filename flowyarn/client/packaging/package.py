@@ -1,7 +1,7 @@
-"""What travels with a job beside its functions: Python files, archives, requirements, files.
+"""Packaging of a job's dependencies: Python files, archives, requirements and cached files.
 
-Everything becomes a blob named by its sha256, and the job's `Environment` says what each is for. A
-directory travels as a zip that is the same, byte for byte, for the same contents.
+Each dependency becomes a blob named by its SHA-256 digest, and the job's `Environment` records the
+purpose of each blob. Directories are shipped as reproducible zip files.
 """
 
 from __future__ import annotations
@@ -38,23 +38,22 @@ IMPORTABLE_SUFFIXES = (".py", ".zip", ".whl", ".egg")
 ARCHIVE_SUFFIXES = (".zip", ".tar", ".tar.gz", ".tgz", ".jar")
 #: The name of the archive with the program's own modules.
 PROGRAM_MODULES = "program.zip"
-#: All files in an archive get the earliest time that zip knows, so that equal content gives an
-#: equal archive.
+#: All entries get the earliest timestamp that zip supports, so that archives are reproducible.
 _ZIP_EPOCH = (1980, 1, 1, 0, 0, 0)
 _BLOCK_BYTES: Final = 4 * 1024 * 1024
-#: The name of a file in a FileStore is its sha256, so the file need not be read for that.
+#: A file in a FileStore is named by its SHA-256 digest, so it need not be read to get the digest.
 _KEPT_NAME: Final = re.compile(r"[0-9a-f]{64}(?=\.)")
 
 
 @dataclass
 class Package:
-    """An environment under construction: the message, and the blobs that it names."""
+    """An `Environment` message under construction and the blobs that it references."""
 
     environment: pb.Environment = field(default_factory=pb.Environment)
     blobs: dict[str, bytes] = field(default_factory=dict)
 
     def add(self, data: bytes) -> str:
-        """Keep a blob; its digest."""
+        """Add a blob and return its digest."""
         digest = hashlib.sha256(data).hexdigest()
         self.blobs[digest] = data
         return digest
@@ -63,24 +62,25 @@ class Package:
 def package_pipeline(
     pipeline: Pipeline, *, embedded: bool, store: FileStore | None = None
 ) -> Package:
-    """All that a pipeline asks to have beside it on the nodes.
+    """Package the dependencies that a pipeline needs on the nodes.
 
     Args:
-        pipeline: of the program. Its requirements may be installed and packed already: then they
-            are the URL of `keep_requirements`.
-        embedded: the job runs on this machine, with this process's `sys.path` and directory.
-        store: keeps what is large; None: everything travels as blobs.
+        pipeline: The program's pipeline. If its requirements are already installed and packed, they
+            are specified as the URL of the archive stored by `keep_requirements`.
+        embedded: Whether the job runs on this machine, with this process's `sys.path` and working
+            directory.
+        store: The store for large files, or None to ship everything as blobs.
 
     Raises:
-        ProgramError: a file does not exist, or is not of a kind that can be shipped.
-        ClusterError: the store cannot be written.
+        ProgramError: If a file does not exist or its type cannot be shipped.
+        ClusterError: If writing to the store fails.
     """
     package = Package()
     environment = package.environment
     environment.python_version = f"{sys.version_info.major}.{sys.version_info.minor}"
-    said = pipeline.configuration
+    configuration = pipeline.configuration
     environment.program = _main_file(package)
-    python_files = (*pipeline.python_files, *split_list(said.get("python.files", "")))
+    python_files = (*pipeline.python_files, *split_list(configuration.get("python.files", "")))
     modules, archives = ({}, []) if embedded else program_modules(python_files)
     python_files += tuple(map(str, archives))
     for path in python_files:
@@ -89,14 +89,14 @@ def package_pipeline(
     if modules:
         data = _zip(_fingerprinted(modules.items()))
         environment.python_files.append(f"{package.add(data)}:{PROGRAM_MODULES}")
-    configured = map(split_fragment, split_list(said.get("python.archives", "")))
+    configured = map(split_fragment, split_list(configuration.get("python.archives", "")))
     for path, target in (*pipeline.python_archives, *configured):
         name = _archive_name(path)
         digest = _add_archive(path, package, store)
         environment.archives.append(f"{digest}:{name}:{target or name}")
     requirements = pipeline.python_requirements
-    if requirements is None and said.get("python.requirements"):
-        requirements = split_fragment(said["python.requirements"])
+    if requirements is None and configuration.get("python.requirements"):
+        requirements = split_fragment(configuration["python.requirements"])
     if requirements is not None and requirements[0].endswith(PACKED_SUFFIX):
         url = requirements[0]
         environment.digest = _name_of(url).removesuffix(PACKED_SUFFIX)
@@ -106,38 +106,40 @@ def package_pipeline(
         environment.stored[environment.digest] = store.url(environment.digest, PACKED_SUFFIX)
     elif requirements is not None:
         environment.requirements = _requirements(*requirements, package)
-    environment.python_executable = said.get("python.executable", "")
-    environment.local_paths.extend(filter(None, said.get("python.pythonpath", "").split(":")))
+    environment.python_executable = configuration.get("python.executable", "")
+    environment.local_paths.extend(
+        filter(None, configuration.get("python.pythonpath", "").split(":"))
+    )
     if embedded:
-        here = _search_paths()
+        search_paths = _search_paths()
         # Functions of an embedded job can import whatever the program could, even if `sys.path` has
         # changed since.
-        environment.local_paths.extend(dict.fromkeys((*here, *map(str, import_roots()))))
-    if store is None:  # on YARN, tasks stay in their container's directory, where shipped files are
-        # If the working directory was deleted, tasks stay in their own.
+        environment.local_paths.extend(dict.fromkeys((*search_paths, *map(str, import_roots()))))
+    if store is None:  # on YARN, tasks run in the container directory with the shipped files
+        # If the working directory was deleted, tasks use their own working directory.
         with contextlib.suppress(FileNotFoundError):
             environment.working_directory = os.getcwd()
     return package
 
 
 def _main_file(package: Package) -> str:
-    """Have the program's source travel, for who debugs it: its functions go without their text."""
+    """Ship the main script for debugging, because pickled functions have no source code."""
     path = getattr(sys.modules.get("__main__"), "__file__", None)
     if path is None or not path.endswith(".py"):
         return ""
     try:
         return f"{package.add(Path(path).read_bytes())}:{path}"
-    except OSError:  # it is gone, or was a pipe
+    except OSError:  # the file was deleted or was a pipe
         return ""
 
 
 def split_list(text: str) -> list[str]:
-    """The parts of `a,b,c`."""
-    return [one.strip() for one in text.split(",") if one.strip()]
+    """Split a comma-separated list into its stripped, non-empty items."""
+    return [item.strip() for item in text.split(",") if item.strip()]
 
 
 def split_fragment(text: str) -> tuple[str, str | None]:
-    """`path#fragment` as both; the fragment is None where there is none."""
+    """Split `path#fragment` into the path and the fragment, which is None if absent."""
     path, _, fragment = text.partition("#")
     return path, fragment or None
 
@@ -145,13 +147,16 @@ def split_fragment(text: str) -> tuple[str, str | None]:
 def package_cached_files(
     files: Mapping[str, CachedFile], package: Package, *, embedded: bool
 ) -> list[pb.CachedFile]:
-    """The files of `register_cached_file`: URLs and local paths stay paths where tasks can read
-    them, else the content travels."""
+    """Package the files registered with `register_cached_file`.
+
+    URLs, and the local paths of an embedded job, are passed by reference. All other files are
+    shipped as blobs.
+    """
     described = []
     for name, file in files.items():
-        one = pb.CachedFile(name=name, executable=file.executable)
+        cached_file = pb.CachedFile(name=name, executable=file.executable)
         if "://" in file.path and not file.path.startswith("file://"):
-            one.path = file.path
+            cached_file.path = file.path
         else:
             path = Path(file.path.removeprefix("file://"))
             if not path.exists():
@@ -160,17 +165,17 @@ def package_cached_files(
                     hint="register_cached_file takes a local path or a URL that the tasks can read",
                 )
             if embedded:
-                one.path = str(path.resolve())
+                cached_file.path = str(path.resolve())
             elif path.is_dir():
-                one.blob = package.add(zip_directory(path))
+                cached_file.blob = package.add(zip_directory(path))
             else:
-                one.blob = package.add(path.read_bytes())
-        described.append(one)
+                cached_file.blob = package.add(path.read_bytes())
+        described.append(cached_file)
     return described
 
 
 def zip_directory(directory: Path, prefix: str = "") -> bytes:
-    """A directory's files as a zip, below `prefix`; byte caches and hidden files are left out."""
+    """Zip a directory's files under `prefix`, excluding bytecode caches and hidden files."""
     files = files_below(directory)
     return _zip(
         _fingerprinted(
@@ -181,9 +186,11 @@ def zip_directory(directory: Path, prefix: str = "") -> bytes:
 
 
 def _fingerprinted(files: Iterable[tuple[str, Path]]) -> tuple[tuple[str, Path, int, int], ...]:
-    """Names and paths with what tells whether a file has changed."""
-    stated = ((name, path, path.stat()) for name, path in files)
-    return tuple((name, path, one.st_mtime_ns, one.st_size) for name, path, one in stated)
+    """Add each file's modification time and size, so that changes invalidate the zip cache."""
+    with_status = ((name, path, path.stat()) for name, path in files)
+    return tuple(
+        (name, path, status.st_mtime_ns, status.st_size) for name, path, status in with_status
+    )
 
 
 @lru_cache(maxsize=4)  # cached, since a program with many jobs ships the same modules with each
@@ -201,13 +208,13 @@ def _zip(files: tuple[tuple[str, Path, int, int], ...]) -> bytes:
 
 
 def _importable(path: str) -> tuple[str, bytes]:
-    what = "the Python file"
+    description = "the Python file"
     if is_url(path):
-        return _name_of(path), _read_url(path, what)
-    local = _existing(path, what, "-pyfs / add_python_file")
+        return _name_of(path), _read_url(path, description)
+    local = _existing(path, description, "-pyfs / add_python_file")
     if local.is_dir():
-        # The directory of a package is imported by its own name; any other directory contains
-        # modules.
+        # A package directory is imported under its own name. Any other directory is treated as a
+        # search path for modules.
         name = local.resolve().name
         prefix = name if (local / "__init__.py").exists() else ""
         return f"{name}.zip", zip_directory(local, prefix)
@@ -231,18 +238,18 @@ def _archive_name(path: str) -> str:
 
 
 def _add_archive(path: str, package: Package, store: FileStore | None) -> str:
-    """Have an archive travel; its digest."""
-    what = "the archive"
-    if is_url(path) and (kept := _KEPT_NAME.match(_name_of(path))):
-        package.environment.stored[kept[0]] = path
-        return kept[0]
+    """Add an archive to the package, as a blob or by URL, and return its digest."""
+    description = "the archive"
+    if is_url(path) and (digest_match := _KEPT_NAME.match(_name_of(path))):
+        package.environment.stored[digest_match[0]] = path
+        return digest_match[0]
     if store is None:
         return package.add(
-            _read_url(path, what) if is_url(path) else _local_archive(path).read_bytes()
+            _read_url(path, description) if is_url(path) else _local_archive(path).read_bytes()
         )
     if is_url(path):
         # The nodes download the archive from this URL themselves, and compare it with the digest.
-        digest = _digest_of_url(path, what)
+        digest = _digest_of_url(path, description)
         package.environment.stored[digest] = path
         return digest
     url = keep_archive(path, store)
@@ -252,16 +259,16 @@ def _add_archive(path: str, package: Package, store: FileStore | None) -> str:
 
 
 def keep_archive(path: str, store: FileStore) -> str:
-    """Have an archive of this machine in a store; its URL, which a pipeline may name instead.
+    """Upload a local archive and return its URL, which a pipeline can use instead of the path.
 
     Raises:
-        ProgramError: it does not exist, or is no archive.
-        ClusterError: it cannot be written there.
+        ProgramError: If the file does not exist or is not an archive.
+        ClusterError: If writing to the store fails.
     """
     name, local = _archive_name(path), _local_archive(path)
     with open(local, "rb") as file:
         digest = hashlib.file_digest(file, "sha256").hexdigest()
-    suffix = next(one for one in ARCHIVE_SUFFIXES if name.endswith(one))
+    suffix = next(candidate for candidate in ARCHIVE_SUFFIXES if name.endswith(candidate))
     return store.keep(digest, suffix, local, name)
 
 
@@ -275,7 +282,11 @@ def _local_archive(path: str) -> Path:
 
 
 def _requirements(path: str, cache: str | None, package: Package) -> str:
-    """`<sha256>:<file name>`, and `:<sha256>` of the zipped cache directory where there is one."""
+    """Add the requirements file and the optional zipped cache directory as blobs.
+
+    Returns:
+        `<sha256>:<file name>`, followed by `:<sha256>` if there is a cache directory.
+    """
     local = _existing(path, "the requirements file", "-pyreq / set_python_requirements")
     text = f"{package.add(read_requirements(local))}:{local.name}"
     if cache is not None:
@@ -298,7 +309,7 @@ def _existing(path: str, what: str, said_by: str) -> Path:
 
 
 def is_url(path: str) -> bool:
-    """Whether it names something that is not on this machine."""
+    """Return whether the path is a URL with a scheme other than `file`."""
     return "://" in path and not path.startswith("file://")
 
 
@@ -332,10 +343,10 @@ def _opened(url: str, what: str) -> Iterator[IO[bytes]]:
 
 
 def _search_paths() -> list[str]:
-    """`sys.path` with absolute paths: the working directory may change."""
-    found = []
-    for one in sys.path:
-        # Relative paths mean nothing if the working directory was deleted.
+    """Return `sys.path` as absolute paths, because the working directory may change."""
+    paths = []
+    for entry in sys.path:
+        # Relative paths cannot be resolved if the working directory was deleted.
         with contextlib.suppress(FileNotFoundError):
-            found.append(str(Path(one).absolute()))
-    return found
+            paths.append(str(Path(entry).absolute()))
+    return paths

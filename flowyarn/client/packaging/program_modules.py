@@ -1,7 +1,8 @@
-"""The program's own modules, which the tasks must have too.
+"""Discovery of the program's own modules, which must be shipped to the tasks.
 
-They are what is neither Python's, nor installed, nor flowyarn's: Python found them beside the
-script, where an editable installation leads, or where the program has made `sys.path` lead.
+These are the modules that are not part of Python, an installed package or flowyarn. They are
+located next to the script, in an editable installation, or in a directory that the program added to
+`sys.path`.
 """
 
 from __future__ import annotations
@@ -17,9 +18,9 @@ from functools import lru_cache
 from pathlib import Path
 from typing import Final
 
-#: Directories of Python itself, and names of the directories that packages are installed in.
+#: The directories of the standard library, and the names of package installation directories.
 _PYTHON: Final = tuple(
-    {Path(sysconfig.get_path(one)).resolve() for one in ("stdlib", "platstdlib")}
+    {Path(sysconfig.get_path(name)).resolve() for name in ("stdlib", "platstdlib")}
     # The standard library is a zip file in environments that were packed for a cluster.
     | {Path(os.path.dirname(sysconfig.__file__)).resolve()}
 )
@@ -27,8 +28,8 @@ _INSTALLED: Final = {"site-packages", "dist-packages"}
 #: Modules that are never shipped. (The program itself is pickled by value.)
 _NEVER: Final = {"__main__", "__mp_main__", "flowyarn", "flowyarn_engine"} | sys.stdlib_module_names
 
-#: An indented import, as in a function: the program may not have reached it yet, so its module may
-#: not be loaded.
+#: Matches an indented import, such as one in a function. The import may not have run yet, so its
+#: module may not be loaded.
 _LATE_IMPORT: Final = re.compile(
     rb"^[ \t]+(?:from[ \t]+(\w+)[\w.]*[ \t]+import\b|import[ \t]+([\w., \t]+))", re.M
 )
@@ -39,24 +40,25 @@ _MODULE_SUFFIXES: Final = (
 
 
 def import_roots() -> list[Path]:
-    """The directories, and zips, from which the program has imported its own modules."""
+    """Return the directories and zip files from which the program imported its own modules."""
     places = [place for name in _imported() for place in _places(name)]
     return list(dict.fromkeys(place if _is_archive(place) else place.parent for place in places))
 
 
 def program_modules(known: Iterable[str] = ()) -> tuple[dict[str, Path], list[Path]]:
-    """The modules that the program has imported, and those that its functions will import.
+    """Find the modules that the program has imported or that its functions will import.
 
-    A package comes whole. A directory without `__init__.py` does not say how far it goes: of it
-    come the modules, and the packages in it.
+    A regular package is included in full. A directory without `__init__.py` has no clear extent, so
+    only its modules and the packages in it are included.
 
     Args:
-        known: paths at or below which everything travels already.
+        known: Files and directories that are already shipped.
 
     Returns:
-        The files, by their paths below a directory of `sys.path`; and the zips to be imported from.
+        The files keyed by their path relative to a `sys.path` entry, and the zip files to import
+        from.
     """
-    travelling = [Path(one).resolve() for one in known]
+    shipped_paths = [Path(shipped_path).resolve() for shipped_path in known]
     files: dict[str, Path] = {}
     archives: dict[Path, None] = {}
     script = getattr(sys.modules.get("__main__"), "__file__", None)
@@ -66,7 +68,9 @@ def program_modules(known: Iterable[str] = ()) -> tuple[dict[str, Path], list[Pa
     while names:
         for name in sorted(names - seen):
             for place in _places(name):
-                if any(place.resolve().is_relative_to(one) for one in travelling):
+                if any(
+                    place.resolve().is_relative_to(shipped_path) for shipped_path in shipped_paths
+                ):
                     continue
                 if _is_archive(place):
                     archives[place] = None
@@ -81,13 +85,13 @@ def program_modules(known: Iterable[str] = ()) -> tuple[dict[str, Path], list[Pa
 
 
 def _imported() -> set[str]:
-    """The names at the top of what may be the program's."""
+    """Return the names of the loaded top-level modules that may belong to the program."""
     modules = list(sys.modules)  # a copy, since other threads may be importing
     return {name for name in modules if "." not in name} - _NEVER
 
 
 def _places(name: str) -> Iterator[Path]:
-    """Where a module of the program's is: a file, the directories of a package, or a zip."""
+    """Yield the locations of a program module: a file, package directories or a zip file."""
     spec = _spec(name)
     # An alias of another module, which is shipped under its own name.
     if spec is None or spec.name != name:
@@ -118,11 +122,11 @@ def _files(name: str, place: Path) -> Iterator[tuple[str, Path]]:
 
 
 def _spec(name: str) -> importlib.machinery.ModuleSpec | None:
-    """How Python has found a module, or would."""
+    """Return the module's spec, or None if it cannot be found."""
     try:
         return importlib.util.find_spec(name)
     except (ImportError, ValueError, AttributeError):
-        # The module was created by hand, or its parent package fails.
+        # The module was created manually, or its parent package fails to import.
         return None
 
 
@@ -130,15 +134,15 @@ def _is_installed(path: Path) -> bool:
     if not _INSTALLED.isdisjoint(path.parts):
         return True
     resolved = path.resolve()
-    return any(resolved.is_relative_to(one) for one in _PYTHON)
+    return any(resolved.is_relative_to(root) for root in _PYTHON)
 
 
 def files_below(directory: Path, *, modules_only: bool = False) -> Iterator[Path]:
-    """The files of a directory, but for byte caches and what is hidden.
+    """Yield the files in a directory tree, excluding bytecode caches and hidden files.
 
     Args:
-        directory: where to look.
-        modules_only: outside of packages, only what can be imported.
+        directory: The directory to search.
+        modules_only: Whether to yield only importable files outside of packages.
     """
     packages = set()
     for root, directories, files in os.walk(directory):
@@ -148,23 +152,30 @@ def files_below(directory: Path, *, modules_only: bool = False) -> Iterator[Path
         if "__init__.py" in files or os.path.dirname(root) in packages:
             packages.add(root)
         directories[:] = sorted(
-            one for one in directories if one != "__pycache__" and not one.startswith(".")
+            subdirectory
+            for subdirectory in directories
+            if subdirectory != "__pycache__" and not subdirectory.startswith(".")
         )
         for name in sorted(files):
             path = Path(root, name)
-            wanted = not modules_only or root in packages or name.endswith(_MODULE_SUFFIXES)
-            if wanted and not name.startswith(".") and not name.endswith(".pyc") and path.is_file():
+            included = not modules_only or root in packages or name.endswith(_MODULE_SUFFIXES)
+            if (
+                included
+                and not name.startswith(".")
+                and not name.endswith(".pyc")
+                and path.is_file()
+            ):
                 yield path
 
 
 def _late_imports(path: Path) -> frozenset[str]:
-    """The first parts of the names that functions in a file import."""
+    """Return the top-level module names of the indented imports in a file."""
     if path.suffix != ".py":
         return frozenset()
     try:
         status = path.stat()
         return _imports_of_text(path, status.st_mtime_ns, status.st_size)
-    except OSError:  # the program's source is no file
+    except OSError:  # the program's source is not a file
         return frozenset()
 
 

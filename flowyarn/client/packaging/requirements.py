@@ -1,8 +1,9 @@
-"""A job's requirements, installed for the program that submits it.
+"""Client-side installation of a job's Python requirements.
 
-`main()` needs them for what it imports, and so do the tasks: on a cluster with a file store they
-get what was installed here, packed; elsewhere their machines install for themselves. A set of
-requirements is installed once, into a directory named by what is in it.
+Both `main()` and the tasks import the requirements. On a cluster with a file store, the tasks
+receive an archive of the client's installation. On other clusters, each machine installs the
+requirements itself. Each set of requirements is installed once, into a directory named after a hash
+of the requirements.
 """
 
 from __future__ import annotations
@@ -31,7 +32,7 @@ if TYPE_CHECKING:
     from flowyarn.client.packaging.file_store import FileStore
 
 PACKED_SUFFIX: Final = ".tar.gz"
-#: A line of a requirements file that includes another file, of requirements or of constraints.
+#: Matches a line that includes another requirements file or a constraints file.
 _INCLUDES: Final = re.compile(
     rb"\s*(?:-r|--requirement|(-c|--constraint))[\s=]*(.+?)\s*(?:\s#.*)?$"
 )
@@ -40,15 +41,17 @@ _INCLUDES: Final = re.compile(
 def install_requirements(
     file: str, packages: str | None, *, interpreter: str | None = None
 ) -> Path:
-    """The directory from which the requirements can be imported; made if it is not there yet.
+    """Install requirements unless they are cached, and return the directory to import from.
 
     Args:
-        file: a requirements.txt.
-        packages: a directory of downloaded packages, the only ones used; None for pip's index.
-        interpreter: the Python that will import them; None for this one.
+        file: The path of a requirements.txt file.
+        packages: A directory of downloaded packages to use as the only source, or None to use pip's
+            index.
+        interpreter: The Python interpreter that will import the packages, or None for the current
+            interpreter.
 
     Raises:
-        ProgramError: a file does not exist, or pip could not install it.
+        ProgramError: If `file` or `packages` does not exist, or if pip fails.
     """
     for path in (file, packages):
         if path is not None and not Path(path).exists():
@@ -57,8 +60,7 @@ def install_requirements(
             )
     python = interpreter or sys.executable
     directory = cache_directory("requirements") / _key(Path(file), packages, python)
-    # In a directory with this name modules count as installed packages, not as modules of the
-    # program.
+    # Modules under "site-packages" are treated as installed packages, not as part of the program.
     target = directory / "site-packages"
     with open(f"{directory}.lock", "w") as lock:
         fcntl.flock(lock, fcntl.LOCK_EX)
@@ -75,38 +77,45 @@ def install_requirements(
 def read_requirements(
     file: Path, within: tuple[Path, ...] = (), *, constrains: bool = False
 ) -> bytes:
-    """A requirements.txt with the files that it includes (`-r base.txt`) in their place.
+    """Read a requirements file and inline the files that it includes (`-r base.txt`).
 
-    So it can travel alone. Constraints (`-c versions.txt`) have no place among requirements: they
-    stand in a URL, for `pip_install`. What cannot be read here stays for pip to complain of.
+    The result can be shipped as a single file. Constraints (`-c versions.txt`) cannot be mixed with
+    requirements, so they are encoded in a data URL that `pip_install` decodes. Includes that cannot
+    be resolved here are left for pip to report.
 
     Args:
-        file: exists.
-        within: the files that include it.
-        constrains: whether it holds constraints; so does then what it includes.
+        file: An existing requirements file.
+        within: The chain of files that include `file`, used to detect cycles.
+        constrains: Whether `file` contains constraints. If so, the files that it includes are also
+            treated as constraints.
     """
     within = (*within, file.resolve())
     lines = []
     for line in file.read_bytes().splitlines():
         included = _INCLUDES.match(line)
-        other = file.parent / os.fsdecode(included[2]) if included else file
-        if included and other.is_file() and other.resolve() not in within:
-            begins = not constrains and included[1] is not None
-            line = read_requirements(other, within, constrains=constrains or begins).rstrip()
-            if begins:
+        included_file = file.parent / os.fsdecode(included[2]) if included else file
+        if included and included_file.is_file() and included_file.resolve() not in within:
+            starts_constraints = not constrains and included[1] is not None
+            line = read_requirements(
+                included_file, within, constrains=constrains or starts_constraints
+            ).rstrip()
+            if starts_constraints:
                 line = f"--constraint {CONSTRAINTS_URL}{quote(line)}".encode()
         lines.append(line)
     return b"\n".join(lines) + b"\n"
 
 
 def keep_requirements(directory: Path, store: FileStore) -> str:
-    """Have a directory of `install_requirements` in a store, packed; the archive's sha256.
+    """Archive installed requirements in a file store and return the archive's SHA-256.
+
+    `directory` is a result of `install_requirements`. An archive that is already in the store is
+    reused.
 
     Raises:
-        ClusterError: it cannot be written there.
+        ClusterError: If the archive cannot be written to the store.
     """
-    note = directory.with_name(f"{directory.name}.sha256")
-    sha256 = note.read_text() if note.exists() else ""
+    digest_file = directory.with_name(f"{directory.name}.sha256")
+    sha256 = digest_file.read_text() if digest_file.exists() else ""
     if sha256 and store.has(sha256, PACKED_SUFFIX):
         return sha256
     byte_code = directory.parent / "byte-code"
@@ -115,15 +124,17 @@ def keep_requirements(directory: Path, store: FileStore) -> str:
     with tempfile.NamedTemporaryFile(dir=directory.parent, prefix="packing-") as packed:
         written = write_archive(members, Path(packed.name))
         store.keep(written.sha256, PACKED_SUFFIX, Path(packed.name), "the job's requirements")
-    partial = note.with_name(f"{note.name}.{os.getpid()}")
+    partial = digest_file.with_name(f"{digest_file.name}.{os.getpid()}")
     partial.write_text(written.sha256)
-    partial.rename(note)
+    partial.rename(digest_file)
     return written.sha256
 
 
 def _members(directory: Path, byte_code: Path) -> Iterator[Member]:
     for root, directories, files in os.walk(directory):
-        directories[:] = [one for one in directories if one != "__pycache__"]
+        directories[:] = [
+            subdirectory for subdirectory in directories if subdirectory != "__pycache__"
+        ]
         for file in files:
             path = Path(root, file)
             name = path.relative_to(directory).as_posix()
@@ -137,14 +148,14 @@ def _members(directory: Path, byte_code: Path) -> Iterator[Member]:
 def _pip(python: str, file: str, packages: str | None, target: Path) -> None:
     say(f"installing what {file} requires (once) ...")
     directory = Path(packages) if packages is not None else None
-    trouble = pip_install(python, Path(file), directory, target / "site")
-    if trouble is not None:
+    error_output = pip_install(python, Path(file), directory, target / "site")
+    if error_output is not None:
         shutil.rmtree(target, ignore_errors=True)
         raise ProgramError(
             f"the requirements in {file} cannot be installed",
-            detail=trouble[-4000:],
+            detail=error_output[-4000:],
             hint=f"this Python has no pip: {python} -m ensurepip installs it"
-            if "No module named pip" in trouble
+            if "No module named pip" in error_output
             else "check the names and versions, or give a directory of packages: -pyreq FILE#DIR",
         )
 

@@ -1,1 +1,1 @@
-"""Changes of databases: tables are copied, then followed by the database's own log."""
+"""Change data capture (CDC): sources that snapshot tables and then read the database log."""

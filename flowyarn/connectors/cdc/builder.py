@@ -1,4 +1,4 @@
-"""What the builders of all databases have in common, by the names of Flink CDC."""
+"""The base class of the CDC source builders, with the method names of Flink CDC."""
 
 from __future__ import annotations
 
@@ -11,11 +11,11 @@ from flowyarn.errors import ConfigurationError, check_argument
 
 
 class CdcSourceBuilder(ABC):
-    """Collects what a source needs; `build()` says what is missing.
+    """The base builder for CDC sources. `build()` checks that the required settings are present.
 
     Attributes:
-        default_port: of such servers.
-        needed: the methods that must be called.
+        default_port: The default port of the database server.
+        needed: The names of the methods that must be called before `build()`.
     """
 
     default_port: int
@@ -31,54 +31,99 @@ class CdcSourceBuilder(ABC):
         self._called: set[str] = set()
 
     def hostname(self, hostname: str) -> Self:
-        """Set where the server is."""
+        """Set the host of the database server. This setting is required.
+
+        Args:
+            hostname: The host name or IP address.
+        """
         self._called.add("hostname")
         self._server["host"] = hostname
         return self
 
     def port(self, port: int) -> Self:
-        """Set its port; the database's usual one if nobody does."""
+        """Set the port of the database server.
+
+        Args:
+            port: The TCP port. The default is 3306 for MySQL and 5432 for PostgreSQL.
+        """
         self._server["port"] = port
         return self
 
     def username(self, username: str) -> Self:
-        """Set who reads."""
+        """Set the database user. This setting is required.
+
+        Args:
+            username: The name of the user to connect as.
+        """
         self._called.add("username")
         self._server["user"] = username
         return self
 
     def password(self, password: str) -> Self:
-        """Set the user's password."""
+        """Set the password of the database user. This setting is required.
+
+        Args:
+            password: The password to authenticate with.
+        """
         self._called.add("password")
         self._server["password"] = password
         return self
 
     def table_list(self, *tables: str) -> Self:
-        """Set the tables, as `schema.table` (MySQL: `database.table`), by names or patterns.
+        """Set the tables to capture.
 
-        Without it all tables of the schemas or databases are read.
+        By default, all tables in the selected schemas or databases are captured.
+
+        Args:
+            *tables: Table names of the form `schema.table` (`database.table` for MySQL). Both parts
+                may be regular expressions.
         """
         self._tables = tables
         return self
 
     def startup_options(self, startup_options: StartupOptions) -> Self:
-        """Set where reading begins; by default all is copied first."""
+        """Set the position at which the source starts reading.
+
+        Args:
+            startup_options: The startup mode. The default is `StartupOptions.initial()`, which
+                takes a snapshot of the tables before it reads the log.
+
+        Raises:
+            ArgumentTypeError: If `startup_options` is not a `StartupOptions`.
+        """
         check_argument(startup_options, StartupOptions, hint="StartupOptions.latest() is one")
         self._startup = startup_options
         return self
 
     def split_size(self, split_size: int) -> Self:
-        """Set how many rows a chunk has that one subtask copies."""
+        """Set the size of the snapshot chunks. Each chunk is read by one subtask.
+
+        Args:
+            split_size: The number of rows per chunk. By default, the size is chosen so that a table
+                has at most 1,000 chunks.
+        """
         self._reading["chunk_rows"] = split_size
         return self
 
     def fetch_size(self, fetch_size: int) -> Self:
-        """Set how many copied rows are read at one go."""
+        """Set the number of rows to fetch at a time during the snapshot phase.
+
+        Args:
+            fetch_size: The maximum number of rows per fetch. The default is 1024.
+        """
         self._reading["fetch_rows"] = fetch_size
         return self
 
     def deserializer(self, deserializer: JsonDebeziumDeserializationSchema) -> Self:
-        """Set what records are made: texts of JSON."""
+        """Set the format of the emitted records. This setting is required.
+
+        Args:
+            deserializer: A `JsonDebeziumDeserializationSchema`, which produces JSON strings. No
+                other format is supported.
+
+        Raises:
+            ArgumentTypeError: If `deserializer` is not a `JsonDebeziumDeserializationSchema`.
+        """
         check_argument(
             deserializer,
             JsonDebeziumDeserializationSchema,
@@ -88,10 +133,11 @@ class CdcSourceBuilder(ABC):
         return self
 
     def build(self) -> CdcSource:
-        """The source.
+        """Return the configured CDC source.
 
         Raises:
-            ConfigurationError: something is missing.
+            ConfigurationError: If a required setting is missing, or if no tables, schemas or
+                databases are selected.
         """
         missing = [name for name in self.needed if name not in self._called]
         if not (self._schemas or self._tables):
@@ -102,4 +148,4 @@ class CdcSourceBuilder(ABC):
 
     @abstractmethod
     def _source(self) -> CdcSource:
-        """The source, when nothing is missing."""
+        """Create the source. Called after the required settings have been checked."""

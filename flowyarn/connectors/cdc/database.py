@@ -1,32 +1,33 @@
-"""What a database must do so that its tables can be copied and their changes followed.
+"""The interface that a database implements to support CDC snapshots and log reading.
 
-A table is cut into *chunks*, ranges of its key, which are copied in parallel. Each chunk is read in
-one snapshot, whose *mark* tells later which transactions it has seen. When all is copied, one
-reader follows the database's log from a position that was noted before the first chunk, and leaves
-out what marks say has been copied already. (`joining.py` does that; why marks, and not positions
-around each query: a transaction is in the log before it can be seen.)
+A table is split into *chunks*, which are key ranges that are read in parallel. Each chunk is read
+in a single database snapshot, whose *marker* identifies the transactions that were visible to it.
+When all chunks have been read, one reader reads the database log from a position recorded before
+the first chunk. It skips the changes that, according to the markers, the chunks already contain
+(see `snapshot_reconciliation.py`). Log positions taken before and after each query cannot replace
+the markers, because a transaction appears in the log before it becomes visible.
 
-`Database` is configuration: immutable, pickled, shipped. Its methods open connections of their own.
-They may block, and are called on threads where that does not matter. What it keeps for the core is
-opaque there:
+A `Database` is immutable configuration that is pickled and shipped. Its methods open their own
+connections and run on threads that may block. Two kinds of values are opaque to the generic CDC
+code:
 
-* a *position* of the log: from there on nothing is lost and nothing comes twice. One may lie within
-  a transaction; then it says how many of its changes are behind;
-* a *mark*, and a *commit* of the log: only `has_seen` and `is_behind` compare them.
+* A log *position*. Reading from a position neither loses nor repeats changes. A position inside a
+  transaction includes the number of that transaction's changes that were already read.
+* A snapshot *marker* or a *commit* in the log. Only `has_seen` and `is_behind` compare these.
 
-Both are plain data that is kept in checkpoints, for months. So they also hold what proves that the
-server is still the same (its id, say).
+Both kinds are plain data and may be stored in checkpoints for months. They therefore also identify
+the server, for example by its ID, so that a replaced server is detected.
 
-**Values.** The copy and the log must give equal values for the same column, whatever way the server
-sends
-them: `int`, `float`, `Decimal`, `bool`, `str`, `bytes`, `datetime.date`, `datetime.time`,
-    `datetime.datetime`
-(without a time zone for a wall clock, in UTC for an instant), `list` for an array, None for NULL.
-The faces make the declared types of these.
+**Values.** The snapshot and the log must return equal values for the same column, regardless of the
+server's wire format. The types are `int`, `float`, `Decimal`, `bool`, `str`, `bytes`,
+`datetime.date`, `datetime.time`, `datetime.datetime` (naive for a local timestamp, in UTC for an
+instant), `list` for an array, and None for NULL. The DataStream and SQL connectors convert these
+values to the declared types.
 
-**Errors.** What may pass (a connection that broke) is an `InputError`, after which the job
-restarts. What cannot (changes that are no longer in the log) is an `InputLostError`. A mistake in
-options or in the server's settings is a `ConfigurationError` with a hint that says what to set.
+**Errors.** A transient failure, such as a lost connection, raises `InputError`, and the job
+restarts. A permanent failure, such as changes that were purged from the log, raises
+`InputLostError`. An invalid option or server setting raises `ConfigurationError` with a hint that
+names the setting to change.
 """
 
 from __future__ import annotations
@@ -46,14 +47,14 @@ Key: TypeAlias = tuple[Any, ...]
 
 @dataclass(frozen=True)
 class Table:
-    """A table of the database, as it is read.
+    """A captured database table.
 
     Attributes:
-        schema: where it is: PostgreSQL's schema, MySQL's database.
-        name: its name there.
-        columns: the columns that are read. Those that were asked for come first, in that order;
-            columns of the key that were not asked for are behind them.
-        key: the positions in `columns` of what tells rows apart and orders the copy.
+        schema: The PostgreSQL schema or MySQL database that contains the table.
+        name: The unqualified table name.
+        columns: The columns to read. The requested columns are first, in the requested order,
+            followed by any key columns that were not requested.
+        key: The indexes in `columns` of the key, which identifies rows and orders the snapshot.
     """
 
     schema: str
@@ -63,22 +64,22 @@ class Table:
 
     @property
     def path(self) -> str:
-        """Names the table within its database."""
+        """The schema-qualified table name."""
         return f"{self.schema}.{self.name}"
 
     def key_of(self, values: Values) -> Key:
-        """The key of a row."""
+        """Return the key of a row."""
         return tuple([values[position] for position in self.key])
 
 
 class Commit(NamedTuple):
-    """A transaction in the log.
+    """A committed transaction in the log.
 
     Attributes:
-        order: tells the database which one it is; see `Database.has_seen`.
-        time_ms: when it was committed, in ms since 1970.
-        source: what Debezium's records say of it beside names and time, as `lsn` or `file` and
-            `pos`.
+        order: A database-specific identifier of the transaction. See `Database.has_seen`.
+        time_ms: The commit time in epoch milliseconds.
+        source: The fields of Debezium's `source` object other than the names and the time, such as
+            `lsn`, or `file` and `pos`.
     """
 
     order: Any
@@ -87,13 +88,14 @@ class Commit(NamedTuple):
 
 
 class Change(NamedTuple):
-    """What a transaction did to one row.
+    """A change that a transaction made to one row.
 
     Attributes:
-        table: as it was then. One whose columns were not declared may have got others.
-        before: the row before; None if it was inserted.
-        after: the row afterwards; None if it was deleted.
-        commit: the transaction; the same object for all changes of one.
+        table: The table at the time of the change. If its columns were not declared, they may
+            differ from the initial columns.
+        before: The row before the change, or None for an insert.
+        after: The row after the change, or None for a delete.
+        commit: The transaction. All changes of a transaction share the same object.
     """
 
     table: Table
@@ -104,13 +106,14 @@ class Change(NamedTuple):
 
 @dataclass(frozen=True)
 class SnapshotMarker:
-    """What the snapshot of a chunk has seen.
+    """A record of the transactions that were visible to the snapshot of a chunk.
 
     Attributes:
-        seen: the database's own; see `Database.has_seen`.
-        corrections: changes that `has_seen` counts as seen, but the snapshot had not seen: from
-            what the snapshot has of a row to what the transactions left. They are told before the
-            log begins. Only for databases that cannot tell exactly what a snapshot has seen.
+        seen: Database-specific visibility information. See `Database.has_seen`.
+        corrections: Changes that `has_seen` reports as visible but that the snapshot missed. Each
+            is a pair of the row in the snapshot and the row after the transactions. They are
+            emitted before the log is read. Only databases that cannot determine a snapshot's
+            visibility exactly use corrections.
     """
 
     seen: Any
@@ -118,11 +121,11 @@ class SnapshotMarker:
 
 
 class CopiedRows(NamedTuple):
-    """Some rows of a chunk.
+    """A batch of rows from a chunk.
 
     Attributes:
-        rows: at most `fetch_rows`, ordered by key; none only if the chunk is empty.
-        mark: what its snapshot has seen: the same for all rows of one `read_chunk`.
+        rows: At most `fetch_rows` rows, ordered by key. Empty only if the chunk is empty.
+        mark: The snapshot marker, which is the same for all batches of one `read_chunk` call.
     """
 
     rows: Sequence[Values]
@@ -130,13 +133,13 @@ class CopiedRows(NamedTuple):
 
 
 class LogBlock(NamedTuple):
-    """What was read from the log at one go.
+    """The result of one fetch from the log.
 
     Attributes:
-        changes: in the log's order, of one or many transactions; about `BLOCK_CHANGES` at most, so
-            that a large transaction comes in several blocks. May be empty: then only the position
-            is news.
-        position: where the log is read on after them.
+        changes: The changes of one or more transactions, in log order. The number is limited to
+            about `BLOCK_CHANGES`, so a large transaction spans several blocks. A block without
+            changes only advances the position.
+        position: The position at which reading resumes after these changes.
     """
 
     changes: Sequence[Change]
@@ -144,36 +147,36 @@ class LogBlock(NamedTuple):
 
 
 class StartupMode(Enum):
-    """Where reading begins, by the names of Flink CDC's option `scan.startup.mode`."""
+    """The startup modes, named after the values of Flink CDC's `scan.startup.mode` option."""
 
-    #: Copies the tables, then follows the log.
+    #: Take a snapshot of the tables, then read the log.
     INITIAL = "initial"
-    #: Copies the tables, and ends.
+    #: Take a snapshot of the tables, then finish.
     SNAPSHOT = "snapshot"
-    #: Follows the log from now on.
+    #: Read the log from its current end.
     LATEST_OFFSET = "latest-offset"
-    #: Follows the log from its first entry that is still there.
+    #: Read the log from the oldest retained entry.
     EARLIEST_OFFSET = "earliest-offset"
-    #: Follows the log from where the last job has confirmed it (PostgreSQL's slot).
+    #: Read the log from the position that the previous job confirmed (PostgreSQL replication slot).
     COMMITTED_OFFSET = "committed-offset"
-    #: Follows the log from a given place (`Startup.options`).
+    #: Read the log from the position in `Startup.options`.
     SPECIFIC_OFFSET = "specific-offset"
-    #: Follows the log from the first change at or after a time (`Startup.options`).
+    #: Read the log from the first change at or after the time in `Startup.options`.
     TIMESTAMP = "timestamp"
 
     @property
     def copies(self) -> bool:
-        """Whether the tables are copied first."""
+        """Whether this mode starts with a snapshot of the tables."""
         return self in (StartupMode.INITIAL, StartupMode.SNAPSHOT)
 
 
 @dataclass(frozen=True)
 class Startup:
-    """Where reading begins.
+    """The start position of a CDC source.
 
     Attributes:
-        mode: in which way.
-        options: what the mode needs beside, as the database's connector defines it.
+        mode: The startup mode.
+        options: The parameters of the mode, as defined by the database's connector.
     """
 
     mode: StartupMode = StartupMode.INITIAL
@@ -181,13 +184,13 @@ class Startup:
 
 
 class Start(NamedTuple):
-    """What `Database.prepare` found.
+    """The result of `Database.prepare`.
 
     Attributes:
-        tables: those to be read, by their full names in order.
-        position: where the log is followed from. Every transaction before it can be seen by any
-            snapshot from now on.
-        owner: The proof of ownership that `Database.release` needs, also in a restored job.
+        tables: The tables to read, sorted by qualified name.
+        position: The log position to start from. Every earlier transaction is visible to all
+            snapshots taken from now on.
+        owner: The proof of ownership that `Database.release` needs, including in a restored job.
     """
 
     tables: tuple[Table, ...]
@@ -195,51 +198,51 @@ class Start(NamedTuple):
     owner: str = ""
 
 
-#: The number of changes in a `LogBlock`, about.
+#: The approximate maximum number of changes in a `LogBlock`.
 BLOCK_CHANGES = 1000
 
 
 class Log(ABC):
-    """An open log. Used by one thread, which may block."""
+    """An open connection to the database log. Used by a single thread, which may block."""
 
     @abstractmethod
     def fetch(self) -> LogBlock | None:
-        """What comes next; None if nothing came within some 100 ms.
+        """Return the next block, or None if nothing arrives within about 100 ms.
 
-        Small transactions that are there already come in one block: a block each would be slow.
-        When nothing comes for these tables while others write to the log, a block without changes
-        tells the
-        new position now and then: else the server would have to keep all that log.
+        For throughput, small transactions that are already available are combined into one block.
+        If only other tables are being changed, an empty block periodically reports the new
+        position. Otherwise the server would have to retain that part of the log.
         """
 
     @abstractmethod
     def ranks(self, table: Table, bounds: Sequence[Key], keys: Sequence[Key]) -> list[int]:
-        """For each key how many of the bounds are less than it, in the order of the table's key.
+        """Return, for each key, the number of bounds that are less than the key.
 
-        Bounds are ascending and all different. The order is that of `read_chunk`, which for texts
-        is the column's collation: only the server knows it. (`ranks_here` will do for numbers and
-        times.)
+        The bounds are strictly ascending. Keys are compared in the same order as in `read_chunk`.
+        For strings, this is the column's collation, which only the server can evaluate. For numbers
+        and times, `ranks_here` is sufficient.
         """
 
     def keep_alive(self, confirmed: Any) -> None:  # noqa: B027
-        """Called every second or so, also while nobody takes what was fetched.
+        """Keep the connection alive. Called about once per second, even under backpressure.
 
         Args:
-            confirmed: no position before this one will be asked for again, so the server may forget
-                what is before it; None: nothing is known yet.
+            confirmed: The earliest position that may be requested again, or None if it is not known
+                yet. The server may discard the log before this position.
         """
 
     @abstractmethod
     def close(self) -> None:
-        """Give the connection back; also after an error."""
+        """Close the connection. Also called after an error."""
 
 
 class Database(ABC):
-    """A database whose tables can be copied and followed. Immutable and picklable.
+    """A database that supports table snapshots and log reading. Immutable and picklable.
 
     Attributes:
-        startup_modes: where reading may begin; the first is the default.
-        ends_with_job: `release` is called also when a job is cancelled that could be gone on with.
+        startup_modes: The supported startup modes. The first is the default.
+        ends_with_job: Whether `release` is also called on cancellation of a job that could
+            otherwise be resumed.
     """
 
     startup_modes: ClassVar[Collection[StartupMode]] = tuple(StartupMode)
@@ -247,46 +250,49 @@ class Database(ABC):
 
     @abstractmethod
     def prepare(self, startup: Startup) -> Start:
-        """See that all is as it must be, and find the tables and where the log begins.
+        """Validate the server, and determine the tables and the initial log position.
 
-        Called once, before anything is read, and again if the job fails before its first
-        checkpoint. May
-        take long: the caller tells the user after a while.
+        Called once before reading starts, and again if the job fails before its first checkpoint.
+        The call may take a long time, in which case the caller logs a warning.
 
         Raises:
-            ConfigurationError: the server's settings, rights or tables do not allow it.
+            ConfigurationError: If the server's settings, the user's privileges or the tables do not
+                allow CDC.
         """
 
     @abstractmethod
     def cut(self, table: Table, low: Key | None) -> tuple[Sequence[Key], bool]:
-        """Where to cut a table into chunks, from a bound on (None: its beginning).
+        """Compute the chunk boundaries of a table after `low`, or from the start if `low` is None.
 
-        Takes about a second at most; more is asked for with the last bound as `low`.
+        A call takes at most about a second. To get more boundaries, the caller passes the last
+        boundary as `low`.
 
         Returns:
-            The next bounds, ascending and greater than `low`, and whether these are all.
+            The next boundaries, ascending and greater than `low`, and whether they are the last.
         """
 
     @abstractmethod
     def read_chunk(
         self, table: Table, low: Key | None, high: Key | None
     ) -> Generator[CopiedRows, None, None]:
-        """The rows with low < key <= high in one snapshot, ordered by key; None: no bound.
+        """Yield the rows with low < key <= high from a single snapshot, ordered by key.
 
-        Gives at least one `CopiedRows`, for its mark. It may be closed in the middle. The rest of a
-        chunk is then asked for by the last key that was given.
+        A bound of None means unbounded. At least one `CopiedRows` is yielded, so that the caller
+        receives the marker. The caller may close the generator early and request the rest of the
+        chunk later, starting after the last key that it received.
         """
 
     @abstractmethod
     def open_log(self, tables: Sequence[Table], position: Any) -> Log:
-        """The log of these tables from a position on.
+        """Open the log of `tables` at `position`.
 
         Raises:
-            InputLostError: the server no longer has what followed the position, or is another one.
+            InputLostError: If the server no longer has the log after `position`, or if the position
+                belongs to a different server.
         """
 
     def for_source(self, source_id: str) -> Database:
-        """Return the database as one source of one job uses it."""
+        """Return this database, configured for one source of one job."""
         return self
 
     def release(self, start: Start | None) -> None:  # noqa: B027
@@ -298,13 +304,19 @@ class Database(ABC):
 
     @abstractmethod
     def has_seen(self, mark: SnapshotMarker, commit: Commit) -> bool:
-        """Whether what a transaction did is in a chunk with this mark. Called for each change."""
+        """Return whether a chunk with this marker contains the effects of a transaction.
+
+        Called for each change.
+        """
 
     @abstractmethod
     def is_behind(self, mark: SnapshotMarker, position: Any) -> bool:
-        """Whether no transaction from a position on has been seen with this mark."""
+        """Return whether no transaction at or after `position` was visible to the snapshot."""
 
 
 def ranks_here(bounds: Sequence[Key], keys: Sequence[Key]) -> list[int]:
-    """`Log.ranks` for keys that Python orders as every database does: numbers, dates and times."""
+    """Implement `Log.ranks` locally for keys that consist of numbers, dates and times.
+
+    Python orders these types in the same way as every database.
+    """
     return [bisect_left(bounds, key) for key in keys]

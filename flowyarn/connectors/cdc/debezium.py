@@ -1,4 +1,4 @@
-"""Changes as Debezium's JSON, for programs of streams; what such programs say where to begin."""
+"""Debezium JSON records and startup options for CDC sources in the DataStream API."""
 
 from __future__ import annotations
 
@@ -18,14 +18,18 @@ from flowyarn.system.clock import SystemClock
 
 
 class JsonDebeziumDeserializationSchema:
-    """Has a source tell each change as a text, an object of JSON as Debezium writes it.
+    """A schema that makes a CDC source emit each change as a Debezium-style JSON string.
 
-    `before` and `after` are the row by its columns; `op` is c, u, d, or r for a copied row;
-    `source` says where it comes from. Decimals are numbers, times are texts by ISO 8601, and bytes
-    are in base64. (Debezium's own values need a schema to be read.)
+    `before` and `after` map column names to values. `op` is `c` (insert), `u` (update), `d`
+    (delete) or `r` (snapshot row). `source` describes the origin of the change. Decimals are JSON
+    numbers, temporal values are ISO 8601 strings, and bytes are Base64 strings. This differs from
+    Debezium's own encodings, which cannot be decoded without a schema.
 
     Args:
-        include_schema: must be False: each text would have the types of all columns.
+        include_schema: Must be False. Including the column types in every record is not supported.
+
+    Raises:
+        ConfigurationError: If `include_schema` is true.
     """
 
     def __init__(self, include_schema: bool = False) -> None:
@@ -37,11 +41,12 @@ class JsonDebeziumDeserializationSchema:
 
 
 class DebeziumRecords(RecordMaker):
-    """Makes texts of rows and changes.
+    """A converter from snapshot rows and changes to Debezium JSON strings.
 
     Args:
-        connector: what `source` names as the database's kind: "mysql".
-        database: the database of all tables, if their schemas are within one.
+        connector: The value of `source.connector`, such as "mysql".
+        database: The database that contains the schemas of all tables, or None if the server does
+            not have schemas within databases.
     """
 
     type_info = Types.STRING()
@@ -62,23 +67,23 @@ class DebeziumRecords(RecordMaker):
         return self._batch([("r", table, None, row, source) for row in rows])
 
     def changed(self, changes: Sequence[Change]) -> RecordBatch:
-        told = []
+        events = []
         source: Mapping[str, Any] = {}
-        of: tuple[Table, Commit] | None = None
+        source_key: tuple[Table, Commit] | None = None
         for table, before, after, commit in changes:
-            if of != (table, commit):
-                of, source = (table, commit), self._source(table, commit)
+            if source_key != (table, commit):
+                source_key, source = (table, commit), self._source(table, commit)
             if before is None or after is None:
-                told.append(("d" if after is None else "c", table, before, after, source))
+                events.append(("d" if after is None else "c", table, before, after, source))
             elif table.key_of(before) == table.key_of(after):
-                told.append(("u", table, before, after, source))
-            else:  # a changed key means the end of one row and the beginning of another
-                told.append(("d", table, before, None, source))
-                told.append(("c", table, None, after, source))
-        return self._batch(told)
+                events.append(("u", table, before, after, source))
+            else:  # a key change is emitted as a delete and an insert
+                events.append(("d", table, before, None, source))
+                events.append(("c", table, None, after, source))
+        return self._batch(events)
 
     def _source(self, table: Table, commit: Commit) -> Mapping[str, Any]:
-        """Where changes of a transaction come from."""
+        """Return the Debezium `source` object for a transaction's changes to a table."""
         names = {"db": table.schema, "table": table.name}
         if self._database is not None:
             names = {"db": self._database, "schema": table.schema, "table": table.name}
@@ -89,7 +94,7 @@ class DebeziumRecords(RecordMaker):
         told: Iterable[tuple[str, Table, Values | None, Values | None, Mapping[str, Any]]],
     ) -> RecordBatch:
         now_ms = SystemClock().now_ms()
-        texts = [
+        json_records = [
             self._encode(
                 {
                     "before": None if before is None else _by_name(table, before),
@@ -101,7 +106,7 @@ class DebeziumRecords(RecordMaker):
             ).decode()
             for operation, table, before, after, source in told
         ]
-        return RecordBatch.from_rows(texts, type_info=self.type_info, private=True)
+        return RecordBatch.from_rows(json_records, type_info=self.type_info, private=True)
 
 
 def _by_name(table: Table, values: Values) -> dict[str, Any]:
@@ -109,48 +114,58 @@ def _by_name(table: Table, values: Values) -> dict[str, Any]:
 
 
 class StartupOptions:
-    """Where a source begins, by the names of Flink CDC."""
+    """The start position of a CDC source, with the method names of Flink CDC.
+
+    Create instances with the static methods, such as `StartupOptions.initial()`.
+
+    Args:
+        startup: The startup mode and its parameters.
+    """
 
     def __init__(self, startup: Startup) -> None:
         self.startup: Final = startup
 
     @staticmethod
     def initial() -> StartupOptions:
-        """Copy the tables, then follow their changes."""
+        """Return options that take a snapshot of the tables and then read their changes."""
         return StartupOptions(Startup(StartupMode.INITIAL))
 
     @staticmethod
     def snapshot() -> StartupOptions:
-        """Copy the tables, and end."""
+        """Return options that take a snapshot of the tables and then finish."""
         return StartupOptions(Startup(StartupMode.SNAPSHOT))
 
     @staticmethod
     def latest() -> StartupOptions:
-        """Tell what changes from now on."""
+        """Return options that skip the snapshot and read only new changes."""
         return StartupOptions(Startup(StartupMode.LATEST_OFFSET))
 
     @staticmethod
     def earliest() -> StartupOptions:
-        """Tell all changes that the server still has in its log."""
+        """Return options that skip the snapshot and read all changes that the log retains."""
         return StartupOptions(Startup(StartupMode.EARLIEST_OFFSET))
 
     @staticmethod
     def committed() -> StartupOptions:
-        """Go on where the last job confirmed its changes (PostgreSQL)."""
+        """Return options that resume at the position confirmed by the previous job (PostgreSQL)."""
         return StartupOptions(Startup(StartupMode.COMMITTED_OFFSET))
 
     @staticmethod
     def timestamp(startup_timestamp_millis: int) -> StartupOptions:
-        """Tell what has changed since a time, in ms since 1970 (MySQL)."""
+        """Return options that read the changes made at or after a point in time (MySQL).
+
+        Args:
+            startup_timestamp_millis: The start time in epoch milliseconds.
+        """
         return StartupOptions(Startup(StartupMode.TIMESTAMP, {"time_ms": startup_timestamp_millis}))
 
     @staticmethod
     def specific_offset(file_or_gtid_set: str, pos: int | None = None) -> StartupOptions:
-        """Begin at a place in a log file, or behind a set of GTIDs (MySQL).
+        """Return options that start at a binlog position or after a GTID set (MySQL).
 
         Args:
-            file_or_gtid_set: a file's name if `pos` is given.
-            pos: the place in it.
+            file_or_gtid_set: The name of a binlog file if `pos` is set, otherwise a GTID set.
+            pos: The offset in the binlog file, or None to start after a GTID set.
         """
         if pos is None:
             options: dict[str, Any] = {"gtids": "".join(file_or_gtid_set.split())}

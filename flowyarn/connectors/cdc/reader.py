@@ -1,4 +1,4 @@
-"""The reader of a database's tables: chunks one after the other, or the log."""
+"""The CDC source reader, which reads snapshot chunks in sequence or reads the log."""
 
 from __future__ import annotations
 
@@ -43,12 +43,15 @@ from flowyarn.io.source_reader import (
     SplitReader,
 )
 
-#: The name under which copied rows have watermarks of their own.
+#: The split ID under which the watermarks of all snapshot rows are tracked.
 _COPY: Final = "copy"
 
 
 class CdcReader(SourceReaderBase[PositionedSplit]):
-    """Reads chunks and the log, and keeps pieces until the enumerator has them."""
+    """A source reader for snapshot chunks and the log.
+
+    It retains finished snapshot splits until the enumerator acknowledges them.
+    """
 
     def __init__(
         self,
@@ -62,16 +65,17 @@ class CdcReader(SourceReaderBase[PositionedSplit]):
         self._database = database
         self._records = records
         self._pieces: dict[tuple[str, Key | None], FinishedSnapshotSplitInfo] = {}
-        #: Splits that hold event time back: rows are copied in the order of keys, not of times.
+        #: Splits that hold back the watermark, because snapshot rows are ordered by key, not by
+        #: time.
         self._unfinished: list[str] = []
         self._reads_log = False
         self._started = False
         interval = Configuration(context.configuration).get(CHECKPOINT_INTERVAL)
         self._interval_ms = math.inf if interval is None else interval.to_millis()
         self._confirming = ConfirmedPosition(confirmation_delay)
-        #: Whether the server may forget the job when this reader ends. Without checkpoints a single
-        #: reader does everything, and the next attempt starts from the beginning; but there may be
-        #: a savepoint.
+        #: Whether closing this reader releases the job's resources on the server. Without
+        #: checkpointing, a single reader does all the work and the next attempt starts from the
+        #: beginning, unless there is a savepoint.
         self._releases = (
             self._interval_ms == math.inf
             and context.subtask_index == 0
@@ -84,10 +88,10 @@ class CdcReader(SourceReaderBase[PositionedSplit]):
         assert isinstance(split, ChunkSplit)
         return ChunkReader(self._database, self._records, split)
 
-    # ---------------------------------------------------------------------------------- pieces
+    # -------------------------------------------------------------------- finished snapshot splits
 
     def start(self) -> None:
-        """Tell what a restored reader has copied, and ask for a split."""
+        """Report any restored finished snapshot splits, and request a split."""
         self._started = True
         self._report()
         super().start()
@@ -97,7 +101,7 @@ class CdcReader(SourceReaderBase[PositionedSplit]):
         self.context.send_event(Report(self._interval_ms, pieces, is_through))
 
     def add_splits(self, splits: Sequence[Any]) -> None:
-        """Take chunks or the log; restored pieces are only kept."""
+        """Add chunk or log splits. Restored finished snapshot splits are stored but not read."""
         self._releases = self._releases and self._started
         for split in splits:
             if isinstance(split, LogSplit):
@@ -114,7 +118,11 @@ class CdcReader(SourceReaderBase[PositionedSplit]):
             super().add_splits([split])
 
     def poll_next(self, max_rows: int) -> SplitBatch | InputStatus:
-        """The next records. Those copied have a name of their own, so that no chunk is finished."""
+        """Return the next records.
+
+        Snapshot rows are emitted under a shared split ID, so that no chunk is reported as finished
+        before the log is read.
+        """
         if self._reads_log and self._unfinished:
             return SplitBatch(self._unfinished.pop(), None, finished=True)
         polled = super().poll_next(max_rows)
@@ -127,7 +135,7 @@ class CdcReader(SourceReaderBase[PositionedSplit]):
             self._pieces.pop(place, None)
 
     def on_split_finished(self, split: PositionedSplit) -> None:
-        """Tell the enumerator of a chunk that is copied."""
+        """Report a finished chunk, or the end of a bounded log split, to the enumerator."""
         if isinstance(split, ChunkSplit):
             assert split.position is not None, "a chunk ended without a mark"
             piece = FinishedSnapshotSplitInfo(
@@ -142,7 +150,10 @@ class CdcReader(SourceReaderBase[PositionedSplit]):
     # ----------------------------------------------------------------------------- checkpoints
 
     def snapshot_state(self, checkpoint_id: int) -> list[Any]:
-        """Pieces, and what is left to be read. A chunk that is being read becomes one of each."""
+        """Return the remaining splits and the unacknowledged finished snapshot splits.
+
+        A partially read chunk is divided into a finished part and a remaining part.
+        """
         self._releases = False
         splits: list[Any] = []
         pieces = list(self._pieces.values())
@@ -158,38 +169,44 @@ class CdcReader(SourceReaderBase[PositionedSplit]):
         return splits + [PieceSplit(f"{piece.table.path}>={piece.low}", piece) for piece in pieces]
 
     def notify_checkpoint_complete(self, checkpoint_id: int) -> None:
-        """The server may forget what no checkpoint needs."""
+        """Advance the confirmed position, so that the server can discard older log entries."""
         self._confirming.completed(checkpoint_id)
 
     def close(self) -> None:
-        """End reading."""
+        """Close the reader, and release the server resources if the job cannot be resumed."""
         super().close()
         if self._releases:
             self._database.release(None)
 
 
 class ConfirmedPosition:
-    """Which position of the log nobody will go back behind.
+    """A tracker for the earliest log position that a restore may still need.
 
     Args:
-        delay: how many complete checkpoints may be gone back to behind the last one.
+        delay: The number of completed checkpoints before the latest that must remain restorable.
     """
 
     def __init__(self, delay: int) -> None:
         self._delay = delay
         self._noted: dict[int, Any] = {}
         self._complete: deque[Any] = deque()
-        #: The position in the log, which the log's thread reads.
+        #: The confirmed log position. Read by the thread that fetches the log.
         self.position: Any = None
 
     def noted(self, checkpoint_id: int, position: Any) -> None:
-        """A checkpoint has begun with this position."""
+        """Record the log position at the start of a checkpoint."""
         self._noted[checkpoint_id] = position
 
     def completed(self, checkpoint_id: int) -> None:
-        """It is complete; those before it that are not never will be."""
+        """Handle a completed checkpoint, and drop earlier checkpoints, which will never
+        complete.
+        """
         position = self._noted.get(checkpoint_id)
-        self._noted = {one: at for one, at in self._noted.items() if one > checkpoint_id}
+        self._noted = {
+            pending_id: pending_position
+            for pending_id, pending_position in self._noted.items()
+            if pending_id > checkpoint_id
+        }
         if position is not None:
             self._complete.append(position)
         if len(self._complete) > self._delay:
@@ -197,7 +214,10 @@ class ConfirmedPosition:
 
 
 class ChunkReader(SplitReader[PositionedSplit]):
-    """Copies a chunk. Each block is given out whole: read again, there may be other rows."""
+    """A split reader for one snapshot chunk.
+
+    Each block is emitted in full, because reading it again could return different rows.
+    """
 
     blocking = True
 
@@ -226,7 +246,7 @@ class ChunkReader(SplitReader[PositionedSplit]):
 
 
 class LogReader(SplitReader[PositionedSplit]):
-    """Follows the log, and leaves out what was copied."""
+    """A split reader for the log that skips changes already contained in the snapshot."""
 
     blocking = True
 
@@ -243,7 +263,7 @@ class LogReader(SplitReader[PositionedSplit]):
         self._confirming = confirming
         position: LogPosition = split.position
         self._catching = position.catching
-        #: Marks that the log has not passed yet.
+        #: Snapshot markers that the log position has not passed yet.
         self._marks = [] if self._catching is None else self._catching.marks()
         self._position = position.position
         self._log: Log | None = None
@@ -268,7 +288,7 @@ class LogReader(SplitReader[PositionedSplit]):
         return self._block(changes)
 
     def _before_log(self, log: Log, catching: BackfillState) -> Block | None:
-        """What is to be told before the log goes on; None: nothing."""
+        """Return a block of backfill changes to emit before the next log fetch, or None."""
         if not catching.corrected:
             changes, self._catching = catching.corrections(log.ranks)
             return self._block(changes)

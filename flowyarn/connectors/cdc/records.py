@@ -1,4 +1,4 @@
-"""What records are made of a database's rows and changes."""
+"""The interface for converting snapshot rows and log changes to records."""
 
 from __future__ import annotations
 
@@ -11,18 +11,20 @@ from flowyarn.records.batch import RecordBatch
 
 
 class RecordMaker(ABC):
-    """Makes records. Immutable and picklable; called on fetcher threads.
+    """A converter from snapshot rows and log changes to records.
+
+    Instances are immutable and picklable, and are called on fetcher threads.
 
     Attributes:
-        type_info: the type of the records.
+        type_info: The type of the records.
     """
 
     type_info: TypeInformation | None
 
     @abstractmethod
     def copied(self, table: Table, rows: Sequence[Values]) -> RecordBatch:
-        """Records of rows that were copied; there is at least one row."""
+        """Convert a non-empty sequence of snapshot rows to records."""
 
     @abstractmethod
     def changed(self, changes: Sequence[Change]) -> RecordBatch:
-        """Records of changes; there is at least one change."""
+        """Convert a non-empty sequence of changes to records."""

@@ -1,4 +1,4 @@
-"""Rows of a declared table, of what a database has."""
+"""Conversion of snapshot rows and log changes to the `Row` type of a declared table."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ from flowyarn.connectors.cdc.snapshot_reconciliation import COPIED
 from flowyarn.connectors.database_values import converter_to
 from flowyarn.records.batch import RecordBatch
 
-#: Metadata column of a row, with Flink CDC's name -> the function that gives it.
+#: Metadata key, as named in Flink CDC -> function that computes its value for a row.
 METADATA: Final[dict[str, Callable[[str, Table, Commit, RowKind], Any]]] = {
     "database_name": lambda database, table, commit, kind: database,
     "schema_name": lambda database, table, commit, kind: table.schema,
@@ -24,18 +24,18 @@ METADATA: Final[dict[str, Callable[[str, Table, Commit, RowKind], Any]]] = {
     "row_kind": lambda database, table, commit, kind: kind.short_string,
 }
 
-#: Name of a column -> what makes of its values, other than NULL, those that the program declares.
+#: Column name -> function that converts the column's non-NULL values to the declared type.
 Adjustments = Mapping[str, Callable[[Any], Any]]
 
 
 class RowRecords(RecordMaker):
-    """Makes Rows with their kinds.
+    """A converter that produces `Row` records with row kinds.
 
     Args:
-        row_type: the columns, then metadata.
-        database: the name of the database.
-        metadata: names of `METADATA`, as many as `row_type` has columns of them.
-        adjustments: of some columns.
+        row_type: The physical columns, followed by the metadata columns.
+        database: The name of the database.
+        metadata: One key of `METADATA` for each metadata column in `row_type`.
+        adjustments: Additional value conversions, by column name.
     """
 
     type_info: RowTypeInfo
@@ -61,14 +61,16 @@ class RowRecords(RecordMaker):
         names = self.type_info.get_field_names()
         convert = converter_to(self.type_info.get_field_types(), names)
         make = row_maker(names)
-        own = [(names.index(name), adjust) for name, adjust in self._adjustments.items()]
+        column_adjustments = [
+            (names.index(name), adjust) for name, adjust in self._adjustments.items()
+        ]
 
         def made(rows: Iterable[Sequence[Any]]) -> list[Row]:
-            if own:
+            if column_adjustments:
                 columns: list[Sequence[Any]] = list(zip(*rows, strict=True))
-                for index, adjust in own if columns else ():
+                for index, adjust in column_adjustments if columns else ():
                     columns[index] = [
-                        None if one is None else adjust(one) for one in columns[index]
+                        None if value is None else adjust(value) for value in columns[index]
                     ]
                 rows = list(zip(*columns, strict=True))
             return make(convert(rows))  # type: ignore[arg-type]
@@ -79,15 +81,15 @@ class RowRecords(RecordMaker):
         if len(table.columns) > self._width:
             rows = [row[: self._width] for row in rows]
         if self._metadata:
-            known = self._known(table, COPIED, RowKind.INSERT)
-            rows = [(*row, *known) for row in rows]
+            metadata_values = self._known(table, COPIED, RowKind.INSERT)
+            rows = [(*row, *metadata_values) for row in rows]
         return RecordBatch.from_rows(self._make(rows), type_info=self.type_info, private=True)
 
     def changed(self, changes: Sequence[Change]) -> RecordBatch:
         values: list[Values] = []
         kinds: list[RowKind] = []
         for table, before, after, _ in changes:
-            # An update that changes the key is the end of one row and the beginning of another.
+            # An update that changes the key is emitted as a delete and an insert.
             is_update = (
                 before is not None
                 and after is not None

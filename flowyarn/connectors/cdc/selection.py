@@ -1,4 +1,4 @@
-"""Which tables of a database a source reads."""
+"""Selection of the tables that a CDC source captures."""
 
 from __future__ import annotations
 
@@ -11,13 +11,13 @@ from flowyarn.errors import ConfigurationError
 
 @dataclass(frozen=True)
 class Selection:
-    """Which tables are read, and what of them.
+    """The tables and columns to capture.
 
     Attributes:
-        names: of schemas (MySQL: databases) and their tables, or patterns of Python's that whole
-            names fit.
-        columns: those wanted; None: all.
-        key: the column that tells rows apart, for tables without a primary key.
+        names: Pairs of a schema (a database in MySQL) and a table. Each is a literal name or a
+            Python regular expression that must match the entire name.
+        columns: The columns to read, or None for all columns.
+        key: The column that uniquely identifies rows in tables without a primary key.
     """
 
     names: tuple[tuple[str, str], ...]
@@ -25,42 +25,43 @@ class Selection:
     key: str | None = None
 
     def choose(self, every: Collection[tuple[str, str]], address: str) -> list[tuple[str, str]]:
-        """The names that are selected, in order.
+        """Return the selected (schema, table) pairs in sorted order.
 
         Args:
-            every: the schemas and names of all tables that there are.
-            address: what the database is called in messages.
+            every: The (schema, table) pairs of all existing tables.
+            address: The description of the database, for error messages.
 
         Raises:
-            ConfigurationError: nothing fits one of the patterns.
+            ConfigurationError: If a name or pattern matches no table.
         """
         chosen: set[tuple[str, str]] = set()
         for schema, table in self.names:
-            # A complete name counts as such, even if it would match others as a pattern.
+            # An exact match takes precedence, even if the name would match other tables as a
+            # pattern.
             if (schema, table) in every:
                 chosen.add((schema, table))
                 continue
-            fitting = {
+            matches = {
                 names
                 for names in every
                 if re.fullmatch(schema, names[0]) and re.fullmatch(table, names[1])
             }
-            if not fitting:
-                of_schema = [name for one, name in every if one == schema]
+            if not matches:
+                schema_tables = [name for table_schema, name in every if table_schema == schema]
                 raise ConfigurationError(
                     f"the {address} has no table {schema}.{table}",
-                    detail=f"{schema} has {', '.join(of_schema) or 'no tables'}",
+                    detail=f"{schema} has {', '.join(schema_tables) or 'no tables'}",
                     hint="see the names of the database and its tables, and the rights of the user",
                 )
-            chosen |= fitting
+            chosen |= matches
         return sorted(chosen)
 
 
 def names_of(tables: Collection[str], schemas: Collection[str]) -> tuple[tuple[str, str], ...]:
-    """What programs select: tables as `schema.table`; if there are none, all of the schemas.
+    """Parse `schema.table` strings into pairs, or select all tables in `schemas` if there are none.
 
     Raises:
-        ConfigurationError: a table has no schema.
+        ConfigurationError: If a table name is not qualified with a schema.
     """
     if not tables:
         return tuple([(schema, ".*") for schema in schemas])

@@ -1,18 +1,19 @@
-"""How the copy of a table and the log of its changes become one stream.
+"""Reconciliation of a table snapshot with the database log into a single changelog.
 
-Copying leaves *pieces*: ranges of keys, each with the mark of the snapshot that its rows come from.
-The log begins before the first of them. So of each change the part that a piece has already must be
-left out: the old and the new row are judged apart, for an update of the key may leave one piece and
-enter another.
+The snapshot phase produces finished snapshot splits, called *pieces* in the code. Each is a key
+range with the marker of the snapshot that its rows were read from. The log starts before the first
+snapshot, so any part of a change that a split already contains must be skipped. The old and the new
+row are checked separately, because a key update can move a row from one split to another.
 
-One thing more is told here. If a job fails while it copies, rows that it told since the last
-checkpoint are read again, later; those that were deleted in between are not there any more, and a
-table that was written to at least once would keep them for ever. The log knows them. So where rows
-may have been told by a try that failed, what the log says of them is told and taken back
-(`PossiblyEmitted.changes`): aggregates do not notice, and such tables get rid of the row.
+This module also compensates for failures during the snapshot phase. Rows that were emitted after
+the last checkpoint are read again from a later snapshot. Rows deleted in the meantime are missing
+from that snapshot, so an at-least-once sink would retain them indefinitely. The log still contains
+those rows. In key ranges that a failed attempt may have emitted, the old rows from the log are
+therefore emitted and then retracted (`PossiblyEmitted.changes`). This leaves aggregates unchanged
+and removes the stale rows from such sinks.
 
-Pure: no connection, no clock. Once the log is behind every mark nothing of this is left, nor in the
-state.
+The code is pure and uses no connection or clock. Its state is discarded once the log has passed
+every marker.
 """
 
 from __future__ import annotations
@@ -23,23 +24,23 @@ from typing import Any, Final
 
 from flowyarn.connectors.cdc.database import Change, Commit, Key, SnapshotMarker, Table, Values
 
-#: Gives for each key of a table how many of the bounds are less than it: `Log.ranks`.
+#: Returns the number of bounds that are less than each key of a table. See `Log.ranks`.
 Ranks = Callable[[Table, Sequence[Key], Sequence[Key]], list[int]]
-#: Whether a snapshot has seen a transaction: `Database.has_seen`.
+#: Returns whether a transaction was visible to a snapshot. See `Database.has_seen`.
 HasSeen = Callable[[SnapshotMarker, Commit], bool]
 
 
-#: Stands for the transaction of rows that were copied.
+#: The placeholder commit for snapshot rows.
 COPIED: Final = Commit(None, 0)
 
 
 @dataclass(frozen=True)
 class ReplayedRange:
-    """Rows of a range may have been told by a try that failed.
+    """A flag indicating that a failed attempt may have emitted rows of a key range.
 
     Attributes:
-        since: a mark that is not younger than the first snapshot they may have come from; None: it
-            may have been any since the log's first position.
+        since: A marker no newer than the earliest snapshot that those rows may have been read from.
+            None means any snapshot since the initial log position.
     """
 
     since: SnapshotMarker | None
@@ -47,10 +48,10 @@ class ReplayedRange:
 
 @dataclass(frozen=True)
 class FinishedSnapshotSplitInfo:
-    """The rows with low < key <= high were told, as they stood at a mark.
+    """A key range (low < key <= high) whose rows were emitted as of a snapshot marker.
 
     Attributes:
-        retold: they may have been told before that, too.
+        retold: Set if a failed attempt may have emitted the rows earlier as well.
     """
 
     table: Table
@@ -61,17 +62,17 @@ class FinishedSnapshotSplitInfo:
 
     @property
     def place(self) -> tuple[str, Key | None]:
-        """Names the piece: no two begin at the same key."""
+        """The unique ID of this split. No two splits of a table start at the same key."""
         return self.table.path, self.low
 
 
 @dataclass(frozen=True)
 class PossiblyEmitted:
-    """What a failed try may have told of a key.
+    """The versions of a row that a failed attempt may have emitted.
 
     Attributes:
-        olds: the rows that it has had since then.
-        now: what the piece has of it; None: nothing.
+        olds: The earlier versions of the row since that attempt.
+        now: The version in the finished snapshot split, or None if the split has no such row.
     """
 
     table: Table
@@ -80,7 +81,7 @@ class PossiblyEmitted:
     now: Values | None
 
     def changes(self) -> Iterator[Change]:
-        """Changes that come to nothing, but after which nobody keeps one of the old rows."""
+        """Yield changes that have no net effect but remove the old versions from sinks."""
         if self.now is None:
             for old in self.olds:
                 yield Change(self.table, None, old, self.commit)
@@ -93,12 +94,13 @@ class PossiblyEmitted:
 
 @dataclass(frozen=True)
 class BackfillState:
-    """What must be known of the copy while the log is read that is older than its last mark.
+    """The snapshot information needed until the log has passed the last snapshot marker.
 
     Attributes:
-        pieces: by `Table.path`, in the order of keys, from the first key to the last without a gap.
-        told: by table and key, see `PossiblyEmitted`.
-        corrected: the marks' corrections have been told.
+        pieces: The finished snapshot splits by `Table.path`. They are ordered by key and cover the
+            table without gaps.
+        told: The rows that a failed attempt may have emitted, by table and key.
+        corrected: Whether the corrections of the markers have been emitted.
     """
 
     pieces: Mapping[str, tuple[FinishedSnapshotSplitInfo, ...]]
@@ -107,43 +109,49 @@ class BackfillState:
 
     @classmethod
     def up_with(cls, pieces: Iterable[FinishedSnapshotSplitInfo]) -> BackfillState:
-        """Before anything of the log is read. The pieces, in any order, cover their tables."""
-        after: dict[str, dict[Key | None, FinishedSnapshotSplitInfo]] = {}
+        """Create the initial state from splits that cover their tables, in any order."""
+        pieces_by_table: dict[str, dict[Key | None, FinishedSnapshotSplitInfo]] = {}
         for piece in pieces:
-            after.setdefault(piece.table.path, {})[piece.low] = piece
-        return cls({path: tuple(in_order(ones)) for path, ones in after.items()}, {})
+            pieces_by_table.setdefault(piece.table.path, {})[piece.low] = piece
+        return cls(
+            {path: tuple(in_order(table_pieces)) for path, table_pieces in pieces_by_table.items()},
+            {},
+        )
 
     def marks(self) -> list[SnapshotMarker]:
-        """Those of all pieces."""
+        """Return the markers of all finished snapshot splits."""
         return [piece.mark for pieces in self.pieces.values() for piece in pieces]
 
     def corrections(self, ranks: Ranks) -> tuple[list[Change], BackfillState]:
-        """What databases without exact marks have to say of the copy before the log begins."""
-        found = []
+        """Return the snapshot corrections to emit before the log is read, and the new state.
+
+        Only databases with inexact snapshot markers have corrections.
+        """
+        changes = []
         for pieces in self.pieces.values():
             table = pieces[0].table
             owners = [(piece, each) for piece in pieces for each in piece.mark.corrections]
             keys = [table.key_of(before or after or ()) for _, (before, after) in owners]
             places = ranks(table, _bounds(pieces), keys) if keys else []
-            # A chunk that was read in two pieces gets the same corrections in both.
-            found += [
+            # If a chunk was read as two splits, both have the same corrections.
+            changes += [
                 Change(table, *correction, COPIED)
                 for (piece, correction), place in zip(owners, places, strict=True)
                 if pieces[place] is piece
             ]
-        return found, replace(self, corrected=True)
+        return changes, replace(self, corrected=True)
 
     def caught_up(self) -> list[Change]:
-        """What is left to be told when the log is behind every mark."""
+        """Return the remaining changes to emit once the log has passed every marker."""
         return [change for before in self.told.values() for change in before.changes()]
 
     def join(
         self, changes: Sequence[Change], ranks: Ranks, has_seen: HasSeen
     ) -> tuple[list[Change], BackfillState]:
-        """The changes without what the pieces have of them, and what is to be known then."""
+        """Return the changes that the snapshot does not already contain, and the new state."""
         find = self._finder(changes, ranks)
-        told: dict[tuple[str, Key], PossiblyEmitted] | None = None
-        found: list[Change] = []
+        possibly_emitted: dict[tuple[str, Key], PossiblyEmitted] | None = None
+        output: list[Change] = []
         for change in changes:
             table, before, after, commit = change
             sides: list[Values | None] = [None, None]
@@ -155,38 +163,47 @@ class BackfillState:
                 place = table.path, key
                 if piece is None or not has_seen(piece.mark, commit):
                     sides[index] = values
-                    if place in (self.told if told is None else told):
-                        told = dict(self.told) if told is None else told
-                        found += told.pop(place).changes()
+                    if place in (self.told if possibly_emitted is None else possibly_emitted):
+                        possibly_emitted = (
+                            dict(self.told) if possibly_emitted is None else possibly_emitted
+                        )
+                        output += possibly_emitted.pop(place).changes()
                 elif piece.retold is not None and not _is_older(commit, piece.retold, has_seen):
-                    told = dict(self.told) if told is None else told
+                    possibly_emitted = (
+                        dict(self.told) if possibly_emitted is None else possibly_emitted
+                    )
                     if values is before:
-                        known = told.get(place)
-                        olds = (values,) if known is None else (*known.olds, values)
-                        told[place] = PossiblyEmitted(table, commit, olds, None)
-                    elif place in told:
-                        told[place] = replace(told[place], now=values)
+                        previous = possibly_emitted.get(place)
+                        olds = (values,) if previous is None else (*previous.olds, values)
+                        possibly_emitted[place] = PossiblyEmitted(table, commit, olds, None)
+                    elif place in possibly_emitted:
+                        possibly_emitted[place] = replace(possibly_emitted[place], now=values)
             if sides[0] is not None or sides[1] is not None:
-                found.append(Change(table, sides[0], sides[1], commit))
-        return found, self if told is None else replace(self, told=told)
+                output.append(Change(table, sides[0], sides[1], commit))
+        return output, self if possibly_emitted is None else replace(self, told=possibly_emitted)
 
     def _finder(
         self, changes: Sequence[Change], ranks: Ranks
     ) -> Callable[[str, Key], FinishedSnapshotSplitInfo | None]:
-        """Finds the piece of a key of the changes. The database is asked once a table."""
+        """Return a function that maps a key in `changes` to its finished snapshot split.
+
+        The database is queried at most once per table.
+        """
         keys: dict[str, dict[Key, int]] = {}
         tables: dict[str, Table] = {}
         for table, before, after, _ in changes:
             tables[table.path] = table
-            of_table = keys.setdefault(table.path, {})
+            rank_by_key = keys.setdefault(table.path, {})
             for values in (before, after):
                 if values is not None:
-                    of_table[table.key_of(values)] = 0
-        for path, of_table in keys.items():
+                    rank_by_key[table.key_of(values)] = 0
+        for path, rank_by_key in keys.items():
             bounds = _bounds(self.pieces.get(path, ()))
             if bounds:
-                ones = list(of_table)
-                of_table.update(zip(ones, ranks(tables[path], bounds, ones), strict=True))
+                table_keys = list(rank_by_key)
+                rank_by_key.update(
+                    zip(table_keys, ranks(tables[path], bounds, table_keys), strict=True)
+                )
 
         def find(path: str, key: Key) -> FinishedSnapshotSplitInfo | None:
             pieces = self.pieces.get(path)
@@ -198,7 +215,11 @@ class BackfillState:
 def in_order(
     after: Mapping[Key | None, FinishedSnapshotSplitInfo],
 ) -> Iterator[FinishedSnapshotSplitInfo]:
-    """Pieces of a table, by the key that they begin after, from the first on up to a gap."""
+    """Yield a table's finished splits in key order, stopping at the first gap.
+
+    Args:
+        after: The splits, by their exclusive lower bound.
+    """
     low: Key | None = None
     while low in after:
         piece = after[low]
@@ -214,5 +235,8 @@ def _bounds(pieces: Sequence[FinishedSnapshotSplitInfo]) -> list[Any]:
 
 
 def _is_older(commit: Commit, retold: ReplayedRange, has_seen: HasSeen) -> bool:
-    """Whether no try that failed can have told the row that a transaction replaced."""
+    """Return whether a transaction predates every snapshot that a failed attempt read.
+
+    In that case, the row that the transaction replaced cannot have been emitted.
+    """
     return retold.since is not None and has_seen(retold.since, commit)

@@ -1,15 +1,17 @@
-"""A database's tables as a source: copied in parallel, then followed by one reader.
+"""The CDC source, which snapshots tables in parallel and then reads the log with one reader.
 
-The enumerator decides who reads what, and when the log may begin. Two things are waited for, so
-that nothing depends on which subtask is faster, or on when one dies:
+The enumerator assigns the splits and decides when log reading may start. It waits for two
+conditions, so that the result does not depend on the speed of the subtasks or the timing of
+failures:
 
-* a chunk is given out when a complete checkpoint says that it may be (`_State.allowed`). So after a
-  failure it is known which chunks may have been read by the try that failed, and where the log
-  began before that;
-* the log is given out when the copy is whole *and* a checkpoint begun after that is complete. Then
-  all copied rows are behind every exchange, and changes cannot overtake them.
+* A chunk is assigned only after a completed checkpoint allows it (`_State.allowed`). After a
+  failure, the checkpoint therefore identifies the chunks that the failed attempt may have read, and
+  the log position that precedes them.
+* The log split is assigned only after the snapshot is complete *and* a checkpoint that started
+  later has completed. By then all snapshot rows have passed every exchange, so changes cannot
+  overtake them.
 
-Without checkpoints one reader does it all, one after the other.
+Without checkpointing, a single reader reads all splits in sequence.
 """
 
 from __future__ import annotations
@@ -53,14 +55,16 @@ if TYPE_CHECKING:
 
 logger = logging.getLogger(__name__)
 
-#: With longer intervals, reading does not wait for the first checkpoint. Then all chunks count as
-#: read by a failed attempt, and a chunk before the first checkpoint leaves no trace.
+#: The longest checkpoint interval at which reading waits for the first checkpoint. With longer
+#: intervals, a restore assumes that the failed attempt read all chunks, and chunks read before the
+#: first checkpoint are not tracked.
 WAIT_MAX_MS: Final = 60_000
-#: The number of chunks that may be read until the first checkpoint after the start. Later it is a
-#: multiple of the chunks between the last two checkpoints, so that it never slows reading down.
+#: The initial and minimum number of chunks that a checkpoint allows to be read. The limit grows to
+#: a multiple of the chunks assigned between the last two checkpoints, so that it does not throttle
+#: reading.
 CHUNKS_FIRST: Final = 64
 CHUNKS_FACTOR: Final = 4
-#: After this long the user is told that the database is still being prepared, ms.
+#: The delay in milliseconds before a warning that the database is still being prepared.
 SLOW_START_MS: Final = 10_000
 
 
@@ -69,13 +73,14 @@ CONFIRMATION_DELAY: Final = 3
 
 
 class CdcSource(Source):
-    """Rows of a database's tables, and what becomes of them.
+    """A source that emits the rows of database tables and their subsequent changes.
 
     Args:
-        database: whose tables; where; how.
-        startup: where reading begins.
-        records: what makes records of rows and changes.
-        confirmation_delay: how many complete checkpoints may be gone back behind the last one.
+        database: The server, the selected tables and the read settings.
+        startup: The start position.
+        records: The converter from snapshot rows and changes to records.
+        confirmation_delay: The number of completed checkpoints before the latest that must remain
+            restorable.
     """
 
     def __init__(
@@ -124,17 +129,17 @@ class CdcSource(Source):
 
 @dataclass
 class _State:
-    """What the enumerator keeps in checkpoints.
+    """The checkpointed state of the enumerator.
 
     Attributes:
-        start: what is read, and from where; None: not known yet.
-        uncut: tables that are still to be cut into chunks, and the last cut.
-        todo: chunks that nobody has, in the order in which they are given out.
-        given: how many were given out.
-        allowed: how many may be before the next checkpoint is complete; None: all.
-        pieces: what was copied, by `FinishedSnapshotSplitInfo.place`.
-        retold: what holds of all chunks that are still to be cut.
-        log_given: a reader has the log. All else has been done then.
+        start: The tables and the initial log position, or None if they are not known yet.
+        uncut: The tables that are not fully split into chunks yet, each with its last boundary.
+        todo: The unassigned chunks, in assignment order.
+        given: The number of chunks assigned so far.
+        allowed: The limit on `given` until the next checkpoint completes, or None for no limit.
+        pieces: The finished snapshot splits, by `FinishedSnapshotSplitInfo.place`.
+        retold: The replay flag for all chunks that have not been created yet.
+        log_given: Whether the log split has been assigned, which is the last assignment.
     """
 
     start: Start | None = None
@@ -147,7 +152,9 @@ class _State:
     log_given: bool = False
 
     def after_failure(self) -> _State:
-        """The state of the next try: what the last one may have read is marked."""
+        """Return the state for the next attempt, flagging chunks that may already have been
+        read.
+        """
         since = next(reversed(self.pieces.values())).mark if self.pieces else None
         retold = ReplayedRange(since)
         read = len(self.todo) if self.allowed is None else self.allowed - self.given
@@ -160,7 +167,7 @@ class _State:
 
 
 class CdcEnumerator(SplitEnumerator[Any]):
-    """Cuts tables into chunks, collects what was copied, and begins the log."""
+    """An enumerator that splits tables into chunks, tracks finished chunks and assigns the log."""
 
     def __init__(
         self,
@@ -173,27 +180,28 @@ class CdcEnumerator(SplitEnumerator[Any]):
         self._database = database
         self._startup = startup
         self._state = _State() if restored is None else restored.after_failure()
-        #: Readers that have asked for a split and are waiting, in order.
+        #: Readers that are waiting for a split, in request order.
         self._waiting: dict[int, None] = {}
-        #: The interval of the job's checkpoints, ms; infinite if there are none. Readers report it
-        #: before they ask for splits.
+        #: The checkpoint interval in milliseconds, or infinity if checkpointing is disabled.
+        #: Readers report it before they request splits.
         self._interval_ms: float = 0
-        #: Checkpoint id -> what may be confirmed or read when it is complete.
+        #: Checkpoint ID -> value of `_State.allowed` that takes effect when the checkpoint
+        #: completes.
         self._allowances: dict[int, int | None] = {}
         self._given_before = self._state.given
-        #: The first checkpoint that began after the copy was complete, or after the restore of a
-        #: complete one.
+        #: The first checkpoint that started after the snapshot phase finished, or after a finished
+        #: snapshot phase was restored.
         self._whole_since: int | None = None
-        #: Whether somebody may restore the job from a checkpoint.
+        #: Whether a checkpoint exists from which the job could be restored.
         self._has_checkpoint = restored is not None
-        #: Whether a log with an end was read to it.
+        #: Whether a bounded log split has been read to its end.
         self._is_through = False
         self._rows_are_through = False
 
-    # ----------------------------------------------------------------------------- the start
+    # ------------------------------------------------------------------------------------- startup
 
     def start(self) -> None:
-        """Prepare the database, or go on."""
+        """Prepare the database or, after a restore, resume splitting tables into chunks."""
         if self._state.start is not None:
             self._cut()
             return
@@ -219,7 +227,7 @@ class CdcEnumerator(SplitEnumerator[Any]):
         self._serve()
 
     def _cut(self) -> None:
-        """Go on cutting tables into chunks."""
+        """Request the next chunk boundaries asynchronously, if a table remains to be split."""
         if self._state.uncut:
             table, low = self._state.uncut[0]
             self.context.call_async(partial(self._database.cut, table, low), self._were_cut)
@@ -243,14 +251,14 @@ class CdcEnumerator(SplitEnumerator[Any]):
         self._cut()
         self._serve()
 
-    # --------------------------------------------------------------------- readers, and splits
+    # ---------------------------------------------------------------------------- split assignment
 
     def handle_split_request(self, subtask_index: int) -> None:
         self._waiting[subtask_index] = None
         self._serve()
 
     def handle_source_event(self, subtask_index: int, event: Report) -> None:
-        """A reader tells what it has copied."""
+        """Record and acknowledge the finished snapshot splits that a reader reports."""
         self._interval_ms = event.interval_ms
         self._is_through = self._is_through or event.is_through
         if event.pieces:
@@ -261,7 +269,7 @@ class CdcEnumerator(SplitEnumerator[Any]):
         self._serve()
 
     def _serve(self) -> None:
-        """Give those who wait all that may be given now. Called after everything that happens."""
+        """Assign all currently assignable splits to waiting readers. Called after every event."""
         state = self._state
         if self._interval_ms == math.inf:
             self._leave_to_one()
@@ -283,8 +291,12 @@ class CdcEnumerator(SplitEnumerator[Any]):
         return subtask_index
 
     def _leave_to_one(self) -> None:
-        """Without checkpoints nobody would know when rows of other readers are through."""
-        for subtask_index in [one for one in self._waiting if one != 0]:
+        """Signal the end of input to every waiting reader except subtask 0.
+
+        Without checkpoints, there is no way to determine when the rows of other readers have been
+        processed downstream.
+        """
+        for subtask_index in [index for index in self._waiting if index != 0]:
             del self._waiting[subtask_index]
             self.context.signal_no_more_splits(subtask_index)
 
@@ -307,18 +319,21 @@ class CdcEnumerator(SplitEnumerator[Any]):
         return self._rows_are_through or not self._waits_for_checkpoints
 
     def _is_whole(self) -> bool:
-        """Whether all is copied."""
+        """Return whether all chunks have been read."""
         state = self._state
         if state.start is None or state.uncut or state.todo:
             return False
         if not self._startup.mode.copies:
             return True
-        after: dict[str, dict[Key | None, FinishedSnapshotSplitInfo]] = {
-            one.path: {} for one in state.start.tables
+        pieces_by_table: dict[str, dict[Key | None, FinishedSnapshotSplitInfo]] = {
+            table.path: {} for table in state.start.tables
         }
         for piece in state.pieces.values():
-            after[piece.table.path][piece.low] = piece
-        return all(any(piece.high is None for piece in in_order(ones)) for ones in after.values())
+            pieces_by_table[piece.table.path][piece.low] = piece
+        return all(
+            any(piece.high is None for piece in in_order(table_pieces))
+            for table_pieces in pieces_by_table.values()
+        )
 
     def _log(self) -> LogSplit:
         state = self._state
@@ -336,12 +351,12 @@ class CdcEnumerator(SplitEnumerator[Any]):
     # ----------------------------------------------------------------------------- checkpoints
 
     def snapshot_state(self, checkpoint_id: int) -> _State:
-        """All that is known; and what may be read from now on."""
+        """Return the enumerator state, with the chunk limit that this checkpoint allows."""
         state = self._state
         allowed = None
         if self._waits_for_checkpoints:
-            some = max(CHUNKS_FIRST, CHUNKS_FACTOR * (state.given - self._given_before))
-            allowed = state.given + min(some, len(state.todo))
+            chunk_budget = max(CHUNKS_FIRST, CHUNKS_FACTOR * (state.given - self._given_before))
+            allowed = state.given + min(chunk_budget, len(state.todo))
         self._given_before = state.given
         self._allowances[checkpoint_id] = allowed
         if self._whole_since is None and self._is_whole():
@@ -349,16 +364,18 @@ class CdcEnumerator(SplitEnumerator[Any]):
         return replace(state, allowed=allowed)
 
     def notify_checkpoint_complete(self, checkpoint_id: int) -> None:
-        """Give what waited for it."""
+        """Assign the splits that were waiting for this checkpoint."""
         self._has_checkpoint = True
-        for known in [one for one in self._allowances if one <= checkpoint_id]:
-            self._state.allowed = self._allowances.pop(known)
+        for completed_id in [
+            pending_id for pending_id in self._allowances if pending_id <= checkpoint_id
+        ]:
+            self._state.allowed = self._allowances.pop(completed_id)
         if self._whole_since is not None and checkpoint_id >= self._whole_since:
             self._rows_are_through = True
         self._serve()
 
     def end(self, finished: bool, checkpoint_kept: bool) -> None:
-        """Have the server forget a job with which nobody can go on."""
+        """Release the job's resources on the server if the job cannot be resumed."""
         mode = self._startup.mode
         if finished:
             # A job that finishes before its source has ended was stopped with a savepoint.

@@ -1,4 +1,4 @@
-"""What readers of a database get to read, keep in checkpoints, and say to the enumerator."""
+"""The splits of a CDC source, and the events exchanged by its readers and enumerator."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ from flowyarn.io.source_reader import PositionedSplit
 
 
 class ChunkProgress(NamedTuple):
-    """How far a chunk was copied: the position of its split."""
+    """The position of a `ChunkSplit`: the last key copied and the snapshot marker."""
 
     last: Key | None
     mark: SnapshotMarker
@@ -24,7 +24,7 @@ class ChunkProgress(NamedTuple):
 
 @dataclass(frozen=True)
 class ChunkSplit(PositionedSplit):
-    """Rows with low < key <= high that are to be copied."""
+    """A split that copies the rows with low < key <= high."""
 
     table: Table = None  # type: ignore[assignment]  # fields before it have defaults
     low: Key | None = None
@@ -32,16 +32,16 @@ class ChunkSplit(PositionedSplit):
     retold: ReplayedRange | None = None
 
     def parts(self) -> tuple[FinishedSnapshotSplitInfo | None, ChunkSplit | None]:
-        """What was copied of it, and what is left.
+        """Return the copied part of this chunk and the remaining part.
 
-        The rest is a chunk of its own: it will be read in another snapshot.
+        The remaining part is a separate chunk because it will be read from another snapshot.
         """
         if self.position is None:
             return None, self
         last, mark = self.position
         assert last is not None, "the end of a chunk is a position only when all is told"
         piece = FinishedSnapshotSplitInfo(self.table, self.low, last, mark, self.retold)
-        if last == self.high:  # a rest without keys would hide the next chunk
+        if last == self.high:  # an empty remainder would hide the next chunk
             return piece, None
         # Rows of the chunk may have been emitted from this snapshot.
         retold = self.retold or ReplayedRange(mark)
@@ -52,25 +52,26 @@ class ChunkSplit(PositionedSplit):
 def chunk(
     table: Table, low: Key | None, high: Key | None, retold: ReplayedRange | None
 ) -> ChunkSplit:
-    """A chunk of which nothing was read."""
+    """Create an unread chunk split."""
     name = f"{table.path}>{'' if low is None else low}"
     return ChunkSplit(name, table=table, low=low, high=high, retold=retold)
 
 
 @dataclass(frozen=True)
 class PieceSplit:
-    """A piece that the enumerator may not know of yet."""
+    """A split that holds a finished chunk until the enumerator acknowledges it."""
 
     split_id: str
     piece: FinishedSnapshotSplitInfo
 
 
 class LogPosition(NamedTuple):
-    """Where the log is read on: the position of its split.
+    """The position of a `LogSplit`, from which log reading resumes.
 
     Attributes:
-        position: the database's.
-        catching: what is to be left out until the log is behind the copy; None: nothing.
+        position: The database-specific log position.
+        catching: The state for skipping changes that the snapshot already contains, until the log
+            has caught up with the snapshot. None means that nothing is skipped.
     """
 
     position: Any
@@ -79,10 +80,10 @@ class LogPosition(NamedTuple):
 
 @dataclass(frozen=True)
 class LogSplit(PositionedSplit):
-    """The log, from a `LogPosition` on.
+    """A split that reads the change log, starting at a `LogPosition`.
 
     Attributes:
-        ends: it ends when it is behind the copy.
+        ends: Whether the split finishes once the log has caught up with the snapshot.
     """
 
     tables: Sequence[Table] = ()
@@ -90,12 +91,12 @@ class LogSplit(PositionedSplit):
 
 
 class Report(NamedTuple):
-    """What a reader tells the enumerator: when it starts, and after each chunk.
+    """The event that a reader sends to the enumerator at startup and after each chunk.
 
     Attributes:
-        interval_ms: how often the job takes checkpoints; infinite: never.
-        pieces: what it has copied and the enumerator may not know of.
-        is_through: it has read the log to its end; only one that ends has one.
+        interval_ms: The job's checkpoint interval, or infinity if checkpointing is disabled.
+        pieces: The finished chunks that the enumerator has not acknowledged yet.
+        is_through: Whether the reader has finished the log split. Only a bounded split finishes.
     """
 
     interval_ms: float
@@ -104,8 +105,9 @@ class Report(NamedTuple):
 
 
 class Acknowledged(NamedTuple):
-    """The enumerator has these pieces (`FinishedSnapshotSplitInfo.place`) now: the reader need not
-    keep them.
+    """The enumerator's acknowledgment of finished chunks, which the reader can now discard.
+
+    Each chunk is identified by its `FinishedSnapshotSplitInfo.place`.
     """
 
     places: tuple[tuple[str, Key | None], ...]

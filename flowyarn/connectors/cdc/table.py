@@ -1,4 +1,4 @@
-"""What the connectors `postgres-cdc` and `mysql-cdc` have in common: Flink CDC's options."""
+"""The base of the `postgres-cdc` and `mysql-cdc` connectors, with Flink CDC's options."""
 
 from __future__ import annotations
 
@@ -23,8 +23,8 @@ STARTUP_MODE: Final = "scan.startup.mode"
 CONNECT_TIMEOUT: Final = "connect.timeout"
 CONNECT_RETRIES: Final = "connect.max-retries"
 
-#: Options that are accepted without effect, since their purpose is fulfilled anyway -> the accepted
-#: values; empty: all.
+#: Options that are accepted but have no effect, because their behavior is always enabled. Maps each
+#: option to its accepted values. An empty collection accepts any value.
 FULFILLED: Final[Mapping[str, Collection[str]]] = {
     "scan.incremental.snapshot.enabled": ("true",),
     "scan.incremental.close-idle-reader.enabled": ("true",),
@@ -35,15 +35,15 @@ FULFILLED: Final[Mapping[str, Collection[str]]] = {
 
 
 class CdcTable(Connector):
-    """A table whose rows are copied, and then change as they do in the database.
+    """A table connector that reads a snapshot of a database table and then its changes.
 
-    Subclasses say which database it is.
+    Each subclass implements one kind of database.
 
     Attributes:
-        startup_modes: those that the database has; the first is the default.
-        package: what reads the database.
-        fulfilled: as `FULFILLED`.
-        metadata_names: what METADATA FROM may say -> names of `METADATA`.
+        startup_modes: The startup modes that the database supports. The first is the default.
+        package: The name of the Python package that provides the database driver.
+        fulfilled: The options that are accepted but have no effect. See `FULFILLED`.
+        metadata_names: Maps the keys accepted by METADATA FROM to names in `METADATA`.
     """
 
     options: Collection[str] = (
@@ -68,20 +68,23 @@ class CdcTable(Connector):
     metadata_names: Mapping[str, str] = {name: name for name in METADATA}
 
     def database(self, table: TableDescriptor) -> Database:
-        """The database that the options name."""
+        """Return the database that the table options specify."""
         raise NotImplementedError
 
     def adjustments(self, table: TableDescriptor) -> Adjustments:
-        """What becomes of values of some columns."""
+        """Return the conversions to apply to the values of individual columns."""
         return {}
 
     def startup(self, table: TableDescriptor) -> Startup:
-        """Where the options have it begin."""
+        """Return the startup configuration that the table options specify."""
         modes = [mode.value for mode in self.startup_modes]
         return Startup(StartupMode(choice(table, STARTUP_MODE, modes)))
 
     def confirmation_delay(self, table: TableDescriptor) -> int:
-        """How many checkpoints may be gone back behind the last one."""
+        """Return the number of completed checkpoints by which log confirmation is delayed.
+
+        The job can be restored from a checkpoint that is at most this far behind the latest one.
+        """
         return 0
 
     def check(self, table: TableDescriptor) -> None:
@@ -130,7 +133,7 @@ class CdcTable(Connector):
                 f"the connector {self.name} needs {self.package}",
                 hint="pip install 'flowyarn[cdc]'",
             )
-        metadata = [self.metadata_names[str(one.metadata)] for one in table.schema.metadata]
+        metadata = [self.metadata_names[str(column.metadata)] for column in table.schema.metadata]
         records = RowRecords(
             row_type(table.schema.read_fields),
             table.options["database-name"],

@@ -1,1 +1,1 @@
-"""Delta tables, over deltalake."""
+"""Delta Lake connector, based on the `deltalake` package."""

@@ -1,6 +1,7 @@
-"""Commits to a Delta table: a version that names the sink and the checkpoint that it has.
+"""The committer of the Delta sink. Each commit records the sink ID and checkpoint ID.
 
-`deltalake` sums the log up, and removes its old part, as the table's properties say.
+`deltalake` writes log checkpoints and removes expired log entries according to the table
+properties.
 """
 
 from __future__ import annotations
@@ -25,37 +26,39 @@ if TYPE_CHECKING:
 
 logger = logging.getLogger(__name__)
 
-#: What makes Delta forget which checkpoints a table has.
+#: The table property that expires transaction IDs, which record the committed checkpoints.
 RETENTION: Final = "delta.setTransactionRetentionDuration"
 
 
 class DeltaCommitter(Committer):
-    """Adds files to the log of a table, or merges the changes that are in them."""
+    """Committer that adds data files to a table's log, or merges change files into the table."""
 
     def __init__(self, path: str, table: DeltaTable) -> None:
         self._path = path
         self._table = table
 
     def commit(self, committables: Sequence[DataFile]) -> Sequence[DataFile]:
-        """One version for all new rows; what a conflict prevents is given back."""
-        left: list[DataFile] = []
-        for sink_id in dict.fromkeys([one.sink_id for one in committables]):
-            for files in commits_of([one for one in committables if one.sink_id == sink_id]):
-                if left or not self._commit(sink_id, files):
-                    left += files
-        return left
+        """Commit all appended rows in one version, and return the files to retry after a
+        conflict.
+        """
+        uncommitted: list[DataFile] = []
+        for sink_id in dict.fromkeys([file.sink_id for file in committables]):
+            for files in commits_of([file for file in committables if file.sink_id == sink_id]):
+                if uncommitted or not self._commit(sink_id, files):
+                    uncommitted += files
+        return uncommitted
 
     def _commit(self, sink_id: str, given: Sequence[DataFile]) -> bool:
-        """Whether files are in the table now; if not, they may be later."""
+        """Commit the files, and return False if a conflict requires a retry."""
         from deltalake.exceptions import CommitFailedError, DeltaProtocolError
 
         with log.translated("reading", self._path, OutputError):
             self._table.update_incremental()
             committed_id = self._table.transaction_version(sink_id) or 0
-        files = [one for one in given if one.checkpoint_id > committed_id]
+        files = [file for file in given if file.checkpoint_id > committed_id]
         if committed_id == 0 and files:
             files = self._without_known(files)
-        are_changes = any([one.keys for one in given])
+        are_changes = any([file.keys for file in given])
         try:
             with log.translated("writing to", self._path, OutputError):
                 if files and are_changes:
@@ -69,12 +72,12 @@ class DeltaCommitter(Committer):
                 raise
             logger.warning("another writer was faster table=%s %s", self._path, error.detail)
             return False
-        for one in given if are_changes else ():
-            fs.remove(one.path)
+        for file in given if are_changes else ():
+            fs.remove(file.path)
         return True
 
     def _without_known(self, files: Sequence[DataFile]) -> list[DataFile]:
-        """Files that were not committed; the table may have forgotten its checkpoints."""
+        """Return the uncommitted files, given that the table's transaction IDs may have expired."""
         if RETENTION not in self._table.metadata().configuration:
             return list(files)
         return not_committed(files, set(self._table.file_uris()))
@@ -86,17 +89,17 @@ class DeltaCommitter(Committer):
         now_ms = SystemClock().now_ms()
         actions: list[AddAction | RemoveAction] = [
             AddAction(
-                one.path.removeprefix(self._path).lstrip("/"),
-                one.size,
-                dict(zip(keys, one.partition, strict=True)),
+                file.path.removeprefix(self._path).lstrip("/"),
+                file.size,
+                dict(zip(keys, file.partition, strict=True)),
                 now_ms,
                 True,
-                json.dumps(one.statistics),
+                json.dumps(file.statistics),
             )
-            for one in files
-            if not isinstance(one, Replacement)
+            for file in files
+            if not isinstance(file, Replacement)
         ]
-        replaced = {one.partition for one in files if isinstance(one, Replacement)}
+        replaced = {file.partition for file in files if isinstance(file, Replacement)}
         if replaced:
             actions += self._removals(replaced, now_ms)
         self._table.create_write_transaction(
@@ -109,24 +112,30 @@ class DeltaCommitter(Committer):
         )
 
     def _removals(self, partitions: Collection[tuple[Any, ...]], now_ms: int) -> list[RemoveAction]:
-        """What takes away all files of partitions.
+        """Return the actions that remove all files of the given partitions.
 
         Raises:
-            OutputTargetError: rows were deleted within one of the table's files.
+            OutputTargetError: If the table has deletion vectors.
         """
         import pyarrow as pa
         from deltalake.transaction import RemoveAction
 
         if pa.table(self._table.deletion_vectors()).num_rows:
-            # Delta knows such a file by its path and its vector, which a `RemoveAction` lacks.
+            # Delta identifies such a file by its path and deletion vector, but `RemoveAction` has
+            # no vector.
             raise OutputTargetError(
                 f"the Delta table {self._path} cannot be overwritten: it has deletion vectors",
                 hint="REORG TABLE ... APPLY (PURGE) of Spark removes them",
             )
         keys = self._table.metadata().partition_columns
         files = pa.table(self._table.get_add_actions(flatten=True))
-        texts = [log.as_texts(files[f"partition.{key}"]).to_pylist() for key in keys]
-        rows = zip(files["path"].to_pylist(), files["size_bytes"].to_pylist(), *texts, strict=True)
+        partition_values = [log.as_texts(files[f"partition.{key}"]).to_pylist() for key in keys]
+        rows = zip(
+            files["path"].to_pylist(),
+            files["size_bytes"].to_pylist(),
+            *partition_values,
+            strict=True,
+        )
         return [
             RemoveAction(unquote(path), True, now_ms, size, dict(zip(keys, values, strict=True)))
             for path, size, *values in rows
@@ -135,9 +144,9 @@ class DeltaCommitter(Committer):
 
 
 def _naming(sink_id: str, files: Sequence[DataFile]) -> CommitProperties:
-    """What a version says of who has made it, and of the last checkpoint that it has."""
+    """Return commit properties that record the sink ID and the files' latest checkpoint ID."""
     from deltalake import CommitProperties, Transaction
 
-    checkpoint_id = max([one.checkpoint_id for one in files])
+    checkpoint_id = max([file.checkpoint_id for file in files])
     transaction = Transaction(sink_id, checkpoint_id, SystemClock().now_ms())
     return CommitProperties(app_transactions=[transaction])

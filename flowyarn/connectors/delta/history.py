@@ -1,4 +1,4 @@
-"""Which versions of a Delta table are read, and which files came with them."""
+"""Discovery of the Delta table versions to read and the files that each version added."""
 
 from __future__ import annotations
 
@@ -26,25 +26,26 @@ if TYPE_CHECKING:
 
 logger = logging.getLogger(__name__)
 
-#: Stands for the version that a table has when the job starts.
+#: Placeholder for the table's latest version when the job starts.
 LATEST: Final = "latest"
-#: How long a process that exits waits for a look at a table (s).
+#: Maximum time that an exiting process waits for a running table scan, in seconds.
 _EXIT_WAIT_S: Final = 10.0
 
 
 @dataclass(frozen=True)
 class ScanOptions:
-    """What is read of a table.
+    """Options that select the versions of a table to read.
 
     Attributes:
-        version: a number, or a time as a text: the table as it was; None: as it is. With an
-            interval: only what came with that version, or at that time, and later; it may
-            be `LATEST`.
-        interval_ms: how often to look for new versions; None: what is there is all.
-        ignores_deletes: versions that only take rows away say nothing.
-        ignores_changes: rows that others replace come again, and nothing is taken back.
-        time_column: files are read in the order of their lowest values of this column; None: in the
-            order in which they were written.
+        version: A version number or timestamp string. A bounded scan reads the snapshot as of that
+            point. A continuous scan reads only the rows added at or after that point, and also
+            accepts `LATEST`. None starts with the current snapshot.
+        interval_ms: The interval between checks for new versions, or None for a bounded scan.
+        ignores_deletes: Whether to skip versions that only delete rows.
+        ignores_changes: Whether to continue after updates. Rewritten rows are emitted again, and no
+            rows are retracted.
+        time_column: The column whose minimum values determine the order of the files. If None,
+            files are read in the order in which they were written.
     """
 
     version: int | str | None = None
@@ -55,10 +56,10 @@ class ScanOptions:
 
 
 def check_columns(names: Sequence[str], there: Sequence[str], path: str) -> None:
-    """See whether a table has columns.
+    """Check that a table has all the named columns.
 
     Raises:
-        InputError: it lacks one.
+        InputError: If a column is missing.
     """
     missing = [name for name in names if name not in there]
     if missing:
@@ -69,7 +70,7 @@ def check_columns(names: Sequence[str], there: Sequence[str], path: str) -> None
 
 
 class Versions(TableHistory):
-    """The versions of a table. How far it was looked at is the number of the last one."""
+    """The history of a Delta table. The scan position is the last version number seen."""
 
     def __init__(
         self, path: str, names: Sequence[str], reading: ScanOptions, row_filter: str | None
@@ -79,8 +80,9 @@ class Versions(TableHistory):
         self._reading = reading
         self._filter = row_filter
         self._table: DeltaTable | None = None
-        # Python before 3.14 crashes if it exits while a daemon thread is inside `deltalake`. So a
-        # program with an embedded job waits for a look that has begun, and lets no other begin.
+        # Python before 3.14 crashes if it exits while a daemon thread is inside `deltalake`. At
+        # exit, a program with an embedded job therefore waits for a running scan and blocks new
+        # scans.
         self._looking = threading.Lock()
         weakref.finalize(self, self._looking.acquire, timeout=_EXIT_WAIT_S)
 
@@ -91,8 +93,8 @@ class Versions(TableHistory):
     def _grown(self, seen: int | None) -> IncrementalScanResult:
         reading = self._reading
         if self._table is None:
-            is_once = reading.interval_ms is None
-            self._table = log.open_table(self._path, reading.version if is_once else None)
+            is_bounded = reading.interval_ms is None
+            self._table = log.open_table(self._path, reading.version if is_bounded else None)
             self._check_columns(log.arrow_schema(self._table))
         else:
             with log.translated("reading", self._path, InputError):
@@ -104,9 +106,11 @@ class Versions(TableHistory):
             if seen is None:
                 seen = self._before(latest if reading.version == LATEST else reading.version or 0)
             commits = [self._added(table, version) for version in range(seen + 1, latest + 1)]
-        unwanted = self._unwanted(table) if any(commits) else set()
-        wanted = [[one for one in files if _plain(one.path) not in unwanted] for files in commits]
-        return IncrementalScanResult(max(seen or 0, latest), wanted)
+        pruned = self._unwanted(table) if any(commits) else set()
+        selected = [
+            [split for split in files if _plain(split.path) not in pruned] for files in commits
+        ]
+        return IncrementalScanResult(max(seen or 0, latest), selected)
 
     def _check_columns(self, schema: pa.Schema) -> None:
         import pyarrow as pa
@@ -119,47 +123,47 @@ class Versions(TableHistory):
                 raise time.wrong_type(f"the Delta table {self._path}", kind)
 
     def _before(self, version: int | str) -> int:
-        """The version before the first that is read."""
+        """Return the version that precedes the first version to read."""
         if isinstance(version, int):
             return version - 1
         just_before = log.point_in_time(version) - timedelta(milliseconds=1)
-        found = log.version_at(log.open_table(self._path), just_before)
-        return -1 if found is None else found
+        previous_version = log.version_at(log.open_table(self._path), just_before)
+        return -1 if previous_version is None else previous_version
 
     def _whole(self, table: DeltaTable) -> list[LakeSplit]:
-        """All rows of a version, in the order in which they were written."""
+        """Return the splits of the loaded snapshot, in the order in which they were written."""
         import numpy as np
         import pyarrow as pa
 
         names = log.physical_names(table)
         with log.translated("reading", self._path, InputError):
-            kept = {
-                _plain(one["filepath"]): packed(np.array(one["selection_vector"], bool))
+            row_masks = {
+                _plain(entry["filepath"]): packed(np.array(entry["selection_vector"], bool))
                 for batch in pa.RecordBatchReader.from_stream(table.deletion_vectors())
-                for one in batch.to_pylist()
+                for entry in batch.to_pylist()
             }
             actions = pa.table(table.get_add_actions()).to_pylist()
-        actions.sort(key=lambda one: (one["modification_time"], one["path"]))
+        actions.sort(key=lambda entry: (entry["modification_time"], entry["path"]))
         return [
             self._split(
-                one["path"],
-                one["size_bytes"],
-                # Unlike the log, the library has these by the names that queries use.
-                {names[key]: value for key, value in (one.get("partition") or {}).items()},
-                one.get("min") or {},
+                entry["path"],
+                entry["size_bytes"],
+                # Unlike the log, `deltalake` keys partition values by logical column name.
+                {names[key]: value for key, value in (entry.get("partition") or {}).items()},
+                entry.get("min") or {},
                 names,
-                kept[_plain(_path(table.table_uri, one["path"]))]
-                if one.get("deletion_vector")
+                row_masks[_plain(_path(table.table_uri, entry["path"]))]
+                if entry.get("deletion_vector")
                 else b"",
             )
-            for one in actions
+            for entry in actions
         ]
 
     def _unwanted(self, table: DeltaTable) -> set[str]:
-        """The table's files without a row that passes the filter, as `_plain` has their paths.
+        """Return the paths of the files that the filter prunes, normalized with `_plain`.
 
-        A file that a compaction has replaced since is not among them, nor one whose path the
-        library spells in another way: these are read.
+        A file is still read if a compaction has since replaced it, or if `deltalake` spells its
+        path differently.
         """
         from deltalake.exceptions import DeltaError
 
@@ -173,7 +177,7 @@ class Versions(TableHistory):
         return set(map(_plain, set(table.file_uris()) - set(uris)))
 
     def _added(self, table: DeltaTable, version: int) -> list[LakeSplit]:
-        """The files that came with a version."""
+        """Return the splits for the files that a version added."""
         path = fs.join(self._path, log.LOG_DIRECTORY, f"{version:020}.json")
         if not fs.exists(path):
             raise InputError(
@@ -183,30 +187,30 @@ class Versions(TableHistory):
             )
         with fs.open_input(path) as file, fs.reading(path):
             actions = [json.loads(line) for line in file.read().splitlines() if line.strip()]
-        changes = [one for one in actions if "add" in one or "remove" in one]
-        added = [one["add"] for one in changes if "add" in one and one["add"]["dataChange"]]
-        removed = [one["remove"] for one in changes if "remove" in one]
-        if any(one.get("dataChange", True) for one in removed):
+        changes = [entry for entry in actions if "add" in entry or "remove" in entry]
+        added = [entry["add"] for entry in changes if "add" in entry and entry["add"]["dataChange"]]
+        removed = [entry["remove"] for entry in changes if "remove" in entry]
+        if any(entry.get("dataChange", True) for entry in removed):
             self._check_ignored(version, bool(added))
         names = log.physical_names(table)
-        types = {names[one.name]: one.type for one in log.arrow_schema(table)}
+        types = {names[entry.name]: entry.type for entry in log.arrow_schema(table)}
         files = []
-        for one in added:
-            if one.get("deletionVector"):
+        for entry in added:
+            if entry.get("deletionVector"):
                 raise InputError(
                     f"version {version} of {self._path} deletes rows within files",
                     hint="read the table as it is, without 'mode' = 'streaming'",
                 )
-            values = one["partitionValues"]
+            values = entry["partitionValues"]
             partition = {name: _value(text, types[name]) for name, text in values.items()}
-            lowest = json.loads(one.get("stats") or "{}").get("minValues") or {}
+            lowest = json.loads(entry.get("stats") or "{}").get("minValues") or {}
             files.append(
-                self._split(one["path"], one["size"], partition, lowest, names, b"", version)
+                self._split(entry["path"], entry["size"], partition, lowest, names, b"", version)
             )
         return files
 
     def _check_ignored(self, version: int, is_change: bool) -> None:
-        """See whether the source may go on where rows are taken back."""
+        """Raise `InputError` unless the options allow ignoring this update or delete."""
         reading = self._reading
         if reading.ignores_changes or (reading.ignores_deletes and not is_change):
             return
@@ -232,14 +236,18 @@ class Versions(TableHistory):
             path if version is None else f"{version}:{path}",
             path=path,
             end=size,
-            constants={one: partition[key] for one, key in names.items() if key in partition},
-            columns={one: key for one, key in names.items() if one != key},
+            constants={
+                column_name: partition[key]
+                for column_name, key in names.items()
+                if key in partition
+            },
+            columns={column_name: key for column_name, key in names.items() if column_name != key},
             kept=kept,
             earliest_ms=self._earliest_ms({**lowest, **partition}, names),
         )
 
     def _earliest_ms(self, lowest: Mapping[str, Any], names: Mapping[str, str]) -> int:
-        """A file's earliest time, from its lowest values as the log or the library has them."""
+        """Return a file's earliest timestamp, given minimum values from the log or `deltalake`."""
         time = self._reading.time_column
         value = None if time is None else lowest.get(names.get(time.name, ""))
         if isinstance(value, str):
@@ -251,21 +259,21 @@ class Versions(TableHistory):
 
 
 def _path(table_path: str, name: str) -> str:
-    """Where a file is that the log names."""
+    """Return the full path of a file listed in the log."""
     path = unquote(name)
-    # Files of shallow clones belong to other tables, and have whole paths.
+    # The files of shallow clones belong to other tables and have absolute paths.
     return path if path.startswith("/") or "://" in path else fs.join(table_path, path)
 
 
 def _plain(path: str) -> str:
-    """A path as it is compared, however often it was quoted."""
+    """Normalize a path for comparison by removing all levels of URL quoting."""
     while (plain := unquote(path)) != path:
         path = plain
     return path.removeprefix("file://")
 
 
 def _value(text: str | None, kind: pa.DataType) -> Any:
-    """A value by which a table is divided, as it stands in the log."""
+    """Parse a partition value from its string form in the log."""
     import pyarrow as pa
 
     if not text:

@@ -1,7 +1,7 @@
-"""Delta tables by their path: opened, made, and looked at, with errors as ours.
+"""Helpers that open, create and inspect Delta tables, and translate `deltalake` errors.
 
-The library `deltalake` reads and writes the log of a table; data files are read and written by
-flowyarn. It is imported when a table is opened.
+The `deltalake` package reads and writes the transaction log, while flowyarn reads and writes the
+data files. The package is imported when a table is opened.
 """
 
 from __future__ import annotations
@@ -18,23 +18,23 @@ if TYPE_CHECKING:
     import pyarrow as pa
     from deltalake import DeltaTable, PostCommitHookProperties
 
-#: The name of the directory that makes its parent a Delta table.
+#: The subdirectory that contains a Delta table's transaction log.
 LOG_DIRECTORY: Final = "_delta_log"
-#: The property that says after how many versions the log is summed up.
+#: The table property that sets the number of versions between log checkpoints.
 CHECKPOINT_INTERVAL: Final = "delta.checkpointInterval"
 #: The default of that property in `deltalake`.
 _DEFAULT_INTERVAL: Final = 100
 _CLEAN_UP: Final = "delta.enableExpiredLogCleanup"
-#: Properties of a new table, unless it says otherwise. A commit reads all versions since the last
-#: summary; Spark makes one after 10, and `deltalake` only after 100.
+#: Default properties of a new table. A commit reads all versions since the last log checkpoint.
+#: Spark writes a log checkpoint every 10 versions, but `deltalake` only every 100.
 _NEW: Final = {CHECKPOINT_INTERVAL: "10", _CLEAN_UP: "true"}
 
 
 def check_installed() -> None:
-    """See whether the library is there.
+    """Check that `deltalake` is installed.
 
     Raises:
-        ConfigurationError: it is not.
+        ConfigurationError: If the package cannot be imported.
     """
     try:
         import deltalake  # noqa: F401
@@ -46,12 +46,12 @@ def check_installed() -> None:
 
 @contextmanager
 def translated(doing: str, path: str, error_class: type[FlowyarnError]) -> Iterator[None]:
-    """The library's errors become ours.
+    """Translate `deltalake` errors and OS errors into flowyarn errors.
 
     Args:
-        doing: what is done with the table: "reading".
-        path: the table's.
-        error_class: what is raised.
+        doing: The operation for the error message, such as "reading".
+        path: The table path.
+        error_class: The exception class to raise.
     """
     from deltalake.exceptions import DeltaError, TableNotFoundError
 
@@ -68,15 +68,16 @@ def translated(doing: str, path: str, error_class: type[FlowyarnError]) -> Itera
 
 
 def open_table(path: str, version: int | str | None = None) -> DeltaTable:
-    """A table that is there.
+    """Open an existing table.
 
     Args:
-        path: a local one or a URL.
-        version: a number, a time in ISO 8601 (the version that there was then), or None: the last.
+        path: A local path or URL.
+        version: A version number, an ISO 8601 timestamp that selects the version current at that
+            time, or None for the latest version.
 
     Raises:
-        ConfigurationError: deltalake is not installed, or the text is no time.
-        InputError: there is no such table or version.
+        ConfigurationError: If `deltalake` is not installed or the timestamp is invalid.
+        InputError: If the table or version does not exist.
     """
     check_installed()
     from deltalake import DeltaTable
@@ -96,17 +97,17 @@ def open_table(path: str, version: int | str | None = None) -> DeltaTable:
 
 
 def version_at(table: DeltaTable, moment: datetime) -> int | None:
-    """The last version that was committed at that time or before; None: there was none."""
+    """Return the last version committed at or before `moment`, or None if there is none."""
     moment_ms = moment.timestamp() * 1000
-    versions = [one["version"] for one in table.history() if one["timestamp"] <= moment_ms]
+    versions = [commit["version"] for commit in table.history() if commit["timestamp"] <= moment_ms]
     return max(versions, default=None)
 
 
 def point_in_time(text: str) -> datetime:
-    """A time as it is written in options; one without a zone is in UTC.
+    """Parse a timestamp from an option value. The default time zone is UTC.
 
     Raises:
-        ConfigurationError: it is none.
+        ConfigurationError: If the string is not a valid timestamp.
     """
     try:
         moment = datetime.fromisoformat(text)
@@ -120,10 +121,10 @@ def point_in_time(text: str) -> datetime:
 def open_or_create(
     path: str, schema: pa.Schema, partition_keys: Sequence[str], properties: Mapping[str, str]
 ) -> DeltaTable:
-    """A table; it is made if there is none, by whoever comes first.
+    """Open a table, creating it if necessary. If several callers create it, the first wins.
 
     Raises:
-        InputError: it can be neither opened nor made.
+        InputError: If the table cannot be opened or created.
     """
     check_installed()
     from deltalake import DeltaTable
@@ -141,10 +142,11 @@ def open_or_create(
 
 
 def commit_hooks(table: DeltaTable) -> PostCommitHookProperties:
-    """Return the maintenance for the next commit.
+    """Return the post-commit hook properties for the next commit.
 
-    Expired versions are removed only from tables that ask for it, as those do that flowyarn
-    creates. The removal lists the whole log, so it runs only with a log checkpoint, as in Spark.
+    Expired versions are removed only if the table properties enable it, as in the tables that
+    flowyarn creates. The removal lists the whole log, so it runs only with a log checkpoint, as in
+    Spark.
     """
     from deltalake import PostCommitHookProperties
 
@@ -158,29 +160,29 @@ def commit_hooks(table: DeltaTable) -> PostCommitHookProperties:
 
 
 def arrow_schema(table: DeltaTable) -> pa.Schema:
-    """All columns of a table, as pyarrow has them."""
+    """Return the table's schema as a PyArrow schema."""
     import pyarrow as pa
 
     return pa.schema(table.schema())
 
 
 def physical_names(table: DeltaTable) -> dict[str, str]:
-    """What columns are called in files: a table whose columns were renamed has names for that."""
+    """Map logical column names to the names in the data files, which column mapping can change."""
     import json
 
     fields: list[dict[str, Any]] = json.loads(table.schema().to_json())["fields"]
     return {
-        one["name"]: one["metadata"].get("delta.columnMapping.physicalName", one["name"])
-        for one in fields
+        field["name"]: field["metadata"].get("delta.columnMapping.physicalName", field["name"])
+        for field in fields
     }
 
 
 def as_texts(column: pa.Array) -> pa.Array:
-    """Values as Delta's log has them; an empty text is none."""
+    """Format partition values as strings for the Delta log. Empty strings become null."""
     import pyarrow as pa
     import pyarrow.compute as pc
 
     if pa.types.is_timestamp(column.type) and column.type.tz is not None:
         return pc.strftime(column, "%Y-%m-%dT%H:%M:%SZ")
-    texts = column.cast(pa.string())
-    return pc.if_else(pc.equal(texts, ""), None, texts)
+    strings = column.cast(pa.string())
+    return pc.if_else(pc.equal(strings, ""), None, strings)

@@ -1,8 +1,8 @@
-"""Writes to Delta tables: a version of the table for each checkpoint, exactly once.
+"""An exactly-once sink for Delta tables that commits one table version per checkpoint.
 
-A version names the sink and the checkpoint that it has (an *application transaction* of Delta's).
-What is committed a second time, after a failure or by a JobManager that has lost its job, is found
-there and left out.
+Each version records the sink ID and checkpoint ID as a Delta *application transaction*. The
+committer uses this record to skip repeated commits, which occur after a failure or from a
+JobManager that has lost its job.
 """
 
 from __future__ import annotations
@@ -31,32 +31,31 @@ if TYPE_CHECKING:
 
 logger = logging.getLogger(__name__)
 
-#: What a table can demand of its writers that this one does not do -> how that shows in the
-#: metadata of a column.
+#: Column metadata keys of the writer features that this sink does not support.
 _COMPUTED: Final = ("delta.generationExpression", "delta.invariants", "delta.identity.start")
-#: The types of which the log cannot have a value as a text.
+#: Types that cannot be partition columns because the log cannot store their values as strings.
 _NO_KEYS: Final = ("ARRAY", "BINARY", "MAP", "MULTISET", "ROW", "TIME", "VARBINARY")
-#: Texts longer than this have no bounds in the log: nobody looks for them by comparing.
+#: Longer strings get no min/max statistics in the log, since queries rarely compare them.
 _BOUND_LENGTH_MAX: Final = 64
 
 
 class DeltaSink(Sink):
-    """Writes Rows to a Delta table, which is made if there is none.
+    """A sink that writes `Row` records to a Delta table, creating the table if necessary.
 
-    `DeltaSink.for_row_data(path, None, DataTypes.ROW([...])).build()`. New rows are seen when a
-    checkpoint is complete, or when the input has ended.
+    Create the sink with `DeltaSink.for_row_data(path, None, row_type).build()`. New rows become
+    visible when a checkpoint completes or the input ends.
 
     Args:
-        path: a local directory or a URL.
-        row_type: the columns.
-        partition_keys: the columns by which the table is divided.
-        properties: of a table that is made.
-        keys: columns of which the table has each combination of values once: a row takes the place
-            of an older one, and one that is taken back (see `RowKind`) removes it. The stream has
-            to be keyed by them.
-        merges_schema: the table gets the columns that it lacks, when the job starts.
-        overwrites: the rows take the place of those of their partitions, in batch mode. It has the
-            values of a partition that is replaced even without rows, or none. None: rows are added.
+        path: The table's local directory or URL.
+        row_type: The row type of the records.
+        partition_keys: The partition columns.
+        properties: The table properties to set if the sink creates the table.
+        keys: The key columns for upserts. A row replaces the existing row with the same key, and a
+            retraction (see `RowKind`) deletes that row. The stream must be keyed by these columns.
+        merges_schema: Whether to add missing columns to the table when the job starts.
+        overwrites: If not None, the rows overwrite the partitions that they belong to, which
+            requires batch mode. The mapping is either empty or contains the values of a partition
+            that is overwritten even if it receives no rows. If None, rows are appended.
     """
 
     two_phase = True
@@ -86,17 +85,31 @@ class DeltaSink(Sink):
     def for_row_data(
         base_path: str, hadoop_configuration: Any, row_type: RowType
     ) -> DeltaSink.RowDataDeltaSinkBuilder:
-        """Write to the table at that path.
+        """Return a builder for a sink that writes `Row` records to a Delta table.
 
         Args:
-            base_path: a local directory or a URL.
-            hadoop_configuration: not needed: HADOOP_CONF_DIR says it all.
-            row_type: the columns.
+            base_path: The table's local directory or URL.
+            hadoop_configuration: Ignored. The Hadoop configuration is read from `HADOOP_CONF_DIR`.
+            row_type: The row type of the records.
+
+        Example:
+            >>> import tempfile
+            >>> from flowyarn.datastream.connectors.delta import DeltaSink
+            >>> from flowyarn.table import DataTypes
+            >>> row_type = DataTypes.ROW([
+            ...     DataTypes.FIELD("id", DataTypes.BIGINT()),
+            ...     DataTypes.FIELD("country", DataTypes.STRING()),
+            ... ])
+            >>> with tempfile.TemporaryDirectory() as path:
+            ...     builder = DeltaSink.for_row_data(path, None, row_type)
+            ...     sink = builder.with_partition_columns("country").build()
+            >>> sink.partition_keys
+            ('country',)
         """
         return DeltaSink.RowDataDeltaSinkBuilder(base_path, row_type)
 
     class RowDataDeltaSinkBuilder:
-        """Configures a sink."""
+        """Builder for a `DeltaSink`."""
 
         def __init__(self, path: str, row_type: RowType) -> None:
             self._path = path
@@ -105,17 +118,17 @@ class DeltaSink(Sink):
             self._merges_schema = False
 
         def with_partition_columns(self, *partition_columns: str) -> Any:
-            """Divide the table by the values of these columns."""
+            """Partition the table by the given columns."""
             self._partition_keys = partition_columns
             return self
 
         def with_merge_schema(self, merge_schema: bool) -> Any:
-            """Give the table the columns that it lacks, when the job starts."""
+            """Set whether to add missing columns to the table when the job starts."""
             self._merges_schema = merge_schema
             return self
 
         def build(self) -> DeltaSink:
-            """The sink."""
+            """Return the configured sink."""
             return DeltaSink(
                 self._path, self._row_type, self._partition_keys, merges_schema=self._merges_schema
             )
@@ -124,7 +137,7 @@ class DeltaSink(Sink):
         log.check_installed()
         if self.overwrites is not None:
             check_overwriting(f"the Delta table {self.path}", self.keys, configuration)
-        types = {one.name: one.data_type for one in self.row_type.fields}
+        types = {column.name: column.data_type for column in self.row_type.fields}
         for key in self.partition_keys:
             if key not in types or types[key].name in _NO_KEYS:
                 raise ConfigurationError(
@@ -136,7 +149,7 @@ class DeltaSink(Sink):
             raise ConfigurationError(
                 f"the key {unknown[0]!r} is no column", detail=f"there are {', '.join(types)}"
             )
-        times = [name for name, one in types.items() if one.name == "TIME"]
+        times = [name for name, column in types.items() if column.name == "TIME"]
         if times:
             raise ConfigurationError(
                 f"{times[0]!r} is a TIME, which Delta tables do not have", hint="CAST it to STRING"
@@ -146,7 +159,12 @@ class DeltaSink(Sink):
         arrow_schema(self.row_type.fields)
 
     def table(self) -> DeltaTable:
-        """The table, made if there is none."""
+        """Return the `deltalake` table, creating it if it does not exist.
+
+        Raises:
+            ConfigurationError: If `deltalake` is not installed.
+            InputError: If the table cannot be opened or created.
+        """
         schema = arrow_schema(self.row_type.fields)
         return log.open_or_create(self.path, schema, self.partition_keys, self.properties)
 
@@ -163,10 +181,10 @@ class DeltaSink(Sink):
         )
 
     def _add_columns(self) -> None:
-        """Give the table the columns that it lacks.
+        """Add the missing columns to the table.
 
         Raises:
-            OutputError: others are faster again and again.
+            OutputError: If every attempt conflicts with another writer.
         """
         from deltalake import Schema
         from deltalake.exceptions import CommitFailedError
@@ -193,20 +211,21 @@ class DeltaSink(Sink):
         table = self.table()
         committed_id = table.transaction_version(sink_id)
         if committed_id is None and RETENTION in table.metadata().configuration:
-            return  # it may have been forgotten: any file may be in the table
-        paths = {one.path for one in known}
+            return  # the transaction ID may have expired, so any file may be committed
+        paths = {file.path for file in known}
         count = remove_abandoned(self.path, sink_id, committed_id or 0, paths, is_later)
         logger.info("removed files that nobody commits count=%d table=%s", count, self.path)
 
 
 class _DeltaLayout(Layout):
-    """Files lack the columns by which the table is divided: the log has their values, as texts.
+    """The file layout of a Delta table.
 
-    Files of changes, which only the committer reads, have all columns and are not divided.
+    Data files omit the partition columns, whose values are stored in the log as strings. Change
+    files, which only the committer reads, contain all columns and are not partitioned.
     """
 
     adds_columns = "'mergeSchema' = 'true', or with_merge_schema(True) of the sink's builder,"
-    codec = "snappy"  # what all readers of Delta tables have
+    codec = "snappy"  # supported by all Delta readers
 
     def __init__(self, sink: DeltaSink) -> None:
         import pyarrow as pa
@@ -215,11 +234,11 @@ class _DeltaLayout(Layout):
         _check_writable(table, sink.path)
         self.name = f"the Delta table {sink.path}"
         self.directory = sink.path
-        # MERGE finds no row by a key that is NULL, and would add one each time.
+        # MERGE never matches a NULL key, so it would insert a new row each time.
         self.schema = pa.schema(
             [
-                one.with_nullable(one.nullable and one.name not in sink.keys)
-                for one in log.arrow_schema(table)
+                field.with_nullable(field.nullable and field.name not in sink.keys)
+                for field in log.arrow_schema(table)
             ]
         )
         self.partition_keys = table.metadata().partition_columns
@@ -230,7 +249,9 @@ class _DeltaLayout(Layout):
             )
         if sink.keys:
             self.partition_keys = []
-        self.stored = pa.schema([one for one in self.schema if one.name not in self.partition_keys])
+        self.stored = pa.schema(
+            [field for field in self.schema if field.name not in self.partition_keys]
+        )
 
     def partition_columns(self, rows: pa.RecordBatch) -> Sequence[pa.Array]:
         return [log.as_texts(rows.column(key)) for key in self.partition_keys]
@@ -240,15 +261,16 @@ class _DeltaLayout(Layout):
 
 
 def _check_writable(table: DeltaTable, path: str) -> None:
-    """See whether a table only wants what files can give it.
+    """Check that the table uses no writer features that this sink does not support.
 
     Raises:
-        OutputTargetError: it has rules for rows, or names of its own for columns.
+        OutputTargetError: If the table has constraints, generated or identity columns, or column
+            mapping.
     """
     configuration = table.metadata().configuration
     fields = json.loads(table.schema().to_json())["fields"]
     rules = [key for key in configuration if key.startswith("delta.constraints.")]
-    rules += [key for one in fields for key in _COMPUTED if key in one["metadata"]]
+    rules += [key for field in fields for key in _COMPUTED if key in field["metadata"]]
     if configuration.get("delta.columnMapping.mode", "none") != "none":
         rules.append("delta.columnMapping.mode")
     if rules:
@@ -259,32 +281,34 @@ def _check_writable(table: DeltaTable, path: str) -> None:
 
 
 def file_statistics(metadata: Any, schema: pa.Schema) -> dict[str, Any]:
-    """What readers skip files by: how many rows there are, and the bounds of columns.
+    """Return a file's statistics for data skipping: row count, null counts and column bounds.
 
-    There are none for floating-point numbers (NaN is the greatest for Delta, and not in Parquet's
-    bounds), decimals, long texts, and what is nested.
+    Decimal, nested, floating-point and long string columns have no bounds. Delta treats NaN as the
+    greatest floating-point value, while Parquet's bounds exclude it.
     """
     import pyarrow as pa
 
     bounds: tuple[dict[str, Any], dict[str, Any]] = {}, {}
     nulls: dict[str, int] = {}
-    plain = {one.name for one in schema if not pa.types.is_nested(one.type)}
+    plain = {entry.name for entry in schema if not pa.types.is_nested(entry.type)}
     unbounded: set[str] = set()
     for group in range(metadata.num_row_groups):
         row_group = metadata.row_group(group)
         for index in range(row_group.num_columns):
             column = row_group.column(index)
-            name, given = column.path_in_schema, column.statistics
-            if name not in plain or given is None:
+            name, statistics = column.path_in_schema, column.statistics
+            if name not in plain or statistics is None:
                 continue
-            nulls[name] = nulls.get(name, 0) + (given.null_count or 0)
-            if given.null_count == row_group.num_rows:
+            nulls[name] = nulls.get(name, 0) + (statistics.null_count or 0)
+            if statistics.null_count == row_group.num_rows:
                 continue
-            if not _is_told(given):
+            if not _is_told(statistics):
                 unbounded.add(name)
                 continue
-            for one, value, choose in zip(bounds, (given.min, given.max), (min, max), strict=True):
-                one[name] = choose(one.get(name, value), value)
+            for entry, value, choose in zip(
+                bounds, (statistics.min, statistics.max), (min, max), strict=True
+            ):
+                entry[name] = choose(entry.get(name, value), value)
     names = [name for name in bounds[0] if name not in unbounded]
     return {
         "numRecords": metadata.num_rows,
@@ -295,7 +319,7 @@ def file_statistics(metadata: Any, schema: pa.Schema) -> dict[str, Any]:
 
 
 def _is_told(given: Any) -> bool:
-    """Whether the bounds of a column are in the log."""
+    """Return whether a column's min and max values can be written to the log."""
     if not given.has_min_max:
         return False
     if isinstance(given.min, str):
@@ -304,7 +328,7 @@ def _is_told(given: Any) -> bool:
 
 
 def _bound(value: Any, is_upper: bool = False) -> Any:
-    """A bound as JSON. Times have milliseconds there: an upper one is rounded up."""
+    """Convert a bound to JSON. Timestamps have millisecond precision; upper bounds round up."""
     if not isinstance(value, datetime):
         return value.isoformat() if isinstance(value, date) else value
     if is_upper:

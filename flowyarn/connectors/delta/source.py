@@ -1,4 +1,4 @@
-"""Reads Delta tables: as they are or were, or as they grow, version by version."""
+"""A source that reads a snapshot of a Delta table, or continuously reads new versions."""
 
 from __future__ import annotations
 
@@ -16,24 +16,26 @@ from flowyarn.records.data_types import DataTypes, RowType
 if TYPE_CHECKING:
     from deltalake import DeltaTable
 
-#: How often a table is asked for a new version, ms (as in Flink's connector).
+#: Default interval between checks for new versions, in milliseconds, as in Flink's connector.
 CHECK_INTERVAL_MS: Final = 5_000
 
 
 class DeltaSource(LakeSource):
-    """Reads the rows of a Delta table as Rows.
+    """A source that reads a Delta table as `Row` records.
 
-    `DeltaSource.for_bounded_row_data(path).build()`, or `for_continuous_row_data`.
+    Create the source with `DeltaSource.for_bounded_row_data(path).build()` or
+    `DeltaSource.for_continuous_row_data(path).build()`.
 
     Args:
-        path: a local directory or a URL.
-        row_type: the columns that are read; None: all that the table has now.
-        reading: which versions.
-        row_filter: a condition of SQL; files without such rows are not read. (Files that have some
-            are read whole.)
+        path: The table's local directory or URL.
+        row_type: The columns to read, or None for all of the table's current columns.
+        reading: The scan options, which select the versions to read. By default, the source reads
+            the latest snapshot.
+        row_filter: A SQL predicate used to skip files without matching rows. All other files are
+            read in full.
 
     Raises:
-        InputError: there is no table, or it has no such column or version.
+        InputError: If the table, a column or the version does not exist.
     """
 
     side_effect_free = True
@@ -56,12 +58,35 @@ class DeltaSource(LakeSource):
 
     @staticmethod
     def for_bounded_row_data(path: str, hadoop_configuration: Any = None) -> _BoundedBuilder:
-        """Read what the table has, and end."""
+        """Return a builder for a bounded source that reads one snapshot of a table.
+
+        Args:
+            path: The table's local directory or URL.
+            hadoop_configuration: Ignored. Accepted for compatibility with Flink's connector.
+
+        Example:
+            >>> import tempfile
+            >>> import pyarrow as pa
+            >>> from deltalake import write_deltalake
+            >>> from flowyarn.common import WatermarkStrategy
+            >>> from flowyarn.datastream.connectors.delta import DeltaSource
+            >>> with tempfile.TemporaryDirectory() as path:
+            ...     write_deltalake(path, pa.table({"id": [1, 2]}))
+            ...     source = DeltaSource.for_bounded_row_data(path).build()
+            ...     rows = env.from_source(source, WatermarkStrategy.no_watermarks(), "ids")
+            ...     sorted(row[0] for row in rows.execute_and_collect())
+            [1, 2]
+        """
         return _BoundedBuilder(path)
 
     @staticmethod
     def for_continuous_row_data(path: str, hadoop_configuration: Any = None) -> _ContinuousBuilder:
-        """Read what the table has, and then what comes."""
+        """Return a builder for an unbounded source that reads a snapshot and then new versions.
+
+        Args:
+            path: The table's local directory or URL.
+            hadoop_configuration: Ignored. Accepted for compatibility with Flink's connector.
+        """
         return _ContinuousBuilder(path)
 
     def history(self) -> TableHistory:
@@ -75,16 +100,17 @@ class _Builder:
         self._reading: dict[str, Any] = {}
 
     def column_names(self, *column_names: str) -> Self:
-        """Read these columns only."""
+        """Read only the given columns."""
         self._names = column_names
         return self
 
     def watermark_column(self, column_name: str, time_unit: str = USUAL_UNIT) -> Self:
-        """Read files in the order of their earliest times in this column, as `IcebergSource` does.
+        """Read files in the order of their earliest timestamp in a column, like `IcebergSource`.
 
         Args:
-            column_name: of a TIMESTAMP, TIMESTAMP_LTZ or BIGINT.
-            time_unit: what a BIGINT counts: MILLISECONDS ...
+            column_name: The name of a TIMESTAMP, TIMESTAMP_LTZ or BIGINT column.
+            time_unit: The unit of a BIGINT column, such as `"MILLISECONDS"`. Defaults to
+                `"MICROSECONDS"`.
         """
         return self._set(time_column=TimeColumn(column_name, time_unit))
 
@@ -93,10 +119,10 @@ class _Builder:
         return self
 
     def build(self) -> DeltaSource:
-        """The source; the table tells its columns.
+        """Return the configured source, with the row type taken from the table's schema.
 
         Raises:
-            InputError: there is no such table or column.
+            InputError: If the table or a selected column does not exist.
         """
         row_type = table_type(log.open_table(fs.absolute(self._path)))
         if self._names:
@@ -107,45 +133,45 @@ class _Builder:
 
 
 class _BoundedBuilder(_Builder):
-    """Configures a source that ends."""
+    """Builder for a bounded `DeltaSource`."""
 
     def version_as_of(self, snapshot_version: int) -> Self:
-        """Read the table as it was in a version."""
+        """Read the snapshot of the given version."""
         return self._set(version=snapshot_version)
 
     def timestamp_as_of(self, snapshot_timestamp: str) -> Self:
-        """Read the table as it was at a time, such as `2026-12-24 18:00:00` (UTC)."""
+        """Read the snapshot as of a timestamp, such as `2026-12-24 18:00:00` (UTC)."""
         return self._set(version=snapshot_timestamp)
 
 
 class _ContinuousBuilder(_Builder):
-    """Configures a source that goes on."""
+    """Builder for an unbounded `DeltaSource`."""
 
     def __init__(self, path: str) -> None:
         super().__init__(path)
         self._reading["interval_ms"] = CHECK_INTERVAL_MS
 
     def starting_version(self, starting_version: int | str) -> Self:
-        """Read what came with this version, or `latest`, and later; not what was there before."""
+        """Read only the rows added in or after a version, given as a number or `"latest"`."""
         return self._set(version=LATEST if starting_version == LATEST else int(starting_version))
 
     def starting_timestamp(self, starting_timestamp: str) -> Self:
-        """The same, from a time on."""
+        """Read only the rows added at or after a timestamp."""
         return self._set(version=starting_timestamp)
 
     def update_check_interval_millis(self, update_check_interval: int) -> Self:
-        """How often to look for new versions."""
+        """Set the interval between checks for new versions, in milliseconds (default 5,000)."""
         return self._set(interval_ms=update_check_interval)
 
     def ignore_deletes(self, ignore_deletes: bool) -> Self:
-        """Go on when rows are deleted, which the stream does not tell."""
+        """Set whether to skip versions that only delete rows, instead of failing."""
         return self._set(ignores_deletes=ignore_deletes)
 
     def ignore_changes(self, ignore_changes: bool) -> Self:
-        """Go on when rows are changed: those that were rewritten with them come again."""
+        """Set whether to continue after updates. All rows in rewritten files are emitted again."""
         return self._set(ignores_changes=ignore_changes)
 
 
 def table_type(table: DeltaTable) -> RowType:
-    """All columns of a table."""
+    """Return the row type with all columns of a table."""
     return DataTypes.ROW(row_fields(log.arrow_schema(table)))

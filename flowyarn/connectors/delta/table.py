@@ -1,4 +1,4 @@
-"""The connector `delta`: tables that Spark, Trino and Databricks know by the same path."""
+"""The `delta` table connector, for tables shared by path with Spark, Trino and Databricks."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ from flowyarn.table.sql.nodes import Column
 from flowyarn.table.table_descriptor import TableDescriptor
 
 _MERGE, _UPSERT = "mergeSchema", "upsert-enabled"
-#: Options for reading a table once, and for following it.
+#: Options for batch reads and for streaming reads, respectively.
 _ONCE: Final = ("versionAsOf", "timestampAsOf")
 _ON: Final = (
     *("startingVersion", "startingTimestamp"),
@@ -31,7 +31,7 @@ _ON: Final = (
 
 
 class DeltaTable(LakeTable):
-    """New rows, in a version for each checkpoint. Options are those of Delta's own connector."""
+    """Table connector that commits one version per checkpoint and accepts Delta's Flink options."""
 
     name = "delta"
     side_effect_free = True
@@ -39,7 +39,7 @@ class DeltaTable(LakeTable):
     required = ("table-path",)
 
     def check(self, table: TableDescriptor) -> None:
-        """Say what is wrong with the options."""
+        """Validate the table options."""
         super().check(table)
         reading(table)
         if is_true(table.options, _UPSERT) and not table.schema.primary_key:
@@ -67,7 +67,9 @@ class DeltaTable(LakeTable):
         name: str,
         overwrites: Mapping[str, Any] | None,
     ) -> DataStreamSink:
-        properties = {key: one for key, one in table.options.items() if key.startswith("delta.")}
+        properties = {
+            key: value for key, value in table.options.items() if key.startswith("delta.")
+        }
         fields = DataTypes.ROW(table.schema.written_fields)
         path = table.options["table-path"]
         keys = table.schema.primary_key if is_true(table.options, _UPSERT) else ()
@@ -77,28 +79,28 @@ class DeltaTable(LakeTable):
 
 
 def reading(table: TableDescriptor) -> ScanOptions:
-    """Which versions the options of a table want.
+    """Return the scan options that the table options specify.
 
     Raises:
-        SqlError: they contradict each other.
+        SqlError: If the options conflict.
     """
     options = table.options
-    goes_on = choice(table, "mode", ("batch", "streaming")) == "streaming"
-    idle = [key for key in (_ONCE if goes_on else _ON) if key in options]
-    if idle:
-        mode = "batch" if goes_on else "streaming"
-        raise SqlError(f"{idle[0]} has no effect without 'mode' = '{mode}'")
-    number_key, time_key = _ON[:2] if goes_on else _ONCE
+    is_streaming = choice(table, "mode", ("batch", "streaming")) == "streaming"
+    inapplicable = [key for key in (_ONCE if is_streaming else _ON) if key in options]
+    if inapplicable:
+        mode = "batch" if is_streaming else "streaming"
+        raise SqlError(f"{inapplicable[0]} has no effect without 'mode' = '{mode}'")
+    number_key, time_key = _ON[:2] if is_streaming else _ONCE
     if number_key in options and time_key in options:
         raise SqlError(f"{number_key} and {time_key} both say where to begin: leave one out")
     version: int | str | None = options.get(time_key)
     if version is not None:
         log.point_in_time(str(version))
-    elif goes_on and options.get(number_key) == LATEST:
+    elif is_streaming and options.get(number_key) == LATEST:
         version = LATEST
     elif number_key in options:
         version = number(table, number_key, 0)
-    if not goes_on:
+    if not is_streaming:
         return ScanOptions(version, time_column=time_column(table))
     return ScanOptions(
         version,
@@ -110,13 +112,13 @@ def reading(table: TableDescriptor) -> ScanOptions:
 
 
 def describe(path: str) -> TableDescriptor:
-    """A Delta table that is there, as CREATE TABLE would have it: for catalogs that know its path.
+    """Return the descriptor of an existing Delta table, for catalogs that store its path.
 
     Raises:
-        InputError: there is none.
-        ProgramError: a column is of a type that SQL does not have.
+        InputError: If the table does not exist.
+        ProgramError: If a column's type has no SQL equivalent.
     """
     table = log.open_table(path)
-    columns = [Column(one.name, one.data_type) for one in table_type(table).fields]
+    columns = [Column(field.name, field.data_type) for field in table_type(table).fields]
     keys = tuple(table.metadata().partition_columns)
     return TableDescriptor("delta", Schema(tuple(columns)), {"table-path": path}, keys)

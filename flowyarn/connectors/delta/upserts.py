@@ -1,7 +1,8 @@
-"""Replaces and deletes rows of a Delta table by their keys: a MERGE for each checkpoint.
+"""Upserts and deletes by key in a Delta table, with one MERGE per checkpoint.
 
-Writers leave the changes in files that never become a part of the table. The committer reads these
-into its memory, and MERGE rewrites each file that has one of the keys: it is for small changes.
+Writers stage the changes in files that never become part of the table. The committer loads these
+files into memory, and MERGE rewrites every data file that contains a changed key. This suits only
+small volumes of changes.
 """
 
 from __future__ import annotations
@@ -17,38 +18,38 @@ if TYPE_CHECKING:
     import pyarrow as pa
     from deltalake import CommitProperties, DeltaTable
 
-#: The column that says of a change that its key is deleted.
+#: The marker column that is true if a change deletes its key.
 _GONE: Final = "__flowyarn_gone"
 
 
 def merge(table: DeltaTable, files: Sequence[DataFile], commit: CommitProperties) -> None:
-    """Carry out the changes of one checkpoint.
+    """Merge the changes of one checkpoint into the table.
 
     Args:
-        table: as it is now.
-        files: as `UpsertWriter` leaves them: all keys that have changed, and the new rows.
-        commit: what the new version is to say.
+        table: The table at its latest version.
+        files: The files from `UpsertWriter`, which contain all changed keys and the new rows.
+        commit: The commit properties of the new version.
     """
     import pyarrow as pa
 
-    keys = _read([one for one in files if one.keys])
+    keys = _read([item for item in files if item.keys])
     names = keys.schema.names
-    # Of a deleted row only the key is known, so any column may be NULL here.
-    columns = pa.schema([one.with_nullable(True) for one in pa.schema(table.schema())])
-    rows = _read([one for one in files if not one.keys], columns)
-    gone = keys.join(rows.select(names), names, join_type="left anti")
+    # A deleted row has only its key, so any column may be NULL here.
+    columns = pa.schema([item.with_nullable(True) for item in pa.schema(table.schema())])
+    rows = _read([item for item in files if not item.keys], columns)
+    deleted = keys.join(rows.select(names), names, join_type="left anti")
     changes = pa.concat_tables(
         [
-            part.append_column(_GONE, pa.repeat(is_gone, len(part)))
-            for part, is_gone in ((rows, False), (gone, True))
+            part.append_column(_GONE, pa.repeat(is_deleted, len(part)))
+            for part, is_deleted in ((rows, False), (deleted, True))
         ],
         promote_options="default",
     )
-    same = " AND ".join([f"old.{_quoted(name)} = new.{_quoted(name)}" for name in names])
+    predicate = " AND ".join([f"old.{_quoted(name)} = new.{_quoted(name)}" for name in names])
     values = {_quoted(name): f"new.{_quoted(name)}" for name in rows.schema.names}
     merger = table.merge(
         changes,
-        same,
+        predicate,
         "new",
         "old",
         streamed_exec=False,
@@ -58,8 +59,8 @@ def merge(table: DeltaTable, files: Sequence[DataFile], commit: CommitProperties
     merger.when_matched_delete(f"new.{_GONE}").when_matched_update(values)
     merger.when_not_matched_insert(values, f"NOT new.{_GONE}").execute()
     if (table.transaction_version(files[0].sink_id) or 0) < files[0].checkpoint_id:
-        # No row has changed, so MERGE has made no version. The checkpoint has to be on record all
-        # the same, since its files are removed next.
+        # No row changed, so MERGE created no version. The checkpoint must still be recorded,
+        # because its files are removed next.
         parts = table.metadata().partition_columns
         table.create_write_transaction(
             [],
@@ -72,13 +73,13 @@ def merge(table: DeltaTable, files: Sequence[DataFile], commit: CommitProperties
 
 
 def _read(files: Sequence[DataFile], schema: pa.Schema | None = None) -> pa.Table:
-    """The rows of files; with a schema they have all its columns."""
+    """Read Parquet files into one table, which has all columns of `schema` if given."""
     import pyarrow as pa
     from pyarrow import parquet
 
     parts = [] if schema is None else [schema.empty_table()]
-    for one in files:
-        with fs.open_input(one.path) as file, fs.reading(one.path):
+    for data_file in files:
+        with fs.open_input(data_file.path) as file, fs.reading(data_file.path):
             parts.append(parquet.ParquetFile(file).read())
     return pa.concat_tables(parts, promote_options="default")
 

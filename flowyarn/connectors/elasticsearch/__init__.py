@@ -1,1 +1,1 @@
-"""Elasticsearch, over HTTP: nothing has to be installed for it."""
+"""Elasticsearch connector. It uses HTTP directly and requires no additional packages."""

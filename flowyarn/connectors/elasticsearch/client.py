@@ -1,6 +1,7 @@
-"""Bulk requests over plain HTTP: what Elasticsearch 6 to 9 and OpenSearch have in common.
+"""An HTTP client for the bulk API that Elasticsearch 6 to 9 and OpenSearch share.
 
-The official clients refuse to talk to each other's servers, or to those of another version.
+The official clients are not used because they reject servers of the other product or of another
+version.
 """
 
 from __future__ import annotations
@@ -25,31 +26,30 @@ from flowyarn.io.retry import (
     exponential_backoff,
 )
 
-#: The answer is reduced to the status and error of each document: enough to know which failed, and
-#: why.
+#: The response is filtered to each document's status and error, which suffice to identify failures.
 _BULK: Final = "/_bulk?filter_path=errors,items.*.status,items.*.error"
 
-#: Statuses of an answer, or of one document, after which the same request may succeed later. 429
-#: means too many requests, 503 that a shard or node is away; 502 and 504 come from a proxy.
+#: Retryable statuses of a response or a single document. 429 means too many requests, and 503 means
+#: that a shard or node is unavailable. Proxies return 502 and 504.
 _PASSING: Final = frozenset({429, 502, 503, 504})
 _FULL: Final = "takes no documents now"
 
 
 @dataclass(frozen=True)
 class Cluster:
-    """How a cluster is reached.
+    """The connection settings of a cluster.
 
     Attributes:
-        product: what it is called in messages.
-        hosts: scheme, host and port of some nodes.
-        path_prefix: stands before all paths; "" or "/one".
-        headers: are sent with all requests.
-        username: who logs in, for messages.
-        connect_timeout_s: how long it may take to connect.
-        socket_timeout_s: how long the server may be silent.
-        ca_certificates: authorities (PEM) that sign the servers' certificates; None: the machine's.
-        allow_insecure: take any certificate.
-        pauses: those between tries, in seconds; None: what `exponential_backoff` gives.
+        product: The product name used in messages.
+        hosts: The scheme, host and port of one or more nodes.
+        path_prefix: The prefix of all request paths, such as "/search", or an empty string.
+        headers: The headers sent with every request.
+        username: The username, used only in messages.
+        connect_timeout_s: The connection timeout.
+        socket_timeout_s: The maximum time to wait for data from the server.
+        ca_certificates: The trusted CA certificates in PEM format, or None for the system's CAs.
+        allow_insecure: Whether to skip certificate verification.
+        pauses: The delays between attempts in seconds, or None to use `exponential_backoff`.
     """
 
     product: str
@@ -65,12 +65,12 @@ class Cluster:
 
 
 class PermanentFailure(NamedTuple):
-    """An operation that failed, and will fail again.
+    """An operation that failed with a non-retryable error.
 
     Attributes:
-        operation: its lines in the bulk request.
-        status: the HTTP status.
-        error: what the server says of it.
+        operation: The operation's lines in the bulk request.
+        status: The HTTP status.
+        error: The error object that the server returned.
     """
 
     operation: bytes
@@ -79,11 +79,11 @@ class PermanentFailure(NamedTuple):
 
 
 class _Unavailable(Exception):
-    """It may work later.
+    """A transient failure that can be retried.
 
     Args:
-        state: what the cluster does instead.
-        cause: why.
+        state: A phrase that describes the cluster's state, such as "cannot be reached".
+        cause: The underlying reason.
     """
 
     def __init__(self, state: str, cause: str) -> None:
@@ -93,11 +93,13 @@ class _Unavailable(Exception):
 
 
 class BulkClient:
-    """Sends operations, and does not give up soon. All calls but `abort` come one at a time.
+    """A bulk API client that retries transient failures.
+
+    Only `abort` may be called concurrently with other methods.
 
     Args:
-        cluster: where to.
-        first_host: which of the hosts is asked first.
+        cluster: The connection settings.
+        first_host: The index of the host to try first.
     """
 
     def __init__(self, cluster: Cluster, first_host: int = 0) -> None:
@@ -109,43 +111,43 @@ class BulkClient:
         self._outages = OutageLog(logging.getLogger(__name__))
 
     def connect(self) -> None:
-        """See that there is a server which lets us in.
+        """Check that a server is reachable and accepts the credentials.
 
         Raises:
-            OutputError: there is none.
+            OutputError: If no server is reachable or authentication fails.
         """
         pauses = self._pauses(START_RETRY_TIMEOUT_S)
         while True:
             try:
-                # A user with only the right to write gets an error here, but has proved to be
-                # known.
+                # A user with only write permission gets an error status here, but has still
+                # authenticated.
                 self._request("GET", "/")
                 return
             except _Unavailable as error:
                 self._pause(pauses, error, "")
 
     def bulk(self, operations: Sequence[bytes]) -> list[PermanentFailure]:
-        """Have operations done, in their order.
+        """Execute operations in order, retrying transient failures.
 
         Returns:
-            Those that were refused.
+            The operations that the server rejected permanently.
 
         Raises:
-            OutputError: the server refuses all of them, or does not answer for long.
+            OutputError: If the server rejects the whole request or the retries are exhausted.
         """
-        refused: list[PermanentFailure] = []
+        rejected: list[PermanentFailure] = []
         pauses = self._pauses(RETRY_TIMEOUT_S)
         while True:
             try:
                 status, content = self._request("POST", _BULK, b"".join(operations))
                 if status != 200 or b'"errors"' not in content:
                     raise self._refusal(status, content)
-                later, cause = self._judge(operations, json.loads(content), refused)
-                if not later:
-                    return refused
-                if len(later) < len(operations):
+                retryable, cause = self._judge(operations, json.loads(content), rejected)
+                if not retryable:
+                    return rejected
+                if len(retryable) < len(operations):
                     pauses = self._pauses(RETRY_TIMEOUT_S)
-                operations, error = later, _Unavailable(_FULL, cause)
+                operations, error = retryable, _Unavailable(_FULL, cause)
             except _Unavailable as unavailable:
                 error = unavailable
             self._pause(pauses, error, f": {len(operations)} documents wait")
@@ -153,23 +155,23 @@ class BulkClient:
     def _judge(
         self, operations: Sequence[bytes], answer: Any, refused: list[PermanentFailure]
     ) -> tuple[list[bytes], str]:
-        """Which to try again, and why. Others that failed are added to `refused`."""
-        later: list[bytes] = []
+        """Return the operations to retry and the reason. Add permanent failures to `refused`."""
+        retryable: list[bytes] = []
         cause = ""
         if not answer["errors"]:
-            return later, cause
+            return retryable, cause
         for operation, item in zip(operations, answer["items"], strict=True):
             (result,) = item.values()
             if "error" not in result:
                 continue
             if result["status"] in _PASSING:
-                later.append(operation)
+                retryable.append(operation)
                 cause = reason_of(result["error"])
             else:
                 refused.append(PermanentFailure(operation, result["status"], result["error"]))
-        return later, cause
+        return retryable, cause
 
-    # --------------------------------------------------------------------------- trying again
+    # ------------------------------------------------------------------------------------- retries
 
     def _pauses(self, retry_timeout_s: float) -> Iterator[float]:
         if self._cluster.pauses is None:
@@ -194,14 +196,14 @@ class BulkClient:
     # -------------------------------------------------------------------------------- requests
 
     def _request(self, method: str, path: str, body: bytes | None = None) -> tuple[int, bytes]:
-        """Status and content that the first host gives which answers.
+        """Return the status and body from the first host that responds.
 
         Raises:
-            _Unavailable: none does.
-            OutputError: it does not let us in.
+            _Unavailable: If no host responds or the status is retryable.
+            OutputError: If authentication or certificate verification fails.
         """
-        # The server may have closed a connection that was idle. That is no reason to go to another
-        # host, or to wait, so it allows one more try.
+        # The server may have closed an idle connection. Allow one extra attempt for that case,
+        # without switching hosts or waiting.
         tries = len(self._cluster.hosts) + (self._connection is not None)
         while True:
             used = self._connection is not None
@@ -229,7 +231,7 @@ class BulkClient:
         return status, content
 
     def _exchange(self, method: str, path: str, body: bytes | None) -> tuple[int, bytes]:
-        # The server has closed the connection.
+        # `sock` is None if the server has closed the connection.
         if self._connection is None or self._connection.sock is None:
             self._connection = self._connected()
         headers = {"Content-Type": "application/x-ndjson", **self._cluster.headers}
@@ -263,12 +265,14 @@ class BulkClient:
         return self._cluster.hosts[self._host].geturl() + self._cluster.path_prefix
 
     def _refusal(self, status: int, content: bytes) -> OutputError:
-        """What an answer to a whole request means to the user."""
-        product, where = self._cluster.product, self._address()
+        """Return the error to raise when the server rejects a whole request."""
+        product, address = self._cluster.product, self._address()
         if status in (401, 403):
-            who = f"the user {self._cluster.username}" if self._cluster.username else "the login"
+            principal = (
+                f"the user {self._cluster.username}" if self._cluster.username else "the login"
+            )
             return OutputError(
-                f"{product} at {where} refuses {who}",
+                f"{product} at {address} refuses {principal}",
                 detail=_text(content),
                 hint="check set_connection_username() and set_connection_password()",
             )
@@ -280,26 +284,26 @@ class BulkClient:
         elif b"[_type]" in content:
             hint = "leave doc_type out: documents have no types since Elasticsearch 8"
         return OutputError(
-            f"{product} at {where} refuses a bulk request",
+            f"{product} at {address} refuses a bulk request",
             detail=f"{status} {_text(content)}",
             hint=hint,
         )
 
     def abort(self) -> None:
-        """Let a request that is on its way fail, and all others. From any thread."""
+        """Fail the in-flight request and all later requests. Can be called from any thread."""
         self._closed.set()
         sock = self._connection and self._connection.sock
         if sock:
             with suppress(OSError):
-                sock.shutdown(socket.SHUT_RDWR)  # wakes the thread that is waiting for an answer
+                sock.shutdown(socket.SHUT_RDWR)  # wakes the thread that is waiting for a response
 
     def close(self) -> None:
-        """End the connection. No request may be on its way."""
+        """Close the connection. No request may be in flight."""
         self._disconnect()
 
 
 def reason_of(error: Any) -> str:
-    """What a server says of a failure, with the cause that it names last."""
+    """Format a server error, followed by its chain of causes."""
     if not isinstance(error, Mapping):
         return str(error)
     text = f"{error.get('type')}: {error.get('reason')}"
@@ -308,7 +312,7 @@ def reason_of(error: Any) -> str:
 
 
 def _text(content: bytes) -> str:
-    """What an answer says: the reason in an error of the server's, or the beginning."""
+    """Return the error reason in a response body, or else the first 200 bytes of the body."""
     try:
         return reason_of(json.loads(content)["error"])
     except (ValueError, KeyError, TypeError):

@@ -1,4 +1,4 @@
-"""What can be done with a document, and who says so of a record: the emitter."""
+"""Index, update and delete requests, and the emitter that creates them from records."""
 
 from __future__ import annotations
 
@@ -17,23 +17,23 @@ from flowyarn.io.base import WriteContext
 
 Document = Mapping[str, Any]
 
-#: How often an update is tried again if another client changes the document at the same time.
+#: The number of retries for an update that conflicts with a concurrent change to the document.
 UPDATE_RETRIES: Final = 3
 
 
 @dataclass(frozen=True)
 class IndexRequest:
-    """Write a whole document, in place of one that has the same id.
+    """A request that writes a whole document, replacing any document with the same ID.
 
     Attributes:
-        index: where it goes.
-        source: the document.
-        id: without one the server makes one up: then a document that is written again after a
-            failure is there twice.
-        parameters: others of the bulk API, such as `routing`, `pipeline`, `version` with
+        index: The name of the target index.
+        source: The document.
+        id: The document ID. If None, the server generates an ID, so a document that is written
+            again after a failure is duplicated.
+        parameters: Additional bulk API parameters, such as `routing`, `pipeline`, or `version` with
             `version_type`.
-        create: refuse to replace a document that has the id (status 409; so it is, too, when the
-            request comes again after a failure). Data streams take nothing else.
+        create: Whether to fail with status 409 if the ID exists, which also happens when the
+            request is replayed after a failure. Data streams accept only create requests.
     """
 
     index: str
@@ -43,7 +43,11 @@ class IndexRequest:
     create: bool = False
 
     def lines(self, defaults: Mapping[str, Any]) -> list[Any]:
-        """The objects of a bulk request."""
+        """Return the action and the document as JSON objects for a bulk request.
+
+        Args:
+            defaults: Default action parameters, which this request's values override.
+        """
         identity = {} if self.id is None else {"_id": self.id}
         action = {**defaults, "_index": self.index, **identity, **self.parameters}
         return [{"create" if self.create else "index": action}, self.source]
@@ -51,15 +55,16 @@ class IndexRequest:
 
 @dataclass(frozen=True)
 class UpdateRequest:
-    """Change fields of a document, and leave the others as they are.
+    """A request that updates some fields of a document and leaves the others unchanged.
 
     Attributes:
-        index: where it is.
-        id: its id.
-        doc: the fields and their values.
-        doc_as_upsert: if there is no such document, make it of these fields; else that is an error.
-        upsert: the document to make then, if it is another one.
-        parameters: see `IndexRequest`.
+        index: The name of the index that contains the document.
+        id: The document ID.
+        doc: The fields to update and their new values.
+        doc_as_upsert: Whether to create the document from `doc` if it does not exist.
+        upsert: The document to create if none exists and `doc_as_upsert` is false. Without either
+            option, updating a missing document is an error.
+        parameters: Additional bulk API parameters, as in `IndexRequest`.
     """
 
     index: str
@@ -70,7 +75,11 @@ class UpdateRequest:
     parameters: Mapping[str, Any] = field(default_factory=dict)
 
     def lines(self, defaults: Mapping[str, Any]) -> list[Any]:
-        """The objects of a bulk request."""
+        """Return the action and the update body as JSON objects for a bulk request.
+
+        Args:
+            defaults: Default action parameters, which this request's values override.
+        """
         action = {**defaults, "_index": self.index, "_id": self.id}
         body: dict[str, Any] = {"doc": self.doc}
         if self.doc_as_upsert:
@@ -85,12 +94,12 @@ class UpdateRequest:
 
 @dataclass(frozen=True)
 class DeleteRequest:
-    """Delete a document. One that is not there is deleted already.
+    """A request that deletes a document. Deleting a missing document is not an error.
 
     Attributes:
-        index: where it is.
-        id: its id.
-        parameters: see `IndexRequest`.
+        index: The name of the index that contains the document.
+        id: The document ID.
+        parameters: Additional bulk API parameters, as in `IndexRequest`.
     """
 
     index: str
@@ -98,7 +107,11 @@ class DeleteRequest:
     parameters: Mapping[str, Any] = field(default_factory=dict)
 
     def lines(self, defaults: Mapping[str, Any]) -> list[Any]:
-        """The objects of a bulk request."""
+        """Return a list with the delete action as a JSON object for a bulk request.
+
+        Args:
+            defaults: Default action parameters, which this request's values override.
+        """
         return [{"delete": {**defaults, "_index": self.index, "_id": self.id, **self.parameters}}]
 
 
@@ -106,34 +119,44 @@ Request = IndexRequest | UpdateRequest | DeleteRequest
 
 
 class ElasticsearchEmitter:
-    """Says what is done with the documents of a record.
+    """Converts records to Elasticsearch requests.
 
-    `static_index` and `dynamic_index` write the records themselves: dicts, or Rows with field
-    names. For everything else define `emit` in a class of your own.
+    The emitters from `static_index` and `dynamic_index` write each record as a document. They
+    require dicts, or `Row` objects with field names. For other cases, subclass this class and
+    override `emit`.
     """
 
     def open(self) -> None:
-        """Called once, before the first record."""
+        """Initialize the emitter. Called once, before the first record."""
 
     def emit(self, element: Any, context: WriteContext) -> Iterable[Request]:
-        """Yield an IndexRequest, UpdateRequest or DeleteRequest, none or several, for a record."""
+        """Convert a record to requests.
+
+        Args:
+            element: The record.
+            context: The write context of the record.
+
+        Returns:
+            Zero or more `IndexRequest`, `UpdateRequest` or `DeleteRequest` objects, returned as an
+            iterable or yielded.
+        """
         raise NotImplementedError(f"{type(self).__name__} does not define emit()")
 
     def close(self) -> None:
-        """Called once, when the sink has written everything."""
+        """Release the emitter's resources. Called once, when the sink writer closes."""
 
     @staticmethod
     def static_index(
         index: str, key_field: str | None = None, doc_type: str | None = None
     ) -> ElasticsearchEmitter:
-        """Write all records to one index.
+        """Return an emitter that writes all records to one index.
 
         Args:
-            index: its name.
-            key_field: the field that is the document's id. If there is such a document, its fields
-                are changed to the record's. Without an id each record is a new document, also when
-                it is written again after a failure.
-            doc_type: the type of the documents, for Elasticsearch 7 and older.
+            index: The index name.
+            key_field: The field that contains the document ID. An existing document with that ID is
+                updated with the record's fields. If None, each record creates a new document, even
+                when the record is replayed after a failure.
+            doc_type: The document type, for Elasticsearch 7 and earlier.
         """
         return _DocumentEmitter(index, False, key_field, doc_type)
 
@@ -141,12 +164,19 @@ class ElasticsearchEmitter:
     def dynamic_index(
         index_field: str, key_field: str | None = None, doc_type: str | None = None
     ) -> ElasticsearchEmitter:
-        """Write each record to the index that one of its fields names; see `static_index`."""
+        """Return an emitter that writes each record to the index named by one of its fields.
+
+        Args:
+            index_field: The field that contains the index name.
+            key_field: The field that contains the document ID, as in `static_index`. If None, each
+                record creates a new document.
+            doc_type: The document type, for Elasticsearch 7 and earlier.
+        """
         return _DocumentEmitter(index_field, True, key_field, doc_type)
 
 
 class _DocumentEmitter(ElasticsearchEmitter):
-    """Writes records as they are."""
+    """An emitter that writes each record unchanged as a document."""
 
     def __init__(
         self, index: str, dynamic: bool, key_field: str | None, doc_type: str | None
@@ -186,14 +216,14 @@ def _text_of(document: Document, name: str) -> str:
 
 
 def encoded(request: Request, defaults: Mapping[str, Any]) -> bytes:
-    """A request as lines of a bulk request.
+    """Encode a request as lines of a bulk request.
 
     Args:
-        request: what to do.
-        defaults: parameters that it has unless it says otherwise.
+        request: The request to encode.
+        defaults: Default action parameters, which the request's values override.
 
     Raises:
-        OutputError: JSON has no form for a value.
+        OutputError: If a value is not JSON serializable.
     """
     try:
         return "".join([f"{_encode(line)}\n" for line in request.lines(defaults)]).encode()
@@ -204,7 +234,7 @@ def encoded(request: Request, defaults: Mapping[str, Any]) -> bytes:
 
 
 def _plain(value: Any) -> Any:
-    """What JSON can say of a value that it does not know."""
+    """Convert a value that the JSON encoder does not support to a serializable value."""
     if isinstance(value, Row):
         return value.as_dict()
     if isinstance(value, Decimal):
@@ -216,7 +246,7 @@ def _plain(value: Any) -> Any:
         return f"{at:%Y-%m-%dT%H:%M:%S}.{value.nanos:09d}Z"
     if isinstance(value, bytes):
         return base64.b64encode(value).decode()
-    if hasattr(value, "tolist"):  # values of numpy have this method
+    if hasattr(value, "tolist"):  # NumPy arrays and scalars
         return value.tolist()
     raise TypeError(f"{value!r:.100} has no form in JSON")
 

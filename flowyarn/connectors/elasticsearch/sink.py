@@ -29,18 +29,18 @@ from flowyarn.io.base import (
 #: Flink's defaults, which are those of Elasticsearch's own bulk processor.
 ACTIONS_MAX: Final = 1_000
 SIZE_MB_MAX: Final = 5
-#: The interval after which documents are sent, ms. Flink has none: there they wait until there are
-#: enough, or for a checkpoint.
+#: Default flush interval in milliseconds. Flink has no default interval, so it buffers documents
+#: until the batch is full or a checkpoint starts.
 INTERVAL_MS: Final = 1_000
 
 CONNECT_TIMEOUT_MS: Final = 5_000
 SOCKET_TIMEOUT_MS: Final = 30_000
-#: The longest pause of an exponential back-off, s.
+#: Maximum delay of the exponential backoff, in seconds.
 PAUSE_S_MAX: Final = 60.0
 
 
 class FlushBackoffType(Enum):
-    """How the pauses between tries grow while a cluster is away, or has too much to do."""
+    """The backoff strategy for retries while a cluster is unavailable or overloaded."""
 
     CONSTANT = "CONSTANT"
     EXPONENTIAL = "EXPONENTIAL"
@@ -48,7 +48,14 @@ class FlushBackoffType(Enum):
 
 
 class ElasticsearchSink(Sink):
-    """Writes documents to Elasticsearch or OpenSearch; made by a builder."""
+    """A sink that writes documents to Elasticsearch or OpenSearch.
+
+    Create the sink with a builder such as `Elasticsearch7SinkBuilder`.
+
+    Args:
+        cluster: The connection settings.
+        writing: The writer options, including the emitter and the flush limits.
+    """
 
     only_reads = True
 
@@ -59,16 +66,21 @@ class ElasticsearchSink(Sink):
     def create_writer(
         self, context: SinkWriterContext, recovered: Sequence[Any] = ()
     ) -> SinkWriter:
-        """The writer of a subtask; it has no state."""
+        """Return the writer for a subtask.
+
+        Args:
+            context: The context of the subtask.
+            recovered: Ignored, because the writer is stateless.
+        """
         client = BulkClient(self._cluster, context.subtask_index)
         return ElasticsearchWriter(client, self._writing, context)
 
 
 class ElasticsearchSinkBuilderBase(ABC):  # noqa: B024 (its subclasses say for which product)
-    """Configures an ElasticsearchSink: hosts and an emitter, at least."""
+    """Base class for `ElasticsearchSink` builders. The hosts and an emitter are required."""
 
     _product: ClassVar[str] = "Elasticsearch"
-    #: Parameters of all requests that do not set them.
+    #: Default action parameters for all requests.
     _defaults: ClassVar[Mapping[str, Any]] = {}
 
     def __init__(self) -> None:
@@ -90,7 +102,14 @@ class ElasticsearchSinkBuilderBase(ABC):  # noqa: B024 (its subclasses say for w
         self._failure_handler: FailureHandler | None = None
 
     def set_emitter(self, emitter: ElasticsearchEmitter) -> Self:
-        """What is written of a record, and where."""
+        """Set the emitter that converts records to requests.
+
+        Args:
+            emitter: The emitter, such as `ElasticsearchEmitter.static_index("orders")`.
+
+        Raises:
+            ConfigurationError: If `emitter` is not an `ElasticsearchEmitter`.
+        """
         if not isinstance(emitter, ElasticsearchEmitter):
             raise ConfigurationError(
                 f"{type(self).__name__} takes an ElasticsearchEmitter, not {emitter!r}",
@@ -100,19 +119,31 @@ class ElasticsearchSinkBuilderBase(ABC):  # noqa: B024 (its subclasses say for w
         return self
 
     def set_hosts(self, hosts: str | list[str]) -> Self:
-        """Some nodes of the cluster: `host:port` or `https://host:port`.
+        """Set the cluster nodes to connect to.
 
-        Subtasks begin with different ones; where one does not answer the next is asked.
+        Subtasks start with different hosts, and fail over to the next host if a host does not
+        respond.
+
+        Args:
+            hosts: One or more addresses in the form `host:port` or `https://host:port`.
+
+        Raises:
+            ConfigurationError: If an address is invalid or contains a path or credentials.
         """
         self._hosts = tuple(map(_host, [hosts] if isinstance(hosts, str) else hosts))
         return self
 
     def set_delivery_guarantee(self, delivery_guarantee: DeliveryGuarantee) -> Self:
-        """AT_LEAST_ONCE, unless this is called: a checkpoint waits until all is written.
+        """Set the delivery guarantee.
+
+        Args:
+            delivery_guarantee: `AT_LEAST_ONCE` (the default) or `NONE`. With `AT_LEAST_ONCE`, a
+                checkpoint waits until all pending requests are written.
 
         Raises:
-            ConfigurationError: EXACTLY_ONCE, which the server has no means for. Documents with ids
-                come to the same: they may be written twice, and are there once.
+            ConfigurationError: If the guarantee is `EXACTLY_ONCE`, which the server cannot provide.
+                Use document IDs for the same result, because repeated writes then create no
+                duplicates.
         """
         if delivery_guarantee is DeliveryGuarantee.EXACTLY_ONCE:
             raise ConfigurationError(
@@ -123,17 +154,38 @@ class ElasticsearchSinkBuilderBase(ABC):  # noqa: B024 (its subclasses say for w
         return self
 
     def set_bulk_flush_max_actions(self, num_max_actions: int) -> Self:
-        """How many documents are sent together at most; 1,000 at first, -1 for any number."""
+        """Set the maximum number of actions per bulk request.
+
+        Args:
+            num_max_actions: The number of actions, or -1 for no limit. Defaults to 1,000.
+
+        Raises:
+            ConfigurationError: If the value is neither positive nor -1.
+        """
         self._actions_max = _limit(num_max_actions, "set_bulk_flush_max_actions")
         return self
 
     def set_bulk_flush_max_size_mb(self, max_size_mb: int) -> Self:
-        """How many megabytes are sent together at most; 5 at first, -1 for any number."""
+        """Set the maximum size of a bulk request.
+
+        Args:
+            max_size_mb: The size in MiB, or -1 for no limit. Defaults to 5.
+
+        Raises:
+            ConfigurationError: If the value is neither positive nor -1.
+        """
         self._bytes_max = _limit(max_size_mb, "set_bulk_flush_max_size_mb") * (1 << 20)
         return self
 
     def set_bulk_flush_interval(self, interval_millis: int) -> Self:
-        """How long a document waits for others, in ms; 1,000 at first, -1 for no limit."""
+        """Set the maximum time that a document is buffered before it is sent.
+
+        Args:
+            interval_millis: The interval in milliseconds, or -1 for no limit. Defaults to 1,000.
+
+        Raises:
+            ConfigurationError: If the value is less than -1.
+        """
         if interval_millis < -1:
             raise ConfigurationError(f"a flush interval of {interval_millis} ms makes no sense")
         self._interval_ms = None if interval_millis == -1 else interval_millis
@@ -142,15 +194,21 @@ class ElasticsearchSinkBuilderBase(ABC):  # noqa: B024 (its subclasses say for w
     def set_bulk_flush_backoff_strategy(
         self, flush_backoff_type: FlushBackoffType, max_retries: int, delay_millis: int
     ) -> Self:
-        """How often to try again while the cluster is away, or has too much to do.
+        """Set the retry strategy for an unavailable or overloaded cluster.
 
-        Unless this is called one tries for 1 minute when the job starts, and for 5 minutes later.
+        By default, the sink retries for 1 minute when the job starts, and for 5 minutes on later
+        failures.
 
         Args:
-            flush_backoff_type: CONSTANT; EXPONENTIAL: each pause is twice as long as the last, up
-                to a minute; NONE: the first failure fails the job, whatever is said beside it.
-            max_retries: how often in a row.
-            delay_millis: the first pause, in ms.
+            flush_backoff_type: `CONSTANT` uses a fixed delay. `EXPONENTIAL` doubles the delay after
+                each retry, up to 1 minute. `NONE` fails the job on the first failure and ignores
+                the other arguments.
+            max_retries: The maximum number of consecutive retries.
+            delay_millis: The initial delay in milliseconds.
+
+        Raises:
+            ConfigurationError: If retries are enabled and `max_retries` is not positive or
+                `delay_millis` is negative.
         """
         if flush_backoff_type is FlushBackoffType.NONE:
             self._pauses = ()
@@ -169,67 +227,109 @@ class ElasticsearchSinkBuilderBase(ABC):  # noqa: B024 (its subclasses say for w
         return self
 
     def set_connection_username(self, username: str) -> Self:
-        """Who logs in."""
+        """Set the username for HTTP basic authentication.
+
+        Args:
+            username: The username.
+        """
         self._username = username
         return self
 
     def set_connection_password(self, password: str) -> Self:
-        """His password."""
+        """Set the password for HTTP basic authentication.
+
+        Args:
+            password: The password. It is used only if a username is set.
+        """
         self._password = password
         return self
 
     def set_connection_path_prefix(self, prefix: str) -> Self:
-        """Where the cluster is below its hosts, if a proxy has it at a path of its own."""
+        """Set a prefix for all request paths, for a cluster that a proxy serves under a path.
+
+        Args:
+            prefix: The path prefix. Leading and trailing slashes are optional.
+        """
         self._path_prefix = f"/{prefix.strip('/')}" if prefix.strip("/") else ""
         return self
 
     def set_connection_request_timeout(self, timeout: int) -> Self:
-        """Without effect: it is how long to wait for a free connection, and each writer has one."""
+        """Accept Flink's timeout for obtaining a pooled connection, which has no effect.
+
+        Args:
+            timeout: Ignored, because each writer has its own connection.
+        """
         return self
 
     def set_connection_timeout(self, timeout: int) -> Self:
-        """How long it may take to connect, in ms; 5,000 unless this is called."""
+        """Set the timeout for establishing a connection.
+
+        Args:
+            timeout: The timeout in milliseconds. Defaults to 5,000.
+        """
         self._connect_timeout_ms = timeout
         return self
 
     def set_socket_timeout(self, timeout: int) -> Self:
-        """How long the server may be silent, in ms; 30,000 unless this is called."""
+        """Set the maximum time to wait for data from the server.
+
+        Args:
+            timeout: The timeout in milliseconds. Defaults to 30,000.
+        """
         self._socket_timeout_ms = timeout
         return self
 
     def set_headers(self, headers: Mapping[str, str]) -> Self:
-        """Send these with each request: `{"Authorization": "ApiKey ..."}`."""
+        """Set the HTTP headers to send with every request.
+
+        Args:
+            headers: The header names and values, such as `{"Authorization": "ApiKey ..."}`.
+        """
         self._headers = dict(headers)
         return self
 
     def set_ca_certificates(self, path: str) -> Self:
-        """A PEM file with the authorities that may sign the servers' certificates. Read now.
+        """Set the CA certificates used to verify the servers' certificates.
 
-        Without it they are those that the machine trusts.
+        By default, the system's CA certificates are used.
+
+        Args:
+            path: The path of a PEM file. The file is read immediately.
+
+        Raises:
+            OSError: If the file cannot be read.
         """
         self._ca_certificates = Path(path).read_text()
         return self
 
     def set_allow_insecure(self, allow_insecure: bool) -> Self:
-        """Take any certificate: whoever answers may be somebody else. For trying things out."""
+        """Set whether to skip TLS certificate verification.
+
+        Use this only for testing, because it allows an attacker to impersonate the server.
+
+        Args:
+            allow_insecure: Whether to accept any certificate. Defaults to false.
+        """
         self._allow_insecure = allow_insecure
         return self
 
     def set_failure_handler(self, failure_handler: FailureHandler) -> Self:
-        """Decide what happens when the server refuses a document; without this the job fails.
+        """Set the handler for documents that the server rejects.
+
+        Without a handler, a rejected document fails the job.
 
         Args:
-            failure_handler: called with a `FailedRequest`. It raises to fail the job, or returns
-                requests that are sent instead; None for none.
+            failure_handler: A callable that receives a `FailedRequest`. It can raise an exception
+                to fail the job, return replacement requests, or return None to drop the request.
         """
         self._failure_handler = failure_handler
         return self
 
     def build(self) -> ElasticsearchSink:
-        """The sink.
+        """Return the configured sink.
 
         Raises:
-            ConfigurationError: there are no hosts, or no emitter.
+            ConfigurationError: If the hosts or the emitter are not set.
         """
         if self._emitter is None:
             raise ConfigurationError(
@@ -268,13 +368,29 @@ class ElasticsearchSinkBuilderBase(ABC):  # noqa: B024 (its subclasses say for w
 
 
 class Elasticsearch6SinkBuilder(ElasticsearchSinkBuilderBase):
-    """For Elasticsearch 6, where documents have a type: `_doc`, if the emitter names none."""
+    """Builder for an Elasticsearch 6 sink.
+
+    Documents have the type `_doc` unless the emitter specifies another type.
+    """
 
     _defaults = {"_type": "_doc"}
 
 
 class Elasticsearch7SinkBuilder(ElasticsearchSinkBuilderBase):
-    """For Elasticsearch 7 and later."""
+    """Builder for a sink that writes to Elasticsearch 7 or later.
+
+    Example:
+        >>> from flowyarn.datastream.connectors.elasticsearch import (
+        ...     Elasticsearch7SinkBuilder,
+        ...     ElasticsearchEmitter,
+        ... )
+        >>> sink = (
+        ...     Elasticsearch7SinkBuilder()
+        ...     .set_hosts(["localhost:9200"])
+        ...     .set_emitter(ElasticsearchEmitter.static_index("orders", "id"))
+        ...     .build()
+        ... )
+    """
 
 
 def _limit(number: int, method: str) -> float:
@@ -284,11 +400,11 @@ def _limit(number: int, method: str) -> float:
 
 
 def _host(text: str) -> SplitResult:
-    """A host of Flink's, `[scheme://]host[:port]`."""
+    """Parse a host in Flink's format, `[scheme://]host[:port]`."""
     host = urlsplit(text if "://" in text else f"http://{text}")
     try:
         wrong = host.scheme not in ("http", "https") or not host.hostname or (host.port or 1) < 1
-    except ValueError:  # `port` raises ValueError if it is no number
+    except ValueError:  # `port` raises ValueError if it is not a number
         wrong = True
     if wrong or host.path.strip("/") or host.query:
         raise ConfigurationError(

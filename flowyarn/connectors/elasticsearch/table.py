@@ -1,4 +1,6 @@
-"""The connectors `elasticsearch-7` (and later versions) and `opensearch`: rows as documents."""
+"""Table connectors `elasticsearch-7` (and later) and `opensearch`, which write rows as
+documents.
+"""
 
 from __future__ import annotations
 
@@ -33,14 +35,18 @@ from flowyarn.table.runtime.evaluation.calculation import time_zone
 from flowyarn.table.table_config import TableConfig
 from flowyarn.table.table_descriptor import TableDescriptor
 
-#: A part of an index's name: `{column}`, or a formatted time, as `{column|yyyy-MM-dd}` or
+#: A placeholder in an index name: `{column}`, or a formatted time such as `{column|yyyy-MM-dd}` or
 #: `{now()|yyyy-MM-dd}`.
 _PART: Final = re.compile(r"\{([^{}|]+)(?:\|([^{}]*))?\}")
 _NOW: Final = ("now()", "current_timestamp")
 
 
 class ElasticsearchTable(Connector):
-    """With a primary key documents have ids, and are replaced and deleted; else all are new."""
+    """Table sink connector for Elasticsearch.
+
+    With a primary key, documents are upserted and deleted by ID. Without a primary key, each row
+    creates a new document.
+    """
 
     name = "elasticsearch-7"
     side_effect_free = True
@@ -68,7 +74,7 @@ class ElasticsearchTable(Connector):
     required = ("hosts", "index")
 
     def check(self, table: TableDescriptor) -> None:
-        """Say what is wrong with the options."""
+        """Validate the table options."""
         super().check(table)
         _handler(table)
         _guarantee(table)
@@ -76,20 +82,20 @@ class ElasticsearchTable(Connector):
         if table.options.get("format", "json") != "json":
             raise SqlError(f"documents are JSON: the connector {self.name} has no other format")
         types = {field.name: field.data_type.name for field in table.schema.physical_fields}
-        for name, form in _PART.findall(table.options["index"]):
+        for name, time_format in _PART.findall(table.options["index"]):
             is_now = name.lower() in _NOW
             if not is_now and name not in types:
                 raise SqlError(f"the index names the column {name!r}, and there is none")
-            if form and not is_now and types[name] not in TIMES:
+            if time_format and not is_now and types[name] not in TIMES:
                 raise SqlError(f"the index has {name!r} in a form of times, and it is none")
-            if is_now and not form:
+            if is_now and not time_format:
                 raise SqlError(f"the index needs a form for {name}: {{{name}|yyyy-MM-dd}}")
-            time_patterns.writer(form)  # raises an error if the format is wrong
+            time_patterns.writer(time_format)  # raises if the pattern is invalid
 
     def accepts(self, table: TableDescriptor) -> SinkChangelogMode:
-        """The latest row of each key, if there is a key."""
-        # If the name of the index has the current time in it, later changes of a row would go to
-        # another index.
+        """Accept upserts if the table has a primary key and its index does not use `now()`."""
+        # If the index name contains the current time, later changes to a row would be sent to a
+        # different index.
         by_clock = any(name.lower() in _NOW for name, _ in _PART.findall(table.options["index"]))
         return (
             SinkChangelogMode.UPSERTS
@@ -98,7 +104,7 @@ class ElasticsearchTable(Connector):
         )
 
     def between_times(self, table: TableDescriptor) -> str | None:
-        """Times are written as SQL writes them."""
+        """Return a space as the separator between date and time, as in SQL."""
         return " "
 
     def write(self, rows: DataStream, table: TableDescriptor, name: str) -> DataStreamSink:
@@ -128,18 +134,18 @@ class ElasticsearchTable(Connector):
 
 
 class OpenSearchTable(ElasticsearchTable):
-    """The same for OpenSearch."""
+    """Table sink connector for OpenSearch."""
 
     name = "opensearch"
     _builder = OpensearchSinkBuilder
 
 
 class IndexName:
-    """Finds the index of a document.
+    """An index name pattern that is resolved for each document.
 
     Args:
-        text: the option.
-        zone: by whose clocks times are written.
+        text: The value of the `index` option.
+        zone: The time zone in which times are formatted.
     """
 
     def __init__(self, text: str, zone: str) -> None:
@@ -147,7 +153,7 @@ class IndexName:
         self._zone = zone
 
     def of(self, document: Mapping[str, Any]) -> str:
-        """The name."""
+        """Return the index name for a document."""
         return _PART.sub(lambda part: self._value(part[1], part[2], document), self._text)
 
     def _value(self, name: str, form: str | None, document: Mapping[str, Any]) -> str:
@@ -155,7 +161,7 @@ class IndexName:
         value = now().replace(tzinfo=datetime.UTC) if is_now else document[name]
         if not form or value is None:
             return str(value)
-        if isinstance(value, str):  # times arrive as the texts that are in the document
+        if isinstance(value, str):  # times in the document are already serialized as strings
             value = datetime.datetime.fromisoformat(value)
         if isinstance(value, datetime.time):
             value = datetime.datetime.combine(datetime.date(1970, 1, 1), value)
@@ -165,25 +171,30 @@ class IndexName:
 
 
 def _handler(table: TableDescriptor) -> str:
-    """What becomes of refused documents. Writers try again anyway while the cluster is busy."""
+    """Return the `failure-handler` option, which controls how rejected documents are handled.
+
+    Writers retry while the cluster is busy, regardless of this option.
+    """
     return choice(table, "failure-handler", ("fail", "ignore", "retry-rejected"))
 
 
 def _ignore(request: FailedRequest) -> None:
-    """Leave a refused document out."""
+    """Drop a rejected document."""
 
 
 def _guarantee(table: TableDescriptor) -> DeliveryGuarantee:
     flushes = choice(table, "sink.flush-on-checkpoint", ("true", "false")) == "true"
-    usual = "at-least-once" if flushes else "none"
-    word = table.options.get("sink.delivery-guarantee", usual).lower().replace("_", "-")
-    if word not in ("at-least-once", "none"):
-        raise SqlError(f"sink.delivery-guarantee is at-least-once or none, not {word!r}")
-    return DeliveryGuarantee.AT_LEAST_ONCE if word == "at-least-once" else DeliveryGuarantee.NONE
+    default = "at-least-once" if flushes else "none"
+    guarantee = table.options.get("sink.delivery-guarantee", default).lower().replace("_", "-")
+    if guarantee not in ("at-least-once", "none"):
+        raise SqlError(f"sink.delivery-guarantee is at-least-once or none, not {guarantee!r}")
+    return (
+        DeliveryGuarantee.AT_LEAST_ONCE if guarantee == "at-least-once" else DeliveryGuarantee.NONE
+    )
 
 
 def set_flushing(builder: ElasticsearchSinkBuilderBase, table: TableDescriptor) -> None:
-    """How many documents go together, and how often to try; 0 means that there is no limit."""
+    """Apply the `sink.bulk-flush.*` options. A count, size or interval of 0 means no limit."""
     options, prefix = table.options, "sink.bulk-flush."
     if f"{prefix}max-actions" in options:
         builder.set_bulk_flush_max_actions(int(options[f"{prefix}max-actions"]) or -1)
@@ -195,8 +206,8 @@ def set_flushing(builder: ElasticsearchSinkBuilderBase, table: TableDescriptor) 
     if f"{prefix}interval" in options:
         builder.set_bulk_flush_interval(milliseconds(table, f"{prefix}interval") or -1)
     if any(key.startswith(f"{prefix}backoff.") for key in options):
-        words = ("EXPONENTIAL", "CONSTANT", "DISABLED")
-        strategy = choice(table, f"{prefix}backoff.strategy", words)
+        strategies = ("EXPONENTIAL", "CONSTANT", "DISABLED")
+        strategy = choice(table, f"{prefix}backoff.strategy", strategies)
         builder.set_bulk_flush_backoff_strategy(
             FlushBackoffType["NONE" if strategy == "DISABLED" else strategy],
             int(options.get(f"{prefix}backoff.max-retries", "8")),
@@ -205,7 +216,7 @@ def set_flushing(builder: ElasticsearchSinkBuilderBase, table: TableDescriptor) 
 
 
 class _Documents(ElasticsearchEmitter):
-    """Says what becomes of the document of a row."""
+    """Emitter that converts each row to an index or delete request."""
 
     def __init__(self, index: IndexName, keys: tuple[str, ...], between: str) -> None:
         self._index = index

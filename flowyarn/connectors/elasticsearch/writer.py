@@ -1,4 +1,4 @@
-"""The writer of the sink: collects operations, and has one bulk request on its way."""
+"""Elasticsearch sink writer: buffers operations and keeps at most one bulk request in flight."""
 
 from __future__ import annotations
 
@@ -24,26 +24,25 @@ from flowyarn.system.pause_detector import before_writing
 
 logger = logging.getLogger(__name__)
 
-#: The interval at which the writer checks for errors if no flush interval is set, ms.
+#: Interval between error checks if no flush interval is set, in milliseconds.
 LOOK_INTERVAL_MS: Final = 1_000
-#: The shortest time between two timers, ms.
+#: Minimum timer delay in milliseconds.
 INTERVAL_MS_MIN: Final = 10
-#: When a job without checkpoints is cancelled, its writer waits this long for the last documents,
-#: s.
+#: Timeout in seconds for the final flush when a job without checkpointing is canceled.
 LAST_FLUSH_S: Final = 2.0
 
 
 @dataclass(frozen=True)
 class FailedRequest:
-    """What the server did not do.
+    """A request that the server rejected.
 
     Attributes:
         action: "index", "create", "update" or "delete".
-        index: the index.
-        id: the document's id; None where the server was to make one up.
-        document: the document, or the fields of an update; None for a deletion.
-        status: the HTTP status: 400 for a document that the mapping refuses, 409 for a conflict.
-        reason: the server's words.
+        index: The name of the index.
+        id: The document ID, or None if the server was to generate the ID.
+        document: The document, or the fields of an update. None for a delete request.
+        status: The HTTP status code, such as 400 for a mapping error or 409 for a conflict.
+        reason: The server's error message.
     """
 
     action: str
@@ -54,22 +53,22 @@ class FailedRequest:
     reason: str
 
 
-#: Called with a refused request. Raises to fail the job, or returns the requests to send instead.
+#: Called with a rejected request. Raises to fail the job, or returns the requests to send instead.
 FailureHandler = Callable[[FailedRequest], Iterable[Request] | None]
 
 
 @dataclass(frozen=True)
 class WriterOptions:
-    """How documents are written.
+    """Settings of an `ElasticsearchWriter`.
 
     Attributes:
-        emitter: gives the requests of records.
-        failure_handler: is told what was refused; None: that fails the job.
-        defaults: parameters of all requests that do not say otherwise.
-        actions_max: the most requests that are sent together.
-        bytes_max: how large they may be together.
-        interval_ms: the longest that a document waits for others; None for ever.
-        flushes: checkpoints wait until all is written.
+        emitter: Converts records to requests.
+        failure_handler: Called for each rejected request. If None, a rejection fails the job.
+        defaults: Default parameters for all requests.
+        actions_max: Maximum number of operations per bulk request.
+        bytes_max: Maximum size of a bulk request in bytes.
+        interval_ms: Maximum time that a document is buffered, or None for no limit.
+        flushes: Whether checkpoints wait until all documents are written.
     """
 
     emitter: ElasticsearchEmitter
@@ -82,8 +81,10 @@ class WriterOptions:
 
 
 class ElasticsearchWriter(SinkWriter):
-    """Sends one bulk request while it collects the next: so at most two are in memory, and
-    operations are done in their order."""
+    """Sink writer that buffers the next bulk request while the previous request is in flight.
+
+    At most two bulk requests are in memory, and operations are executed in order.
+    """
 
     def __init__(
         self, client: BulkClient, writing: WriterOptions, context: SinkWriterContext
@@ -97,7 +98,7 @@ class ElasticsearchWriter(SinkWriter):
         self._size = 0
         self._timer_set = False
         writing.emitter.open()
-        #: The running request; the first one only connects.
+        #: The in-flight request. The first request only connects.
         self._sent: Future[list[PermanentFailure] | None] | None = _in_background(client.connect)
         self._set_timer()
 
@@ -119,25 +120,25 @@ class ElasticsearchWriter(SinkWriter):
         self._set_timer()
 
     def _send(self) -> None:
-        """Send what is collected, as soon as the last bulk request is answered."""
+        """Send the buffered operations as soon as the previous bulk request completes."""
         self._settle()
         operations, self._operations, self._size = self._operations, [], 0
         self._sent = _in_background(lambda: self._client.bulk(operations))
         self._set_timer()
 
     def _settle(self) -> None:
-        """Wait for the bulk request that is on its way.
+        """Wait for the in-flight bulk request and handle its failures.
 
         Raises:
-            OutputError: the server cannot be reached, or refuses a document.
+            OutputError: If the server is unreachable or rejects a document.
         """
         if self._sent is None:
             return
         while not wait([self._sent], 0.05).done:
-            pass  # the wait is cut into short ones, since cancellation interrupts only between them
+            pass  # poll, because cancellation can interrupt the thread only between waits
         sent, self._sent = self._sent, None
-        for refused in sent.result() or ():
-            for request in self._handle(_failed(refused)) or ():
+        for failure in sent.result() or ():
+            for request in self._handle(_failed(failure)) or ():
                 self._take(encoded(request, self._writing.defaults))
 
     def _handle(self, failed: FailedRequest) -> Iterable[Request] | None:
@@ -150,10 +151,8 @@ class ElasticsearchWriter(SinkWriter):
             hint="set_failure_handler() takes a function that decides about such documents",
         )
 
-    # ------------------------------------------------------------------------------------ time
-
     def _set_timer(self) -> None:
-        """See to it that `_on_timer` is called while there is something to do."""
+        """Schedule `_on_timer` if operations are buffered or a request is in flight."""
         if self._timer_set or not (self._operations or self._sent is not None):
             return
         self._timer_set = True
@@ -162,7 +161,7 @@ class ElasticsearchWriter(SinkWriter):
         self._context.call_later(delay_ms, self._on_timer)
 
     def _on_timer(self) -> None:
-        """Send what has waited long enough, and look for errors; do not wait for the server."""
+        """Check for errors and send operations that are due, without waiting for the server."""
         self._timer_set = False
         if self._sent is None or self._sent.done():
             self._settle()
@@ -170,10 +169,8 @@ class ElasticsearchWriter(SinkWriter):
                 self._send()
         self._set_timer()
 
-    # ------------------------------------------------------------------------------------- ends
-
     def flush(self, end_of_input: bool) -> None:
-        """Wait until all is written, unless nothing was promised."""
+        """Wait until all documents are written, if `flushes` is set or the input has ended."""
         if self._writing.flushes or end_of_input:
             self._flush()
 
@@ -185,7 +182,7 @@ class ElasticsearchWriter(SinkWriter):
                 self._settle()
 
     def close(self) -> None:
-        """Give up what is on its way; without checkpoints, after a moment."""
+        """Abort pending requests. Without checkpointing, try a short final flush first."""
         if not self._context.checkpointed and (self._operations or self._sent is not None):
             self._flush_soon()
         self._client.abort()
@@ -196,15 +193,15 @@ class ElasticsearchWriter(SinkWriter):
         self._writing.emitter.close()
 
     def _flush_soon(self) -> None:
-        """Write what a cancelled job has left, if it does not take long."""
-        giving_up = threading.Timer(LAST_FLUSH_S, self._client.abort)
-        giving_up.start()
+        """Flush the remaining operations of a canceled job, aborting after `LAST_FLUSH_S`."""
+        abort_timer = threading.Timer(LAST_FLUSH_S, self._client.abort)
+        abort_timer.start()
         try:
             self._flush()
         except FlowyarnError as error:
             logger.warning("the last documents were not written reason=%s", error.message)
         finally:
-            giving_up.cancel()
+            abort_timer.cancel()
 
 
 def _failed(refused: PermanentFailure) -> FailedRequest:
@@ -228,7 +225,7 @@ def _document(action: str, lines: list[dict[str, Any]]) -> dict[str, Any] | None
 
 
 def _in_background(work: Callable[[], Any]) -> Future[Any]:
-    """Do it on a thread of its own, which nobody waits for when the process ends."""
+    """Run `work` on a new daemon thread and return its future."""
     future: Future[Any] = Future()
 
     def run() -> None:

@@ -1,1 +1,1 @@
-"""Files: on local disks, HDFS, S3 and whatever fsspec knows."""
+"""File connectors for local disks, HDFS, S3 and any other file system that fsspec supports."""

@@ -1,18 +1,17 @@
-"""Compaction: small part files are put together before anybody sees them.
+"""Compaction: merges small part files before they become visible to readers.
 
-Complete part files of a bucket wait, hidden, until there are enough of them. They belong to a
-complete checkpoint by then, so the job's coordinator process keeps them in its state
-(`Sink.defer_commit`). Then one file is made of them. The steps, each of which may be the last one
-that is taken before a crash:
+The finished part files of a bucket stay hidden until enough have accumulated. They already belong
+to a completed checkpoint, so the job's coordinator process stores them in its state
+(`Sink.defer_commit`). They are then merged in five steps, and a crash may follow any step:
 
-    1. a hidden file gets all that is in them
-    2. a record beside it says so; from now on the parts are not needed
-    3. the parts are removed
-    4. the file gets its name, and is seen
-    5. the record is removed
+    1. Write the contents of all parts to a hidden file.
+    2. Write a compaction record next to that file. The parts are now redundant.
+    3. Delete the parts.
+    4. Rename the hidden file to its final name, which makes it visible.
+    5. Delete the record.
 
-Whoever commits after a crash takes the last three steps for every record there is, and only then
-forms groups of what is left. So it does not matter whether these are the same as before.
+After a crash, the committer repeats the last three steps for every existing record before it groups
+the remaining files. The groups therefore need not be the same as before the crash.
 """
 
 from __future__ import annotations
@@ -43,35 +42,37 @@ from flowyarn.io.part_file import (
 #: The prefix of compacted files' names, as in Flink.
 PREFIX: Final = "compacted-"
 
-#: The suffix of the names of records: small files that say which files a compacted one replaces.
+#: Name suffix of compaction records, small files that list the inputs of a compacted file.
 RECORD_ENDING: Final = ".joined"
 
 
 @dataclass(frozen=True)
 class SmallFile(Pending):
-    """A complete part file that is to be put together with others of its bucket.
+    """A finished part file that waits to be compacted with other files of its bucket.
 
     Attributes:
-        checkpoint_id: the first checkpoint that has it; 0 in a job without checkpoints.
+        checkpoint_id: The first checkpoint that contains the file, or 0 without checkpointing.
     """
 
     checkpoint_id: int = 0
 
 
 class Group:
-    """Small files of one bucket that make one file, in order."""
+    """An ordered group of small files from one bucket that are compacted into one file."""
 
     def __init__(self, first: SmallFile) -> None:
         self.files = [first]
         self.length = first.parts[0].length
 
     def add(self, file: SmallFile) -> None:
-        """One more."""
+        """Append a file to the group."""
         self.files.append(file)
         self.length += file.parts[0].length
 
     def is_full(self, strategy: FileCompactStrategy, checkpoint_id: int) -> bool:
-        """Whether no file belongs to it that is first in this checkpoint, or a later one."""
+        """Return whether the group is closed to files from this checkpoint or a later
+        checkpoint.
+        """
         if strategy.size_threshold is not None and self.length >= strategy.size_threshold:
             return True
         age = checkpoint_id - self.files[0].checkpoint_id
@@ -79,9 +80,9 @@ class Group:
 
 
 def groups(files: Iterable[SmallFile], strategy: FileCompactStrategy) -> list[Group]:
-    """The files as groups. Only the last one of each bucket may still grow."""
+    """Group files for compaction. Only the last group of each bucket can still grow."""
     buckets: dict[str, list[Group]] = {}
-    for file in sorted(files, key=lambda one: one.checkpoint_id):
+    for file in sorted(files, key=lambda file: file.checkpoint_id):
         bucket = buckets.setdefault(file.target.rpartition("/")[0], [])
         if bucket and not bucket[-1].is_full(strategy, file.checkpoint_id):
             bucket[-1].add(file)
@@ -93,12 +94,12 @@ def groups(files: Iterable[SmallFile], strategy: FileCompactStrategy) -> list[Gr
 def growing(
     committables: Sequence[Any], strategy: FileCompactStrategy, checkpoint_id: int
 ) -> list[bool]:
-    """Of each committable whether it waits for others when that checkpoint is complete."""
+    """Return for each committable whether it waits for more files after this checkpoint."""
     small = [committable for committable in committables if isinstance(committable, SmallFile)]
-    found = [
+    open_groups = [
         group for group in groups(small, strategy) if not group.is_full(strategy, checkpoint_id + 1)
     ]
-    targets = {file.target for group in found for file in group.files}
+    targets = {file.target for group in open_groups for file in group.files}
     return [
         isinstance(committable, SmallFile) and committable.target in targets
         for committable in committables
@@ -107,27 +108,27 @@ def growing(
 
 @dataclass(frozen=True)
 class Compaction:
-    """When small files are put together, and how."""
+    """Compaction settings: when and how small files are merged."""
 
     strategy: FileCompactStrategy
     compactor: FileCompactor
 
 
 class FileCommitter(PartFileCommitter):
-    """Gives part files their names; of small ones it makes one a group before."""
+    """Committer that publishes part files, first merging each group of small files into one
+    file.
+    """
 
     def __init__(self, compaction: Compaction | None) -> None:
         self._compaction = compaction
-        #: (directory, sink id) for which the unfinished work of earlier committers has been
-        #: completed.
+        #: The (directory, sink ID) pairs whose interrupted compactions have been completed.
         self._settled: set[tuple[str, str]] = set()
-        #: Small files that the last call has compacted: if they are given again, they may be gone.
-        #: None before the first call: then any may be gone, since an earlier committer may have
-        #: compacted them.
+        #: Paths of the small files from the last `commit` call, which may no longer exist on a
+        #: retry. None before the first call, when an earlier committer may have compacted any file.
         self._seen: frozenset[str] | None = None
 
     def commit(self, committables: Sequence[Any]) -> Sequence[Any]:
-        """Do so; what was done before is done. HDFS may be away for a while."""
+        """Commit the files idempotently. Return the files to retry if HDFS is unavailable."""
         try:
             self._settle(committables)
         except (ClusterUnreachableError, SafeModeError):
@@ -145,13 +146,13 @@ class FileCommitter(PartFileCommitter):
         )
         strategy = compaction.strategy
         join = partial(self._join, self._seen)
-        self._seen = frozenset(one.parts[0].path for one in small.values())
+        self._seen = frozenset(file.parts[0].path for file in small.values())
         with ThreadPoolExecutor(strategy.num_compact_threads, "compactor") as pool:
-            again = pool.map(join, groups(small.values(), strategy))
-            return [*left, *(file for some in again for file in some)]
+            retries = pool.map(join, groups(small.values(), strategy))
+            return [*left, *(file for group_files in retries for file in group_files)]
 
     def hurry(self) -> None:
-        """Show files as they are from now on."""
+        """Disable compaction, so that the remaining files are published as they are."""
         self._compaction = None
 
     def _settle(self, committables: Sequence[Pending]) -> None:
@@ -161,7 +162,7 @@ class FileCommitter(PartFileCommitter):
         self._settled |= owners
 
     def _join(self, seen: frozenset[str] | None, group: Group) -> Sequence[SmallFile]:
-        """Make one file of a group; gives the files if that has to wait."""
+        """Compact a group into one file. Return its files if the compaction must be retried."""
         try:
             files = [file for file in group.files if not _is_done(file, seen)]
             if files:
@@ -179,7 +180,7 @@ class FileCommitter(PartFileCommitter):
             complete(Pending(target, first.parts, first.directory_id))
             return
         joined = f"{first.parts[0].path}.{uuid.uuid4().hex[:8]}"
-        paths = [one.parts[0].path for one in files]
+        paths = [file.parts[0].path for file in files]
         fs.write_anew(joined, lambda file: self._compact(paths, file))
         _write_record(joined, target, paths)
         _show(joined)
@@ -190,7 +191,7 @@ class FileCommitter(PartFileCommitter):
         if not isinstance(file, io.FileIO):
             compact(paths, file)
             return
-        # `write` of an unbuffered file may write only a part, so the file is wrapped in a buffer.
+        # An unbuffered `write` may be partial, so wrap the file in a buffer.
         buffered = io.BufferedWriter(file)
         try:
             compact(paths, cast(BinaryIO, buffered))
@@ -201,16 +202,16 @@ class FileCommitter(PartFileCommitter):
 
 
 def _owner(path: str) -> tuple[str, str]:
-    """The directory and the sink of a hidden file (see `hidden_path`)."""
+    """Return the directory and the sink ID of a hidden file (see `hidden_path`)."""
     directory, _, name = path.rpartition("/")
     return directory, name.partition(".inprogress.")[2].partition(".")[0]
 
 
 def _is_done(file: SmallFile, seen: frozenset[str] | None) -> bool:
-    """Whether a file was put together with others already.
+    """Return whether a file has already been compacted.
 
     Raises:
-        OutputError: it is gone, and that is not why.
+        OutputError: If the file is missing for another reason.
     """
     path = file.parts[0].path
     if fs.exists(path):
@@ -225,7 +226,7 @@ def _is_done(file: SmallFile, seen: frozenset[str] | None) -> bool:
 
 
 def _write_record(joined: str, target: str, paths: Sequence[str]) -> None:
-    """Say that a hidden file has all that is in these, and what it is to be called."""
+    """Record that the hidden file `joined` contains all of `paths` and will become `target`."""
     content = json.dumps([target, paths]).encode()
 
     def write(record: BinaryIO) -> None:
@@ -265,7 +266,7 @@ def _read_record(record: str) -> tuple[str, list[str]]:
 
 
 def _show(joined: str) -> None:
-    """Take the steps that follow a record, again if need be."""
+    """Publish a compacted file and delete its inputs and its record. Safe to repeat."""
     record = joined + RECORD_ENDING
     target, paths = _read_record(record)
     if not (fs.exists(joined) or fs.exists(target)) and any(map(fs.exists, paths)):
@@ -281,7 +282,7 @@ def _show(joined: str) -> None:
 
 
 def finish_joined(directory: str, sink_id: str) -> None:
-    """Show the files that a sink has joined and not shown yet."""
+    """Publish the files that a sink has compacted but not yet published."""
     for name in fs.names(directory or "/"):
         if name.endswith(RECORD_ENDING) and f".inprogress.{sink_id}." in name:
             _show(fs.join(directory, name.removesuffix(RECORD_ENDING)))

@@ -1,4 +1,4 @@
-"""When small files are put together, and how. Users import from `file_system`."""
+"""File compaction strategies and compactors. Users import them from `file_system`."""
 
 from __future__ import annotations
 
@@ -14,12 +14,16 @@ from flowyarn.io import filesystems as fs
 
 @dataclass(frozen=True)
 class FileCompactStrategy:
-    """When part files of a bucket are put together. Made by `builder()`.
+    """Strategy that determines when the part files of a bucket are compacted.
+
+    Create an instance with `builder()`.
 
     Attributes:
-        size_threshold: as soon as they have so many bytes together; None: size does not matter.
-        num_checkpoints: at every so many-th checkpoint; None: checkpoints do not matter.
-        num_compact_threads: how many buckets at the same time.
+        size_threshold: Total file size in bytes that triggers compaction, or None to ignore the
+            size.
+        num_checkpoints: Number of checkpoints that triggers compaction, or None to ignore
+            checkpoints.
+        num_compact_threads: Maximum number of compacted files that are written concurrently.
     """
 
     size_threshold: int | None
@@ -28,11 +32,11 @@ class FileCompactStrategy:
 
     @staticmethod
     def builder() -> FileCompactStrategy.Builder:
-        """Begin a strategy."""
+        """Return a new builder for a `FileCompactStrategy`."""
         return FileCompactStrategy.Builder()
 
     class Builder:
-        """Configures a FileCompactStrategy: at least one of checkpoints and size."""
+        """Builder for `FileCompactStrategy`. Set a checkpoint count, a size threshold or both."""
 
         def __init__(self) -> None:
             self._size_threshold: int | None = None
@@ -42,27 +46,49 @@ class FileCompactStrategy:
         def enable_compaction_on_checkpoint(
             self, num_checkpoints_before_compaction: int
         ) -> FileCompactStrategy.Builder:
-            """Put files together when so many checkpoints have passed since the first of them."""
+            """Compact files after a number of checkpoints.
+
+            Args:
+                num_checkpoints_before_compaction: The number of checkpoints, counted from the
+                    oldest waiting file.
+
+            Raises:
+                ConfigurationError: If the number is not positive.
+            """
             self._num_checkpoints = _positive(
                 "num_checkpoints_before_compaction", num_checkpoints_before_compaction
             )
             return self
 
         def set_size_threshold(self, size_threshold: int) -> FileCompactStrategy.Builder:
-            """Put files together when they have so many bytes."""
+            """Compact files when their total size reaches a threshold.
+
+            Args:
+                size_threshold: The total size in bytes.
+
+            Raises:
+                ConfigurationError: If `size_threshold` is not positive.
+            """
             self._size_threshold = _positive("size_threshold", size_threshold)
             return self
 
         def set_num_compact_threads(self, num_compact_threads: int) -> FileCompactStrategy.Builder:
-            """How many compacted files are written at the same time; one unless said otherwise."""
+            """Set the number of compacted files that are written concurrently.
+
+            Args:
+                num_compact_threads: The number of threads. The default is 1.
+
+            Raises:
+                ConfigurationError: If `num_compact_threads` is not positive.
+            """
             self._num_compact_threads = _positive("num_compact_threads", num_compact_threads)
             return self
 
         def build(self) -> FileCompactStrategy:
-            """The strategy.
+            """Return the configured strategy.
 
             Raises:
-                ConfigurationError: nothing says when files are put together.
+                ConfigurationError: If neither a checkpoint count nor a size threshold is set.
             """
             if self._size_threshold is None and self._num_checkpoints is None:
                 raise ConfigurationError(
@@ -81,32 +107,46 @@ def _positive(name: str, number: int) -> int:
 
 
 class FileCompactor(ABC):
-    """Makes one file of several. Write your own, or take one of those that are here."""
+    """Base class for compactors, which merge several files into one.
+
+    Subclass it, or use a built-in compactor such as `concat_file_compactor()`.
+    """
 
     @abstractmethod
     def compact(self, input_files: Sequence[str], output_stream: BinaryIO) -> None:
-        """Write to the stream what is in these files; called in the job's coordinator process.
+        """Write the contents of the input files to the output stream.
+
+        This method is called in the job's coordinator process.
 
         Args:
-            input_files: their paths or URLs, in the order in which they were written.
-            output_stream: the new file, which its owner closes.
+            input_files: The paths or URLs of the files, in the order in which they were written.
+            output_stream: The compacted file. The caller closes it.
         """
 
     @staticmethod
     def concat_file_compactor(file_delimiter: bytes | None = None) -> ConcatFileCompactor:
-        """One file after the other, with the delimiter between them."""
+        """Return a compactor that concatenates files.
+
+        Args:
+            file_delimiter: The bytes to write between files, or None for no delimiter.
+        """
         return ConcatFileCompactor(file_delimiter)
 
     @staticmethod
     def identical_file_compactor() -> IdenticalFileCompactor:
-        """Each file stays as it is."""
+        """Return a compactor that leaves each file unchanged."""
         return IdenticalFileCompactor()
 
 
 class ConcatFileCompactor(FileCompactor):
-    """One file after the other.
+    """Compactor that concatenates files.
 
-    Files of a bulk format are joined as the format has it: Parquet files become one Parquet file.
+    With a bulk format, `FileSink` merges the files by the rules of that format. For example,
+    Parquet files become one valid Parquet file.
+
+    Args:
+        file_delimiter: The bytes to write between files, or None for no delimiter. Must be None for
+            bulk formats.
     """
 
     def __init__(self, file_delimiter: bytes | None = None) -> None:
@@ -121,19 +161,30 @@ class ConcatFileCompactor(FileCompactor):
 
 
 class IdenticalFileCompactor(FileCompactor):
-    """Each file stays as it is, whatever the strategy: `FileSink` puts none together."""
+    """Compactor that leaves each file unchanged.
+
+    With this compactor, `FileSink` does not merge files, regardless of the strategy.
+    """
 
     def compact(self, input_files: Sequence[str], output_stream: BinaryIO) -> None:
-        """Copy the only file."""
+        """Copy a single file to the output stream.
+
+        Args:
+            input_files: A sequence with exactly one path or URL.
+            output_stream: The output file. The caller closes it.
+
+        Raises:
+            ValueError: If `input_files` does not contain exactly one file.
+        """
         (_,) = input_files
         ConcatFileCompactor().compact(input_files, output_stream)
 
 
 class FormatCompactor(FileCompactor):
-    """Joins files as their format has it.
+    """Compactor that merges files with the `join` method of their bulk format.
 
     Raises:
-        ConfigurationError: it has no way, or no room for a delimiter.
+        ConfigurationError: If the format does not define `join`, or a delimiter is set.
     """
 
     def __init__(self, form: BulkWriterFactory, file_delimiter: bytes | None) -> None:
@@ -155,7 +206,7 @@ class FormatCompactor(FileCompactor):
 
 
 def _opened(paths: Iterable[str]) -> Iterator[BinaryIO]:
-    """The files, of which one is open at a time: there may be thousands."""
+    """Open and yield the files one at a time, because there may be thousands."""
     for path in paths:
         with fs.open_input(path) as file:
             yield file

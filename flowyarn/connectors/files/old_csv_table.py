@@ -1,7 +1,8 @@
-"""The connector `old-csv`: files as `CsvTableSource`, `CsvTableSink` and `OldCsv` had them.
+"""The `old-csv` connector, which backs `CsvTableSource`, `CsvTableSink` and `OldCsv`.
 
-It differs from `filesystem` with the format `csv`: nothing is quoted unless a character is given,
-a line may have more columns than are declared, and one subtask writes the file `path` itself.
+It differs from the `filesystem` connector with the `csv` format in three ways. Quoting is off
+unless a quote character is set. A line may have more columns than the table declares. A single
+subtask writes directly to the file `path`.
 """
 
 from __future__ import annotations
@@ -23,7 +24,7 @@ _BY_HAND: Final = "read whole lines by the format raw, and cut them by SPLIT_IND
 
 
 class OldCsvTable(Connector):
-    """See the module's text."""
+    """Table connector for CSV files with the behavior of Flink's legacy CSV source and sink."""
 
     name = "old-csv"
     side_effect_free = True
@@ -63,21 +64,21 @@ class OldCsvTable(Connector):
 
 
 def _sign(table: TableDescriptor, key: str, default: str) -> str:
-    """An option of characters, in which SQL has to write tabs and newlines with backslashes."""
+    """Return an option's value with escaped tabs, carriage returns and newlines decoded."""
     text = table.options.get(key, default)
     return text.replace("\\t", "\t").replace("\\r", "\r").replace("\\n", "\n")
 
 
 def _character(table: TableDescriptor, key: str, default: str) -> str:
-    """An option that is one character: Arrow reads files by no others."""
-    given = _sign(table, key, default)
-    if len(given.encode()) != 1:
-        raise SqlError(f"files with the {key} {given!r} cannot be read", hint=_BY_HAND)
-    return given
+    """Return an option that must be a single-byte character, as Arrow's CSV reader requires."""
+    character = _sign(table, key, default)
+    if len(character.encode()) != 1:
+        raise SqlError(f"files with the {key} {character!r} cannot be read", hint=_BY_HAND)
+    return character
 
 
 def _line_end(table: TableDescriptor) -> str | None:
-    """What ends a line besides a newline."""
+    """Return the line delimiter to accept in addition to newlines, or None."""
     if _sign(table, "line-delimiter", "\n") in ("\n", "\r\n"):
         return None
     if "quote-character" in table.options:
@@ -86,10 +87,10 @@ def _line_end(table: TableDescriptor) -> str | None:
 
 
 def _lines(table: TableDescriptor) -> CsvSchema:
-    """What the lines of a table's files look like.
+    """Return the CSV schema for reading the table's files.
 
     Raises:
-        SqlError: they cannot be read with such signs.
+        SqlError: If a delimiter, quote character or comment prefix is not supported.
     """
     if (prefix := table.options.get("comment-prefix", "#")) != "#":
         raise SqlError(f"comments begin with '#', not with {prefix!r}", hint=_BY_HAND)

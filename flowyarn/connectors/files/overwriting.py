@@ -1,8 +1,9 @@
-"""INSERT OVERWRITE: new files take the place of those that were in their directories.
+"""INSERT OVERWRITE: new files replace the existing files in their directories.
 
-All names of new files have a number of this sink, so whatever has it not is old. The committer
-removes old files after the new ones have their names, which is when the job has succeeded. It may
-end between any two steps: whoever commits again finds the same files, and removes the rest.
+The name of every new file contains a unique ID of this sink, so any file without that ID is old.
+The committer deletes old files after it has published the new files, which happens when the job
+succeeds. The commit may be interrupted at any point. A repeated commit finds the same files and
+deletes the remaining old files.
 """
 
 from __future__ import annotations
@@ -23,18 +24,18 @@ from flowyarn.system.pause_detector import before_writing
 
 @dataclass(frozen=True)
 class _Replaced:
-    """A directory whose old files go."""
+    """Committable for a directory whose old files are to be deleted."""
 
     path: str
 
 
 class OverwritingSink(FileSink):
-    """Writes files, and removes others.
+    """File sink that deletes the existing files after it commits the new files.
 
     Args:
-        files: how they are written.
-        directory: the one that is replaced, also if nothing is written; None: those that are
-            written.
+        files: The sink whose settings are used to write the files.
+        directory: The directory to overwrite, even if no rows are written. If None, only the
+            directories that receive new files are overwritten.
     """
 
     def __init__(self, files: FileSink, directory: str | None) -> None:
@@ -57,11 +58,11 @@ class OverwritingSink(FileSink):
         return _Writer(super().create_writer(context, recovered), self._directory)
 
     def create_committer(self) -> Committer:
-        """Whoever gives new files their names, and then removes the old ones."""
+        """Create a committer that publishes the new files and then deletes the old files."""
         return _Committer(super().create_committer(), self._number)
 
     def clean_up(self, sink_id: str, known: Sequence[Any], is_later: Callable[[str], bool]) -> None:
-        files = [one for one in known if not isinstance(one, _Replaced)]
+        files = [entry for entry in known if not isinstance(entry, _Replaced)]
         super().clean_up(sink_id, files, is_later)
 
 

@@ -1,14 +1,15 @@
-"""`sink.partition-commit.*`: others are told that a partition is complete.
+"""Partition commit (`sink.partition-commit.*`): notifies readers that a partition is complete.
 
-They hear of it, by a success file in its directory, say, after all its files are there. So the sink
-that commits the files tells it too, after them, in the same checkpoint or a later one:
+The notification, such as a success file in the partition directory, must follow all files of the
+partition. The sink that commits the files therefore also commits the partition, after the files, in
+the same or a later checkpoint:
 
-    rows ────────────────────────────────────────────> files, and after them what policies do
-      └─> partitions (each once) ─> when they are complete ──┘
+    rows ────────────────────────────────────────────> commit files, then run policies
+      └─> distinct partitions ─> completion markers ──┘
 
-`_Completion` has a timer for each partition that is not complete; checkpoints keep these timers.
-When its watermark passes the time of a partition, the sources have sent all rows of that time
-before the next barrier. So the checkpoint that has the marker also has the files of these rows.
+`_Completion` has a checkpointed timer for each incomplete partition. When its watermark passes the
+partition time, the sources have emitted all rows for that time before the next barrier. The
+checkpoint that contains the marker therefore also contains the files with those rows.
 """
 
 from __future__ import annotations
@@ -55,34 +56,36 @@ OPTIONS: Final = (
 KIND: Final = f"{_COMMIT}.policy.kind"
 SUCCESS_FILE: Final = "success-file"
 
-#: The formats of partition times if none is configured, as in Flink.
+#: Default formats of partition timestamps, as in Flink.
 _FORMS: Final = ("yyyy-M-d H:m:s", "yyyy-M-d")
 
 
 class CommitPolicy(ABC):
-    """Tells others of partitions that are complete. Plain data: it travels with the job."""
+    """Policy that announces complete partitions. It is shipped with the job, so it must be plain
+    data.
+    """
 
     @abstractmethod
     def commit(self, directories: Sequence[str]) -> None:
-        """Tell of some.
+        """Announce that partitions are complete.
 
-        It is called again for the same ones after a failure.
+        After a failure, this method is called again for the same partitions.
 
         Args:
-            directories: as `PartitionBuckets` calls them.
+            directories: The partition directories, as named by `PartitionBuckets`.
 
         Raises:
-            ClusterUnreachableError, SafeModeError: it cannot be told now.
+            ClusterUnreachableError, SafeModeError: If the commit must be retried later.
         """
 
 
 @dataclass(frozen=True)
 class SuccessFiles(CommitPolicy):
-    """Writes an empty file into each directory.
+    """Commit policy that writes an empty file to each partition directory.
 
     Attributes:
-        base_path: where the directories are.
-        name: the file's.
+        base_path: The root of the partition directories.
+        name: The name of the success file.
     """
 
     base_path: str
@@ -90,7 +93,7 @@ class SuccessFiles(CommitPolicy):
 
     @staticmethod
     def of(table: TableDescriptor, base_path: str) -> SuccessFiles:
-        """As the options of a table say."""
+        """Create the policy from a table's options."""
         return SuccessFiles(
             base_path, table.options.get(f"{_COMMIT}.success-file.name", "_SUCCESS")
         )
@@ -101,21 +104,23 @@ class SuccessFiles(CommitPolicy):
 
 
 def policy_kinds(table: TableDescriptor, known: Sequence[str] = (SUCCESS_FILE,)) -> list[str]:
-    """Who is told of a table's partitions; nobody, if no option speaks of that.
+    """Validate the partition commit options and return the configured policy kinds.
+
+    The list is empty if no such option is set.
 
     Args:
-        table: the table.
-        known: what there is.
+        table: The sink table.
+        known: The policy kinds that the connector supports.
 
     Raises:
-        SqlError: an option is wrong, or has no effect.
+        SqlError: If an option is invalid or has no effect.
     """
-    given = [key for key in table.options if key in OPTIONS]
-    if not given:
+    configured_keys = [key for key in table.options if key in OPTIONS]
+    if not configured_keys:
         return []
-    if KIND not in given:
-        raise SqlError(f"{given[0]} has no effect without '{KIND}' = '{','.join(known)}'")
-    kinds = [one.strip() for one in table.options[KIND].split(",")]
+    if KIND not in configured_keys:
+        raise SqlError(f"{configured_keys[0]} has no effect without '{KIND}' = '{','.join(known)}'")
+    kinds = [kind.strip() for kind in table.options[KIND].split(",")]
     for kind in kinds:
         if kind not in known:
             raise SqlError(f"{KIND} is {' or '.join(known)} for {table.connector}, not {kind!r}")
@@ -129,16 +134,16 @@ def policy_kinds(table: TableDescriptor, known: Sequence[str] = (SUCCESS_FILE,))
 
 
 class PartitionTime:
-    """Finds the time that the names of a partition's directories tell.
+    """Extracts the partition time from the path of a partition directory.
 
     Raises:
-        SqlError: an option is wrong.
+        SqlError: If an option is invalid.
     """
 
     def __init__(self, table: TableDescriptor) -> None:
         options, keys = table.options, table.partition_keys
         self._pattern = options.get(f"{_TIME}.timestamp-pattern", f"${keys[0]}")
-        # Longer names come first, since a longer one may begin with a shorter one.
+        # Substitute longer keys first, because a shorter key may be a prefix of a longer key.
         self._keys = sorted(keys, key=len, reverse=True)
         form = options.get(f"{_TIME}.timestamp-formatter")
         self._forms = _FORMS if form is None else (form,)
@@ -147,19 +152,19 @@ class PartitionTime:
             self._timeline = Timeline(zone)
         except (ValueError, OSError) as error:
             raise SqlError(f"{_COMMIT}.watermark-time-zone: there is no zone {zone!r}") from error
-        for one in self._forms:
-            time_patterns.reader(one)  # raises an error if the format is wrong
+        for time_format in self._forms:
+            time_patterns.reader(time_format)  # raises if the pattern is invalid
 
     def of(self, directory: str) -> int:
-        """Milliseconds since 1970.
+        """Return the partition time in milliseconds since the epoch.
 
         Args:
-            directory: as `PartitionBuckets` calls it.
+            directory: The partition directory, as named by `PartitionBuckets`.
 
         Raises:
-            InputError: its name is not of the form.
+            InputError: If the partition values do not match the timestamp format.
         """
-        values = dict(one.split("=", 1) for one in directory.split("/"))
+        values = dict(segment.split("=", 1) for segment in directory.split("/"))
         text = self._pattern
         for key in self._keys:
             text = text.replace(f"${key}", unquote(values[key]))
@@ -175,7 +180,7 @@ class PartitionTime:
 
 
 class _Partitions:
-    """The directories of rows, each once: a calculation as `evaluation.Calculation` is one."""
+    """Calculation (see `evaluation.Calculation`) that emits each partition directory once."""
 
     fields = None
     knows_columns = True
@@ -187,11 +192,11 @@ class _Partitions:
         self._seen: set[str] = set()
 
     def open(self, runtime_context: Any) -> None:
-        """Forget what an earlier attempt has sent: it may have been lost with that attempt."""
+        """Reset the seen directories, because the output of an earlier attempt may be lost."""
         self._seen = set()
 
     def close(self) -> None:
-        """Nothing is open."""
+        """Do nothing, because there are no resources to release."""
 
     def _is_new(self, directory: str) -> bool:
         is_new = directory not in self._seen
@@ -199,15 +204,15 @@ class _Partitions:
         return is_new
 
     def passes(self, rows: Sequence[Any]) -> list[bool]:
-        """Of each row whether it is the first of its directory."""
+        """Return for each row whether it is the first row of its directory."""
         return [self._is_new(self._buckets.directory(row)) for row in rows]
 
     def project(self, rows: Sequence[Any]) -> list[str]:
-        """The rows' directories."""
+        """Return the partition directory of each row."""
         return [self._buckets.directory(row) for row in rows]
 
     def of_columns(self, columns: pa.RecordBatch) -> tuple[pa.RecordBatch, pa.Array]:
-        """The same for columns."""
+        """Return the new directories and the row mask (vectorized `passes` and `project`)."""
         import numpy as np
         import pyarrow as pa
 
@@ -218,17 +223,17 @@ class _Partitions:
         new = [
             int(row) for name, row in zip(directories, firsts, strict=True) if self._is_new(name)
         ]
-        kept = np.zeros(len(numbers), bool)
-        kept[new] = True
-        names = [directories[numbers[row]] for row in np.flatnonzero(kept)]
-        made = pa.RecordBatch.from_arrays(
+        mask = np.zeros(len(numbers), bool)
+        mask[new] = True
+        names = [directories[numbers[row]] for row in np.flatnonzero(mask)]
+        batch = pa.RecordBatch.from_arrays(
             [pa.array(names, pa.string())], schema=arrow_schema(self.output_type)
         )
-        return made, pa.array(kept)
+        return batch, pa.array(mask)
 
 
 class _Marked:
-    """Rows with another column, which is empty: a calculation as `_Partitions` is one."""
+    """Calculation that appends a NULL marker column to each row."""
 
     fields = None
     passes = None
@@ -239,11 +244,11 @@ class _Marked:
         self.output_type = output_type
 
     def project(self, rows: Sequence[Any]) -> list[Any]:
-        """The rows as tuples."""
+        """Return the rows as tuples with None appended."""
         return [(*row, None) for row in rows]
 
     def of_columns(self, columns: pa.RecordBatch) -> tuple[pa.RecordBatch, None]:
-        """The same for columns."""
+        """Append a NULL column to the batch (vectorized `project`)."""
         import pyarrow as pa
 
         from flowyarn.records.arrow import arrow_schema
@@ -253,11 +258,11 @@ class _Marked:
 
 
 class _Completion(KeyedProcessFunction):
-    """Gives a directory when it is complete, behind so many empty columns.
+    """Emits a marker when a partition is complete: `width` NULLs followed by the directory.
 
     Args:
-        delay_ms: how long after its time, or after its first row.
-        time: finds that of directories; None: clocks count.
+        delay_ms: The delay after the partition time or, with processing time, after the first row.
+        time: The partition time extractor, or None to use processing time.
     """
 
     def __init__(self, width: int, delay_ms: int, time: PartitionTime | None) -> None:
@@ -266,7 +271,7 @@ class _Completion(KeyedProcessFunction):
         self._time = time
 
     def process_element(self, value: str, ctx: KeyedProcessFunction.Context) -> Iterator[Any]:
-        """Register a timer for the directory, or give it at once."""
+        """Register a timer for the directory, or emit its marker immediately."""
         timers = ctx.timer_service()
         if self._time is not None:
             timers.register_event_time_timer(self._time.of(value) + self._delay_ms + 1)
@@ -277,7 +282,7 @@ class _Completion(KeyedProcessFunction):
             yield self._marker(value)
 
     def on_timer(self, timestamp: int, ctx: KeyedProcessFunction.OnTimerContext) -> Iterator[Any]:
-        """The directory is complete, or the input has ended."""
+        """Emit the marker, because the partition is complete or the input has ended."""
         ctx.timer_service().delete_event_time_timer(MAX_WATERMARK)
         yield self._marker(ctx.get_current_key())
 
@@ -287,18 +292,18 @@ class _Completion(KeyedProcessFunction):
 
 @dataclass(frozen=True)
 class _Complete:
-    """A directory that is complete when the files are there that are committed with it."""
+    """Committable for a partition that is complete once the accompanying files are committed."""
 
     directory: str
 
 
 class _CommittingSink(Sink):
-    """Writes files, and then tells of the directories that the last column names.
+    """Sink that writes files and then commits the partitions named in the last column.
 
     Args:
-        files: writes rows without that column.
-        row_type: of such rows.
-        policies: who is told.
+        files: The sink that writes the rows without that column.
+        row_type: The row type without that column.
+        policies: The partition commit policies.
     """
 
     two_phase = True
@@ -316,10 +321,10 @@ class _CommittingSink(Sink):
     def create_writer(
         self, context: SinkWriterContext, recovered: Sequence[Any] = ()
     ) -> SinkWriter:
-        """A writer of files.
+        """Create a writer for rows and completion markers.
 
         Raises:
-            ConfigurationError: there is no moment at which a partition is complete.
+            ConfigurationError: If the stream is unbounded and checkpointing is disabled.
         """
         if context.at_once:
             raise ConfigurationError(
@@ -331,24 +336,28 @@ class _CommittingSink(Sink):
         return _Writer(self._files.create_writer(inner, recovered), self._type)
 
     def create_committer(self) -> Committer:
-        """Whoever commits files, and then complete partitions."""
+        """Create a committer that commits files first and then complete partitions."""
         return _Committer(self._files.create_committer(), self._policies)
 
     def defer_commit(self, committables: Sequence[Any], checkpoint_id: int) -> Sequence[bool]:
-        files = [one for one in committables if not isinstance(one, _Complete)]
+        files = [
+            committable for committable in committables if not isinstance(committable, _Complete)
+        ]
         waits = dict(
             zip(map(id, files), self._files.defer_commit(files, checkpoint_id), strict=True)
         )
-        waiting = {one.target.rpartition("/")[0] for one in files if waits[id(one)]}
+        waiting = {
+            committable.target.rpartition("/")[0] for committable in files if waits[id(committable)]
+        }
         return [
-            fs.join(self._files.base_path, one.directory) in waiting
-            if isinstance(one, _Complete)
-            else waits[id(one)]
-            for one in committables
+            fs.join(self._files.base_path, committable.directory) in waiting
+            if isinstance(committable, _Complete)
+            else waits[id(committable)]
+            for committable in committables
         ]
 
     def clean_up(self, sink_id: str, known: Sequence[Any], is_later: Callable[[str], bool]) -> None:
-        files = [one for one in known if not isinstance(one, _Complete)]
+        files = [entry for entry in known if not isinstance(entry, _Complete)]
         self._files.clean_up(sink_id, files, is_later)
 
 
@@ -393,13 +402,17 @@ class _Committer(Committer):
         self.close = files.close  # type: ignore[method-assign]
 
     def commit(self, committables: Sequence[Any]) -> Sequence[Any]:
-        directories = [one for one in committables if isinstance(one, _Complete)]
-        left = self._files.commit([one for one in committables if not isinstance(one, _Complete)])
-        if left or not directories:
-            return [*left, *directories]
+        directories = [
+            committable for committable in committables if isinstance(committable, _Complete)
+        ]
+        retries = self._files.commit(
+            [committable for committable in committables if not isinstance(committable, _Complete)]
+        )
+        if retries or not directories:
+            return [*retries, *directories]
         try:
             for policy in self._policies:
-                policy.commit([one.directory for one in directories])
+                policy.commit([committable.directory for committable in directories])
         except (ClusterUnreachableError, SafeModeError):
             return directories
         return []
@@ -412,14 +425,14 @@ def sink_to(
     table: TableDescriptor,
     policies: Sequence[CommitPolicy],
 ) -> DataStreamSink:
-    """Write rows to files, and tell of partitions that are complete.
+    """Write rows to files and commit complete partitions.
 
     Args:
-        rows: of a Row type.
-        files: writes them.
-        buckets: the directories of `files`.
-        table: says when a partition is complete.
-        policies: who is told, in this order.
+        rows: A stream with a Row type.
+        files: The sink that writes the rows.
+        buckets: The bucket assigner of `files`.
+        table: The table whose options define when a partition is complete.
+        policies: The commit policies, in the order in which they run.
     """
     row_type = rows.get_type()
     assert isinstance(row_type, RowTypeInfo), "tables have Rows"
@@ -435,8 +448,10 @@ def sink_to(
         OutputType(_Partitions.output_type, False),
     )
     complete = directories.key_by(_itself).process(completion, marked).name("PartitionCommit")
-    given = rows._operator("Rows", CalcSpec(calculation=_Marked(marked)), OutputType(marked, False))
-    return given.union(complete).sink_to(_CommittingSink(files, row_type, policies))
+    marked_rows = rows._operator(
+        "Rows", CalcSpec(calculation=_Marked(marked)), OutputType(marked, False)
+    )
+    return marked_rows.union(complete).sink_to(_CommittingSink(files, row_type, policies))
 
 
 def _itself(directory: str) -> str:

@@ -1,7 +1,7 @@
-"""Columns of a table that are in the names of its directories: `day=2026-12-21/hour=9/part-...`.
+"""Partition columns, which are stored in directory names: `day=2026-12-21/hour=9/part-...`.
 
-Files hold the other columns only. The names are those of Hive and Flink: what a name of a directory
-may not have in it is written as `%` and its number.
+The files contain only the other columns. As in Hive and Flink, characters that are not allowed in a
+directory name are percent-encoded.
 """
 
 from __future__ import annotations
@@ -28,37 +28,36 @@ if TYPE_CHECKING:
     import numpy as np
     import pyarrow as pa
 
-#: The types that columns for partitions may have.
+#: Supported types of partition columns.
 KEY_TYPES: Final = (
     *("CHAR", "VARCHAR", "STRING", "BOOLEAN"),
     *("TINYINT", "SMALLINT", "INT", "BIGINT", "DATE"),
 )
-#: The name of the directory of rows whose partition column is NULL, unless the table's options set
-#: it.
+#: Default partition name for NULL values. A table option can override it.
 DEFAULT_NAME: Final = "__DEFAULT_PARTITION__"
 
 _ESCAPED: Final = re.compile(r'[\x00-\x1f"#%\'*/:=?\\\x7f{\[\]^]')
 
 
 def _escaped(text: str) -> str:
-    return _ESCAPED.sub(lambda found: f"%{ord(found[0]):02X}", text)
+    return _ESCAPED.sub(lambda match: f"%{ord(match[0]):02X}", text)
 
 
 def without(row_type: RowTypeInfo, keys: Sequence[str]) -> RowTypeInfo:
-    """The type of rows without some fields."""
+    """Return the row type without the fields in `keys`."""
     fields = zip(row_type.get_field_names(), row_type.get_field_types(), strict=True)
-    left = [(name, kind) for name, kind in fields if name not in keys]
-    return Types.ROW_NAMED([name for name, _ in left], [kind for _, kind in left])
+    remaining = [(name, kind) for name, kind in fields if name not in keys]
+    return Types.ROW_NAMED([name for name, _ in remaining], [kind for _, kind in remaining])
 
 
 def distinct_rows(columns: Sequence[pa.Array]) -> tuple[np.ndarray, np.ndarray]:
-    """The first row of each combination of values, and of each row which combination it has."""
+    """Return the first row index of each distinct value combination, and each row's combination."""
     import numpy as np
 
     codes = np.zeros(len(columns[0]), np.int64)
     for column in columns:
-        found = column.dictionary_encode(null_encoding="encode")
-        codes = codes * len(found.dictionary) + found.indices.to_numpy()
+        encoded = column.dictionary_encode(null_encoding="encode")
+        codes = codes * len(encoded.dictionary) + encoded.indices.to_numpy()
         # Renumbered after each column, so that the product cannot overflow.
         codes = np.unique(codes, return_inverse=True)[1]
     _, firsts, codes = np.unique(codes, return_index=True, return_inverse=True)
@@ -66,12 +65,12 @@ def distinct_rows(columns: Sequence[pa.Array]) -> tuple[np.ndarray, np.ndarray]:
 
 
 class PartitionBuckets(BucketAssigner):
-    """A directory for each value of some columns; what is written has these columns no more.
+    """Bucket assigner that creates a directory per partition and drops the partition columns.
 
     Args:
-        row_type: of the records.
-        keys: the columns, in the order of directories.
-        default_name: stands for NULL and for the empty text.
+        row_type: The type of the input records.
+        keys: The partition columns, from the outermost to the innermost directory.
+        default_name: The partition name for NULL and the empty string.
     """
 
     def __init__(self, row_type: RowTypeInfo, keys: Sequence[str], default_name: str) -> None:
@@ -84,11 +83,11 @@ class PartitionBuckets(BucketAssigner):
         return self.directory(element)
 
     def directory(self, row: Any) -> str:
-        """The directory of a Row or a tuple."""
+        """Return the partition directory of a Row or tuple."""
         return self.directory_of([row[place] for place in self._places])
 
     def directory_of(self, values: Iterable[Any]) -> str:
-        """The directory of rows that have these values in its columns."""
+        """Return the directory for the given partition column values."""
         return "/".join(map(self._named, self._keys, values))
 
     def _named(self, key: str, value: Any) -> str:
@@ -97,7 +96,7 @@ class PartitionBuckets(BucketAssigner):
         return f"{_escaped(key)}={_escaped(text) if is_given else self._default_name}"
 
     def directories(self, columns: pa.RecordBatch) -> tuple[list[str], np.ndarray]:
-        """The directories of records, by their first one, and of each record which it is in."""
+        """Return the directories in order of first appearance, and each row's index into them."""
         import numpy as np
 
         firsts, codes = distinct_rows([columns.column(place) for place in self._places])
@@ -111,7 +110,7 @@ class PartitionBuckets(BucketAssigner):
     def spread(
         self, batch: RecordBatch, processing_time_ms: int
     ) -> Iterable[tuple[str, RecordBatch]]:
-        """The records of each directory, in order, without the columns that it tells."""
+        """Yield each directory with its records, in order and without the partition columns."""
         import numpy as np
         import pyarrow as pa
 
@@ -134,17 +133,17 @@ METADATA: Final[dict[str, tuple[str, Callable[[str], Any]]]] = {
 
 
 class PartitionedFormat(BulkFormat):
-    """Reads files with another format, and adds the columns that their names tell.
+    """Format that wraps another format and adds partition and metadata columns.
+
+    Reading raises `InputError` at run time if a file's path lacks a partition directory, or if a
+    partition value is not valid for its column type.
 
     Args:
-        stored: reads what is in the files.
-        row_type: of the records, with all columns.
-        keys: those that are in the names of directories.
-        default_name: stands for NULL.
-        metadata: other columns -> which of `METADATA` they have.
-
-    Raises (when the job runs):
-        InputError: a file is not in such directories, or a name is no value of its column.
+        stored: The format that reads the file contents.
+        row_type: The type of the records, including all columns.
+        keys: The partition columns.
+        default_name: The partition name that represents NULL.
+        metadata: A mapping from metadata column names to keys of `METADATA`.
     """
 
     def __init__(
@@ -162,22 +161,24 @@ class PartitionedFormat(BulkFormat):
         self._metadata = metadata
 
     def is_splittable(self, path: str) -> bool:
-        """As the other format says."""
+        """Return whether the wrapped format can split the file."""
         return self._stored.is_splittable(path)
 
     def get_produced_type(self) -> TypeInformation:
-        """Rows with all columns."""
+        """Return the row type, including partition and metadata columns."""
         return self._type
 
     def open(self, split: FileSplit, context: SourceReaderContext) -> SplitReader[FileSplit]:
-        """The other format's reader, with columns added to what it reads."""
+        """Open the wrapped format's reader and add the extra columns to its output."""
         return read_with(self._constants(split.path), self._stored, self._type, split, context)
 
     def _constants(self, path: str) -> dict[str, Any]:
-        """The value of each column that is not in the file."""
-        directories = dict(one.split("=", 1) for one in path.split("/")[:-1] if "=" in one)
+        """Return the values of a file's partition and metadata columns."""
+        directories = dict(
+            segment.split("=", 1) for segment in path.split("/")[:-1] if "=" in segment
+        )
         types = dict(zip(self._type.get_field_names(), self._type.get_field_types(), strict=True))
-        found: dict[str, Any] = {
+        constants: dict[str, Any] = {
             name: METADATA[key][1](path) for name, key in self._metadata.items()
         }
         for key in self._keys:
@@ -190,10 +191,10 @@ class PartitionedFormat(BulkFormat):
                 )
             try:
                 is_null = text == self._default_name
-                found[key] = None if is_null else parser_of(types[key])(unquote(text))
+                constants[key] = None if is_null else parser_of(types[key])(unquote(text))
             except ValueError as error:
                 raise InputError(f"{path}: {text!r} is no {key} of type {types[key]}") from error
-        return found
+        return constants
 
 
 def read_with(
@@ -203,22 +204,22 @@ def read_with(
     split: FileSplit,
     context: SourceReaderContext,
 ) -> SplitReader[FileSplit]:
-    """A reader of a file whose rows have some values in common that are not in it.
+    """Return a reader that adds constant columns to the rows of a file.
 
     Args:
-        values: of these columns.
-        stored: reads what is in the file.
-        row_type: of the records, with all columns.
-        split: the file.
-        context: of the source.
+        values: The constant values by column name.
+        stored: The format that reads the file contents.
+        row_type: The type of the records, including all columns.
+        split: The split to read.
+        context: The source reader context.
     """
     names = row_type.get_field_names()
     types = dict(zip(names, row_type.get_field_types(), strict=True))
     inner = copy.copy(context)
-    # Names are used, since the file has its columns at other positions.
+    # Select fields by name, because the column positions in the file differ.
     if context.fields_read is not None:
         inner.fields_read = frozenset(
-            [one if isinstance(one, str) else names[one] for one in context.fields_read]
+            [field if isinstance(field, str) else names[field] for field in context.fields_read]
         )
     shared = Types.ROW_NAMED(list(values), [types[name] for name in values])
     columns = RecordBatch.from_rows([tuple(values.values())], type_info=shared).columns()
@@ -230,7 +231,7 @@ def read_with(
 def _completed(
     stored: RecordBatch, constants: dict[str, pa.Array], row_type: RowTypeInfo
 ) -> RecordBatch:
-    """What is in a file, with the columns that it does not have, of one row each."""
+    """Add the constant columns to a batch. Each array in `constants` has one element."""
     import numpy as np
     import pyarrow as pa
 

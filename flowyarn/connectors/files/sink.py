@@ -1,4 +1,4 @@
-"""The file sink: buckets, part files, rolling. Users import from `file_system`."""
+"""The file sink, with buckets, part files and rolling. Users import it from `file_system`."""
 
 from __future__ import annotations
 
@@ -59,25 +59,37 @@ from flowyarn.records.batch import RecordBatch
 if TYPE_CHECKING:
     from flowyarn.common.typeinfo import TypeInformation
 
-#: The interval at which the age of part files is checked, ms (Flink's default), and its minimum: it
-#: is shorter if the rolling policy has shorter times.
+#: Default (as in Flink) and minimum interval between checks of part file age, in milliseconds. The
+#: interval is shorter than the default if the rolling policy has shorter time limits.
 BUCKET_CHECK_INTERVAL_MS: Final = 60_000
 BUCKET_CHECK_INTERVAL_MS_MIN: Final = 100
 
 
 class FileSink(Sink, SupportsPreprocessing):
-    """Writes records to part files in buckets (directories) below a base path; each file is whole.
+    """Sink that writes records to part files in buckets (directories) under a base path.
 
-    Make one by `for_row_format(path, Encoder.simple_string_encoder()).build()` or
+    Create a sink with `for_row_format(path, Encoder.simple_string_encoder()).build()` or
     `for_bulk_format(path, ParquetBulkWriters.for_row_type(...)).build()`.
 
-    A part file is hidden (`.part-<uid>-<n>.inprogress.<writer>`, in the base path) until it is
-    complete *and* the checkpoint that holds it is, or the input has ended; then it is called
-    `part-<uid>-<n>`, in its bucket. Of a stream without an end and without checkpoints it gets that
-    name when it is complete, and at the latest when the job is cancelled.
+    Readers see only complete files. A part file stays hidden in the base path as
+    `.part-<uid>-<n>.inprogress.<writer>` until it is finished *and* either its checkpoint has
+    completed or the input has ended. It is then moved to its bucket as `part-<uid>-<n>`. For an
+    unbounded stream without checkpointing, a file is renamed as soon as it is finished, or at the
+    latest when the job is canceled.
 
-    The job's coordinator process gives these names, beside the JobManager: where a cluster has
-    several machines, a local base path has to be a directory that they share.
+    The job's coordinator process, which runs alongside the JobManager, renames the files. On a
+    cluster with several machines, a local base path must therefore be a shared directory.
+
+    Args:
+        base_path: The path or URL of the directory that contains the buckets.
+        form: An `Encoder` for a row format, or a `BulkWriterFactory` for a bulk format.
+        buckets: The assigner that chooses the bucket of each record.
+        rolling: The policy that determines when a part file is finished.
+        config: The prefix and suffix of part file names.
+        check_interval_ms: The interval between checks of part file age, in milliseconds. If None,
+            the interval is one minute, or the rolling policy's shortest time limit if that is
+            shorter, but at least 100 ms.
+        compaction: The compaction settings, or None to disable compaction.
     """
 
     two_phase = True
@@ -109,16 +121,25 @@ class FileSink(Sink, SupportsPreprocessing):
         self.takes_columns = isinstance(form, BulkWriterFactory) and not form.by_rows
 
     def get_transformer(self) -> StreamTransformer | None:
-        """None: records are converted by the writer."""
+        """Return None, because the writer converts the records itself."""
         return None
 
     def create_writer(
         self, context: SinkWriterContext, recovered: Sequence[Any] = ()
     ) -> SinkWriter:
-        """A writer of new files: those of the restored checkpoint are complete (`clean_up`).
+        """Create a writer that starts new part files.
+
+        Args:
+            context: The context of the sink subtask.
+            recovered: The restored writer state. It is ignored, because `clean_up` finishes the
+                files of the restored checkpoint.
+
+        Returns:
+            The writer for one subtask.
 
         Raises:
-            ConfigurationError: there is no moment at which files could be compacted.
+            ConfigurationError: If compaction is enabled for an unbounded stream without
+                checkpointing.
         """
         if self.compaction is not None and context.at_once:
             raise ConfigurationError(
@@ -128,36 +149,80 @@ class FileSink(Sink, SupportsPreprocessing):
         return _FileWriter(self, context)
 
     def create_committer(self) -> Committer:
-        """Renames, or compacts and renames."""
+        """Return a committer that renames part files, compacting them first if configured."""
         return FileCommitter(self.compaction)
 
     def defer_commit(self, committables: Sequence[Any], checkpoint_id: int) -> Sequence[bool]:
-        """Small files wait until there are enough of them."""
+        """Defer the commit of small files until enough have accumulated for compaction.
+
+        Args:
+            committables: The committables of the checkpoint, and those deferred earlier.
+            checkpoint_id: The ID of the completed checkpoint.
+
+        Returns:
+            One flag per committable, which is true if its commit is deferred.
+        """
         assert self.compaction is not None, "nothing waits without compaction"
         return growing(committables, self.compaction.strategy, checkpoint_id)
 
     def clean_up(self, sink_id: str, known: Sequence[Any], is_later: Callable[[str], bool]) -> None:
-        """Complete the files that were open, as the checkpoint knows them; remove the others."""
+        """Publish in-progress files at their checkpointed length and delete other hidden files.
+
+        Args:
+            sink_id: The ID of this sink. Hidden files of other sinks are not deleted.
+            known: The committables and the writer state of the last checkpoint.
+            is_later: Returns whether an attempt ID belongs to writers that started after this
+                cleanup was requested. Their files are not deleted.
+        """
         finish_joined(self.base_path, sink_id)
-        for one in known:
-            if not one.parts[0].closed:
-                (complete if is_own(one.parts[0], sink_id) else show_beginning)(one)
+        for pending in known:
+            if not pending.parts[0].closed:
+                (complete if is_own(pending.parts[0], sink_id) else show_beginning)(pending)
         remove_hidden(self.base_path, sink_id, is_later)
 
     @staticmethod
     def for_row_format(base_path: str, encoder: Encoder) -> FileSink.RowFormatBuilder:
-        """Records are written one by one by an Encoder."""
+        """Create a builder for a sink that encodes records one at a time.
+
+        Args:
+            base_path: The path or URL of the output directory.
+            encoder: The encoder that serializes each record.
+
+        Returns:
+            A builder that starts with the default rolling policy.
+
+        Example:
+            >>> import pathlib, tempfile
+            >>> from flowyarn.common.serialization import Encoder
+            >>> from flowyarn.datastream.connectors.file_system import FileSink
+            >>> with tempfile.TemporaryDirectory() as path:
+            ...     encoder = Encoder.simple_string_encoder()
+            ...     sink = FileSink.for_row_format(path, encoder).build()
+            ...     _ = env.from_collection(["a", "b"]).sink_to(sink)
+            ...     _ = env.execute()
+            ...     files = pathlib.Path(path).glob("*/part-*")
+            ...     sorted(line for file in files for line in file.read_text().split())
+            ['a', 'b']
+        """
         return FileSink.RowFormatBuilder(base_path, encoder, DefaultRollingPolicy())
 
     @staticmethod
     def for_bulk_format(
         base_path: str, writer_factory: BulkWriterFactory
     ) -> FileSink.BulkFormatBuilder:
-        """Records are written by batches: Parquet, CSV."""
+        """Create a builder for a sink that writes batches in a format such as Parquet or CSV.
+
+        Args:
+            base_path: The path or URL of the output directory.
+            writer_factory: The factory that creates the writer for each part file.
+
+        Returns:
+            A builder for a sink that rolls its part files on every checkpoint.
+        """
         return FileSink.BulkFormatBuilder(base_path, writer_factory, OnCheckpointRollingPolicy())
 
     class BaseBuilder:
-        """What both kinds of file sinks can be told."""
+        """Options shared by the row format and bulk format builders."""
 
         def __init__(
             self, base_path: str, form: Encoder | BulkWriterFactory, rolling: RollingPolicy
@@ -171,33 +236,53 @@ class FileSink(Sink, SupportsPreprocessing):
             self._compaction: Compaction | None = None
 
         def with_bucket_check_interval(self, interval: int) -> Any:
-            """How often to look whether a part file is old enough to be completed, ms.
+            """Set the interval at which time-based rolling conditions are checked.
 
-            By default every minute, or as often as the rolling policy has it.
+            Args:
+                interval: The interval in milliseconds. The default is one minute, or less if the
+                    rolling policy has a shorter time limit.
             """
             self._check_interval_ms = interval
             return self
 
         def with_bucket_assigner(self, bucket_assigner: BucketAssigner) -> Any:
-            """Which directory a record goes to."""
+            """Set the bucket assigner.
+
+            Args:
+                bucket_assigner: Chooses the directory of each record. By default, there is one
+                    bucket per hour.
+            """
             self._buckets = bucket_assigner
             return self
 
         def with_output_file_config(self, output_file_config: OutputFileConfig) -> Any:
-            """How part files are called."""
+            """Set the naming of part files.
+
+            Args:
+                output_file_config: The prefix and suffix of part file names.
+            """
             self._config = output_file_config
             return self
 
         def with_rolling_policy(self, rolling_policy: RollingPolicy) -> Any:
-            """When a part file is complete."""
+            """Set the rolling policy.
+
+            Args:
+                rolling_policy: Determines when a part file is finished.
+            """
             self._rolling = rolling_policy
             return self
 
         def enable_compact(self, strategy: FileCompactStrategy, compactor: FileCompactor) -> Any:
-            """Put small part files together before they are seen.
+            """Merge small part files before they become visible.
+
+            Args:
+                strategy: Determines when files are compacted.
+                compactor: Merges the files. An `IdenticalFileCompactor` disables compaction.
 
             Raises:
-                ConfigurationError: files of this format cannot be put together so.
+                ConfigurationError: If a `ConcatFileCompactor` is used with a bulk format, and
+                    either the format cannot merge files or a delimiter is set.
             """
             if type(compactor) is ConcatFileCompactor and isinstance(self._form, BulkWriterFactory):
                 compactor = FormatCompactor(self._form, compactor.file_delimiter)
@@ -207,12 +292,12 @@ class FileSink(Sink, SupportsPreprocessing):
             return self
 
         def disable_compact(self) -> Any:
-            """Show part files as they were written. The default."""
+            """Publish part files without compaction. This is the default."""
             self._compaction = None
             return self
 
         def build(self) -> FileSink:
-            """The sink."""
+            """Return the configured sink."""
             return FileSink(
                 self._base_path,
                 self._form,
@@ -224,16 +309,19 @@ class FileSink(Sink, SupportsPreprocessing):
             )
 
     class RowFormatBuilder(BaseBuilder):
-        """Configures a sink that writes record by record."""
+        """Builder for a sink that writes one record at a time."""
 
     class BulkFormatBuilder(BaseBuilder):
-        """Configures a sink that writes by batches: files are completed at checkpoints."""
+        """Builder for a sink that writes batches and rolls part files on checkpoints."""
 
         def with_rolling_policy(self, rolling_policy: RollingPolicy) -> Any:
-            """When a part file is complete: only at checkpoints.
+            """Set the rolling policy. Bulk formats can roll only on checkpoints.
+
+            Args:
+                rolling_policy: An `OnCheckpointRollingPolicy`.
 
             Raises:
-                ConfigurationError: another policy was given.
+                ConfigurationError: If the policy has any other type.
             """
             if not isinstance(rolling_policy, OnCheckpointRollingPolicy):
                 raise ConfigurationError(
@@ -244,19 +332,19 @@ class FileSink(Sink, SupportsPreprocessing):
 
 
 class StreamingFileSink(FileSink):
-    """What FileSink was called before Flink 1.14, for `add_sink`."""
+    """Legacy name of `FileSink` from before Flink 1.14, for use with `add_sink`."""
 
     DefaultRowFormatBuilder = FileSink.RowFormatBuilder
     DefaultBulkFormatBuilder = FileSink.BulkFormatBuilder
 
 
 class _Part(ABC):
-    """A part file being written.
+    """An in-progress part file.
 
     Args:
-        path: the hidden file.
-        target: what it is to be called.
-        now_ms: the time.
+        path: The path of the hidden file.
+        target: The final path.
+        now_ms: The creation time.
     """
 
     def __init__(self, path: str, target: str, now_ms: int) -> None:
@@ -265,7 +353,7 @@ class _Part(ABC):
         self.created_ms = now_ms
         self.written_ms = now_ms
         self.file = CountedFile(fs.create(path))
-        #: No call that writes to it was interrupted.
+        #: False if a write was interrupted.
         self.whole = True
 
     @property
@@ -276,16 +364,16 @@ class _Part(ABC):
     def write(self, batch: RecordBatch) -> None: ...
 
     def pending(self, *, closed: bool) -> Pending:
-        """The file as far as it was written."""
-        # The target may exist: a job that was restored from a savepoint may have published a
-        # beginning of the file. No other writer uses this name, so it can be replaced.
+        """Return a committable for the data written so far."""
+        # The target may already exist, because a job restored from a savepoint may have published a
+        # prefix of the file. No other writer uses this name, so replacing the target is safe.
         return Pending.of(self.target, Part(self.path, self.length, closed), replaces=True)
 
     def finish(self, durable: bool) -> Pending:
-        """Close the file; what is to be committed.
+        """Close the file and return its committable.
 
         Args:
-            durable: it has to outlive a power failure.
+            durable: Whether to sync the file so that it survives a power failure.
         """
         with fs.writing(self.target):
             self.end()
@@ -295,50 +383,50 @@ class _Part(ABC):
         return self.pending(closed=True)
 
     def end(self) -> None:  # noqa: B027
-        """Write what belongs at the end."""
+        """Write the format's footer, if any."""
 
     def discard(self) -> None:
-        """Nobody will ask for it."""
+        """Close and delete the file without committing it."""
         self.file.give_up()
         fs.remove(self.path)
 
 
 class CountedFile(io.RawIOBase):
-    """A file that knows how much was written to it."""
+    """File wrapper that counts the bytes written."""
 
     def __init__(self, file: BinaryIO) -> None:
         self.inner = file
         self.length = 0
 
     def writable(self) -> bool:
-        """It is for writing only."""
+        """Return True, because the file is write-only."""
         return True
 
     def write(self, data: Any) -> int:
-        """Write all of it."""
+        """Write all of `data` and return the number of bytes."""
         view = memoryview(data).cast("B")
         done = 0
-        while done < len(view):  # `write` of an unbuffered file may write only a part
+        while done < len(view):  # an unbuffered `write` may be partial
             done += self.inner.write(view[done:])
         self.length += done
         return done
 
     def flush(self) -> None:
-        """Hand over what was written; a closed file has none."""
+        """Flush the underlying file unless it is closed."""
         if not self.inner.closed:
             self.inner.flush()
 
     def tell(self) -> int:
-        """How many bytes were written."""
+        """Return the number of bytes written."""
         return self.length
 
     def close(self) -> None:
-        """Close the file, too."""
+        """Close this wrapper and the underlying file."""
         self.inner.close()
         super().close()
 
     def give_up(self) -> None:
-        """Close the file as it is: what a library adds when its writer is freed goes nowhere."""
+        """Close the file and discard later writes, such as those from a library's finalizer."""
         self.inner.close()
         self.inner = io.BytesIO()
 
@@ -402,7 +490,7 @@ class _FileWriter(SinkWriter):
         self._count = 0
         self._parts: dict[str, _Part] = {}
         self._closed: list[Pending] = []
-        #: Files that belong to a checkpoint, and must stay as long as that may be restored.
+        #: Paths of checkpointed files, which must exist as long as the checkpoint can be restored.
         self._kept: set[str] = set()
         if sink.rolling.age_ms_min is not None:
             context.call_later(sink.check_interval_ms, self._check)
@@ -432,7 +520,7 @@ class _FileWriter(SinkWriter):
                 self._roll(bucket)
 
     def _names(self, bucket: str) -> tuple[str, str]:
-        """The paths of a new part file, while it is hidden and in the end."""
+        """Return the hidden path and the final path of a new part file."""
         base = self._sink.base_path
         name = self._sink.config.name(str(self._uid), self._count)
         self._count += 1
@@ -448,7 +536,7 @@ class _FileWriter(SinkWriter):
         self._context.commit_soon()
 
     def _check(self) -> None:
-        """Complete part files that are old enough."""
+        """Roll the part files that have reached a time limit of the rolling policy."""
         now_ms = self._clock.now_ms()
         for bucket, part in list(self._parts.items()):
             if self._sink.rolling.old(now_ms - part.created_ms, now_ms - part.written_ms):
@@ -467,13 +555,15 @@ class _FileWriter(SinkWriter):
 
     def prepare_commit(self) -> list[Any]:
         closed, self._closed = self._closed, []
-        self._kept.difference_update(one.parts[0].path for one in closed)
+        self._kept.difference_update(pending.parts[0].path for pending in closed)
         if self._sink.compaction is None:
             return closed
         checkpoint_id = self._context.checkpoint_id
         return [
-            SmallFile(one.target, one.parts, one.directory_id, checkpoint_id=checkpoint_id)
-            for one in closed
+            SmallFile(
+                pending.target, pending.parts, pending.directory_id, checkpoint_id=checkpoint_id
+            )
+            for pending in closed
         ]
 
     def snapshot_state(self, checkpoint_id: int) -> list[Any]:
@@ -484,7 +574,7 @@ class _FileWriter(SinkWriter):
         for part in self._parts.values():
             part.file.give_up()
         written = [part.path for part in self._parts.values()]
-        written += [one.parts[0].path for one in self._closed]
+        written += [pending.parts[0].path for pending in self._closed]
         for path in written:
             if path not in self._kept:
                 fs.remove(path)
@@ -492,7 +582,7 @@ class _FileWriter(SinkWriter):
 
 
 def _bulk_type(form: BulkWriterFactory, declared: TypeInformation | None) -> TypeInformation:
-    """The type by which records become columns: the format's own, or the stream's."""
+    """Return the type for converting records to columns: the format's, or else the stream's."""
     get_row_type = getattr(form, "get_row_type", None)
     if get_row_type is not None:
         type_info: TypeInformation = get_row_type()

@@ -1,4 +1,7 @@
-"""What a file sink can be told: buckets, rolling, names. Users import from `file_system`."""
+"""Bucket assigners, rolling policies and part file names of the file sink.
+
+Users import these classes from `file_system`.
+"""
 
 from __future__ import annotations
 
@@ -12,7 +15,7 @@ from typing import Any, Final
 from flowyarn.errors import ConfigurationError
 from flowyarn.records.batch import RecordBatch
 
-#: Letters of Java's date formats -> the directives of Python's strftime.
+#: Maps Java date format patterns to Python strftime directives.
 _JAVA_LETTERS: Final = {
     "yyyy": "%Y",
     "yy": "%y",
@@ -26,51 +29,64 @@ _JAVA_LETTERS: Final = {
 
 
 class BucketAssigner(ABC):
-    """Says which directory below the base path a record goes to."""
+    """Assigns each record to a bucket, which is a directory under the base path."""
 
     @abstractmethod
     def get_bucket_id(self, element: Any, processing_time_ms: int) -> str:
-        """The directory of one record; empty for the base path itself."""
+        """Return the bucket directory for a record, or an empty string for the base path.
+
+        Args:
+            element: The record to assign.
+            processing_time_ms: The current processing time, in milliseconds since the epoch.
+        """
 
     def spread(
         self, batch: RecordBatch, processing_time_ms: int
     ) -> Iterable[tuple[str, RecordBatch]]:
-        """The records of a batch by bucket, in order within each."""
+        """Group the records of a batch by bucket, preserving their order within each bucket.
+
+        Args:
+            batch: The records to assign.
+            processing_time_ms: The current processing time, in milliseconds since the epoch.
+
+        Returns:
+            Pairs of a bucket ID and the records for that bucket.
+        """
         indices: dict[str, list[int]] = {}
         for index, row in enumerate(batch.rows()):
             indices.setdefault(self.get_bucket_id(row, processing_time_ms), []).append(index)
         if len(indices) == 1:
             return [(next(iter(indices)), batch)]
-        return [(bucket, batch.take(some)) for bucket, some in indices.items()]
+        return [(bucket, batch.take(row_indices)) for bucket, row_indices in indices.items()]
 
     @staticmethod
     def base_path_bucket_assigner() -> BucketAssigner:
-        """All files are in the base path."""
+        """Return an assigner that writes all files directly to the base path."""
         return _TimeBuckets("", None)
 
     @staticmethod
     def date_time_bucket_assigner(
         format_str: str = "yyyy-MM-dd--HH", timezone_id: str | None = None
     ) -> BucketAssigner:
-        """A directory for each hour (or other unit) of processing time.
+        """Return an assigner that buckets records by processing time, hourly by default.
 
         Args:
-            format_str: of Java's DateTimeFormatter: yyyy, MM, dd, HH, mm, ss and other signs.
-            timezone_id: such as "Europe/Berlin"; None for the machine's.
+            format_str: A Java `DateTimeFormatter` pattern for the directory name. Supports yyyy,
+                yy, MM, dd, HH, mm, ss, DDD, quoted text and characters other than letters.
+            timezone_id: A time zone such as "Europe/Berlin", or None for the system time zone.
 
         Raises:
-            ConfigurationError: a letter or a time zone is not known.
+            ConfigurationError: If a pattern field is not supported or the time zone is unknown.
         """
         return _TimeBuckets(strftime_format(format_str), timezone_id)
 
 
 def strftime_format(java_format: str) -> str:
-    """A format of Java's DateTimeFormatter as Python's strftime knows it."""
+    """Convert a Java `DateTimeFormatter` pattern to a Python strftime format."""
     parts = []
     for quoted, letters, other in re.findall(r"'([^']*)'|([A-Za-z]+)|([^A-Za-z']+)", java_format):
         if letters:
-            # Fields may follow each other without a separator, as in "yyyyMMdd": each run of a
-            # letter is one.
+            # Fields need no separator, as in "yyyyMMdd". Each run of the same letter is one field.
             for field in (match[0] for match in re.finditer(r"(.)\1*", letters)):
                 if field not in _JAVA_LETTERS:
                     raise ConfigurationError(
@@ -108,20 +124,29 @@ class _TimeBuckets(BucketAssigner):
 
 
 class RollingPolicy:
-    """Says when a part file is complete and the next one is begun."""
+    """Decides when the file sink closes the current part file and starts a new one."""
 
-    #: Whether every checkpoint completes the part file.
+    #: Whether part files roll on every checkpoint.
     on_checkpoint = False
-    #: The age from which a part file is completed, ms; None: files are completed for other reasons
-    #: only.
+    #: The minimum age at which a part file can roll, in milliseconds. None disables time-based
+    #: rolling.
     age_ms_min: int | None = None
 
     def full(self, length: int) -> bool:
-        """Whether a part file of so many bytes is complete."""
+        """Return whether a part file should roll because of its size.
+
+        Args:
+            length: The size of the part file, in bytes.
+        """
         return False
 
     def old(self, age_ms: int, inactive_ms: int) -> bool:
-        """Whether one is that was begun, and last written to, so long ago."""
+        """Return whether a part file should roll because of its age or inactivity.
+
+        Args:
+            age_ms: The time since the file was created, in milliseconds.
+            inactive_ms: The time since the last write to the file, in milliseconds.
+        """
         return False
 
     @staticmethod
@@ -130,17 +155,32 @@ class RollingPolicy:
         rollover_interval: int = 60 * 1000,
         inactivity_interval: int = 60 * 1000,
     ) -> DefaultRollingPolicy:
-        """By size (bytes), age and inactivity (ms)."""
+        """Return a policy that rolls part files by size, age and inactivity.
+
+        Args:
+            part_size: The size at which a file rolls, in bytes. Defaults to 128 MiB.
+            rollover_interval: The age at which a file rolls, in milliseconds. Defaults to one
+                minute.
+            inactivity_interval: The time without writes after which a file rolls, in milliseconds.
+                Defaults to one minute.
+        """
         return DefaultRollingPolicy(part_size, rollover_interval, inactivity_interval)
 
     @staticmethod
     def on_checkpoint_rolling_policy() -> OnCheckpointRollingPolicy:
-        """At every checkpoint, and only then."""
+        """Return a policy that rolls part files on every checkpoint, regardless of size or age."""
         return OnCheckpointRollingPolicy()
 
 
 class DefaultRollingPolicy(RollingPolicy):
-    """By size, age and inactivity."""
+    """Rolls part files by size, age and inactivity.
+
+    Args:
+        part_size: The size at which a file rolls, in bytes. Defaults to 128 MiB.
+        rollover_interval: The age at which a file rolls, in milliseconds. Defaults to one minute.
+        inactivity_interval: The time without writes after which a file rolls, in milliseconds.
+            Defaults to one minute.
+    """
 
     def __init__(
         self,
@@ -161,52 +201,70 @@ class DefaultRollingPolicy(RollingPolicy):
 
 
 class OnCheckpointRollingPolicy(RollingPolicy):
-    """At every checkpoint, and only then."""
+    """Rolls part files on every checkpoint, regardless of size or age."""
 
     on_checkpoint = True
 
 
 @dataclass(frozen=True)
 class OutputFileConfig:
-    """How part files are called: `<prefix>-<uid>-<number><suffix>`."""
+    """The naming scheme for part files: `<prefix>-<uid>-<number><suffix>`.
+
+    Args:
+        part_prefix: The prefix of part file names.
+        part_suffix: The suffix of part file names, such as `.csv`.
+    """
 
     part_prefix: str
     part_suffix: str
 
     def name(self, uid: str, count: int) -> str:
-        """The name of a subtask's part file."""
+        """Return the name of a part file.
+
+        Args:
+            uid: The unique ID of the subtask's writer.
+            count: The sequence number of the part file.
+        """
         return f"{self.part_prefix}-{uid}-{count}{self.part_suffix}"
 
     def get_part_prefix(self) -> str:
-        """The prefix."""
+        """Return the prefix of part file names."""
         return self.part_prefix
 
     def get_part_suffix(self) -> str:
-        """The suffix."""
+        """Return the suffix of part file names."""
         return self.part_suffix
 
     @staticmethod
     def builder() -> OutputFileConfig.OutputFileConfigBuilder:
-        """Begin with `part` and no suffix."""
+        """Return a builder that defaults to the prefix `part` and no suffix."""
         return OutputFileConfig.OutputFileConfigBuilder()
 
     class OutputFileConfigBuilder:
-        """Configures an OutputFileConfig."""
+        """A builder for `OutputFileConfig`."""
 
         def __init__(self) -> None:
             self.part_prefix = "part"
             self.part_suffix = ""
 
         def with_part_prefix(self, prefix: str) -> OutputFileConfig.OutputFileConfigBuilder:
-            """What names begin with."""
+            """Set the prefix of part file names.
+
+            Args:
+                prefix: The prefix. The default is `part`.
+            """
             self.part_prefix = prefix
             return self
 
         def with_part_suffix(self, suffix: str) -> OutputFileConfig.OutputFileConfigBuilder:
-            """What names end with, such as `.csv`."""
+            """Set the suffix of part file names.
+
+            Args:
+                suffix: The suffix, such as `.csv`. Empty by default.
+            """
             self.part_suffix = suffix
             return self
 
         def build(self) -> OutputFileConfig:
-            """The configuration."""
+            """Return the configured `OutputFileConfig`."""
             return OutputFileConfig(self.part_prefix, self.part_suffix)

@@ -1,6 +1,7 @@
-"""The connector `filesystem`: files of several formats, on disk, HDFS and S3.
+"""The `filesystem` table connector for files on local disk, HDFS and S3.
 
-Partitioned tables have a directory for each value of some columns: see `partitions`.
+It supports several formats. Partitioned tables have one directory per value of the partition
+columns (see `partitions`).
 """
 
 from __future__ import annotations
@@ -40,12 +41,12 @@ from flowyarn.table.formats import base as formats
 from flowyarn.table.formats.base import FileFormat
 from flowyarn.table.table_descriptor import TableDescriptor
 
-#: With this option all rows of a partition go to one subtask, and so into few files.
+#: This option sends all rows of a partition to one subtask, which results in fewer files.
 _SHUFFLE: Final = "sink.shuffle-by-partition.enable"
 
 
 class FileSystem(Connector):
-    """See the module's text."""
+    """The `filesystem` table connector."""
 
     name = "filesystem"
     side_effect_free = True
@@ -66,9 +67,9 @@ class FileSystem(Connector):
     required = ("path", "format")
 
     def check(self, table: TableDescriptor) -> None:
-        """Say what is wrong with the options, or the columns of directories."""
+        """Validate the options and the partition columns."""
         super().check(table)
-        types = {one.name: one.data_type for one in table.schema.physical_fields}
+        types = {column.name: column.data_type for column in table.schema.physical_fields}
         for key in table.partition_keys:
             if key not in types or types[key].name not in KEY_TYPES:
                 raise SqlError(
@@ -81,7 +82,7 @@ class FileSystem(Connector):
         self.commit_policies(table)
 
     def check_metadata(self, table: TableDescriptor) -> None:
-        """Say which metadata there is not, or not of that type."""
+        """Validate the keys and types of the metadata columns."""
         for column in table.schema.metadata:
             if column.metadata not in METADATA:
                 raise SqlError(
@@ -102,17 +103,19 @@ class FileSystem(Connector):
         name: str,
         watermarks: WatermarkStrategy | None,
     ) -> DataStream:
-        path, given = table.options["path"], table.format_of()
-        form = formats.file_format(given).reader(given.options, _stored(table))
-        metadata = {one.name: str(one.metadata) for one in table.schema.metadata}
+        path, format_descriptor = table.options["path"], table.format_of()
+        file_format = formats.file_format(format_descriptor).reader(
+            format_descriptor.options, _stored(table)
+        )
+        metadata = {column.name: str(column.metadata) for column in table.schema.metadata}
         if table.partition_keys or metadata:
             row_type = formats.row_type(table.schema.read_fields)
             keys, default_name = table.partition_keys, _default_name(table)
-            form = PartitionedFormat(form, row_type, keys, default_name, metadata)
-        if isinstance(form, StreamFormat):
-            builder = FileSource.for_record_stream_format(form, path)
+            file_format = PartitionedFormat(file_format, row_type, keys, default_name, metadata)
+        if isinstance(file_format, StreamFormat):
+            builder = FileSource.for_record_stream_format(file_format, path)
         else:
-            builder = FileSource.for_bulk_file_format(form, path)
+            builder = FileSource.for_bulk_file_format(file_format, path)
         if "source.monitor-interval" in table.options:
             interval_ms = milliseconds(table, "source.monitor-interval")
             builder.monitor_continuously(Duration.of_millis(interval_ms))
@@ -128,7 +131,7 @@ class FileSystem(Connector):
         name: str,
         partition: Sequence[Any] | None,
     ) -> DataStreamSink:
-        """Write files, and remove those that were in their directories."""
+        """Write files that replace the existing files in the target directories."""
         return self._write(rows, table, partition, overwrites=True)
 
     def _write(
@@ -141,7 +144,7 @@ class FileSystem(Connector):
     ) -> DataStreamSink:
         row_type, keys = rows.get_type(), table.partition_keys
         assert isinstance(row_type, RowTypeInfo)
-        if any(not one.virtual for one in table.schema.metadata):
+        if any(not column.virtual for column in table.schema.metadata):
             raise SqlError("metadata of files can only be read", hint="declare it VIRTUAL")
         buckets = BucketAssigner.base_path_bucket_assigner()
         if formats.is_true(table.options, _SHUFFLE):
@@ -150,9 +153,9 @@ class FileSystem(Connector):
             rows = rows.key_by(*map(row_type.get_field_names().index, keys))._plain()
         if keys:
             buckets = PartitionBuckets(row_type, keys, _default_name(table))
-        given, stored = table.format_of(), without(row_type, keys)
-        form = formats.file_format(given)
-        writers = form.writers(given.options, _stored(table), stored)
+        format_descriptor, stored = table.format_of(), without(row_type, keys)
+        file_format = formats.file_format(format_descriptor)
+        writers = file_format.writers(format_descriptor.options, _stored(table), stored)
         sink = FileSink.for_bulk_format(table.options["path"], writers)
         sink.with_bucket_assigner(buckets)
         sink.with_rolling_policy(_Rolling(table))
@@ -177,23 +180,23 @@ class FileSystem(Connector):
         return rows.sink_to(files)
 
     def commit_policies(self, table: TableDescriptor) -> Sequence[CommitPolicy]:
-        """Who is told of partitions that are complete.
+        """Return the policies that commit completed partitions.
 
         Raises:
-            SqlError: an option for that is wrong.
+            SqlError: If a partition commit option is invalid.
         """
         if not partition_commit.policy_kinds(table):
             return ()
         return [SuccessFiles.of(table, fs.absolute(table.options["path"]))]
 
     def between_times(self, table: TableDescriptor) -> str | None:
-        """As the format has it."""
-        form = table.format_of()
-        return formats.file_format(form).between_times(form.options)
+        """Return the format's separator between the date and the time."""
+        format_descriptor = table.format_of()
+        return formats.file_format(format_descriptor).between_times(format_descriptor.options)
 
 
 class _Rolling(DefaultRollingPolicy, OnCheckpointRollingPolicy):
-    """At checkpoints, and by size and age, for a stream may have none."""
+    """Rolls on checkpoints, and also by size and age because checkpointing may be disabled."""
 
     def __init__(self, table: TableDescriptor) -> None:
         super().__init__(
@@ -216,5 +219,7 @@ def _default_name(table: TableDescriptor) -> str:
 
 
 def _stored(table: TableDescriptor) -> list[RowField]:
-    """The columns that are in the files."""
-    return [one for one in table.schema.physical_fields if one.name not in table.partition_keys]
+    """Return the columns that are stored in the files."""
+    return [
+        column for column in table.schema.physical_fields if column.name not in table.partition_keys
+    ]

@@ -1,1 +1,1 @@
-"""Tables of a Hive Metastore: those of Hive itself, and what other engines keep there."""
+"""Access to tables in a Hive Metastore, including tables created by other engines."""

@@ -1,4 +1,4 @@
-"""Catalogs of type `hive`: the tables that a Hive Metastore knows, whoever has made them."""
+"""The `hive` catalog, which exposes the tables that any engine registered in a Metastore."""
 
 from __future__ import annotations
 
@@ -21,9 +21,10 @@ from flowyarn.table.sql.nodes import Column
 from flowyarn.table.table_descriptor import TableDescriptor
 
 _DEFAULT: Final = "default-database"
-#: The property with the directory of a new database, as Flink names it.
+#: Flink's property for the directory of a new database.
 _LOCATION: Final = "hive.database.location-uri"
-#: Options of Flink's Hive catalog; `hive-version` is not needed, since 2.3 to 4.0 are asked alike.
+#: Options of Flink's Hive catalog. `hive-version` is ignored because the same calls work for Hive
+#: 2.3 to 4.0.
 _OPTIONS: Final = (
     *("type", _DEFAULT, "hive-conf-dir", "uri"),
     *(HADOOP_DIRECTORY, "hive-version"),
@@ -31,14 +32,14 @@ _OPTIONS: Final = (
 
 
 class HiveCatalogBackend(WritableCatalogBackend):
-    """The tables of a Metastore.
+    """A catalog backend for the tables of a Hive Metastore.
 
     Args:
-        options: those of CREATE CATALOG.
+        options: The options of the CREATE CATALOG statement.
 
     Raises:
-        SqlError: an option is unknown.
-        ConfigurationError: nothing says where the Metastore is.
+        SqlError: If an option is unknown.
+        ConfigurationError: If no Metastore address is configured.
     """
 
     connector = "hive"
@@ -53,7 +54,7 @@ class HiveCatalogBackend(WritableCatalogBackend):
             )
         options = without_hadoop_directory(options)
         self._default = options.get(_DEFAULT, "default")
-        #: The options by which connectors reach the Metastore.
+        #: The options that connectors use to connect to the Metastore.
         self._place: dict[str, str] = {
             key: options[key] for key in ("hive-conf-dir", "uri") if key in options
         }
@@ -62,11 +63,11 @@ class HiveCatalogBackend(WritableCatalogBackend):
         )
 
     def databases(self) -> list[str]:
-        """The Metastore's databases, the default one first.
+        """Return the database names, with the default database first.
 
         Raises:
-            SqlError: there is no default one.
-            ClusterError: the Metastore does not answer.
+            SqlError: If the default database does not exist.
+            ClusterError: If the Metastore does not respond.
         """
         databases = self.metastore.databases()
         if self._default not in databases:
@@ -78,14 +79,14 @@ class HiveCatalogBackend(WritableCatalogBackend):
         return [self._default, *[name for name in databases if name != self._default]]
 
     def tables(self, database: str) -> list[str]:
-        """The names of a database's tables and views, also of those that cannot be read here."""
+        """Return the names of a database's tables and views, including unsupported ones."""
         return self.metastore.tables(database)
 
     def table(self, database: str, name: str) -> TableDescriptor | None:
-        """A table; None if there is none.
+        """Return a table's descriptor, or None if the table does not exist.
 
         Raises:
-            SqlError: a column is of a type that tables here do not have.
+            SqlError: If a column has an unsupported type.
         """
         table = self.metastore.table(database, name)
         if table is None:
@@ -119,37 +120,37 @@ class HiveCatalogBackend(WritableCatalogBackend):
             raise SqlError(f"Hive has a table {database}.{name} already") from error
 
     def alter(self, database: str, name: str, table: TableDescriptor) -> None:
-        known = self.metastore.table(database, name)
-        if known is None:
+        hive_table = self.metastore.table(database, name)
+        if hive_table is None:
             raise SqlError(f"Hive has no table {database}.{name} any more")
-        self.metastore.alter_table(database, name, changed(known, table))
+        self.metastore.alter_table(database, name, changed(hive_table, table))
 
     def rename(self, database: str, name: str, new_database: str, new_name: str) -> None:
-        known = self.metastore.table(database, name)
-        if known is None:
+        hive_table = self.metastore.table(database, name)
+        if hive_table is None:
             raise SqlError(f"Hive has no table {database}.{name} any more")
-        known.database, known.name = new_database, new_name
-        self.metastore.alter_table(database, name, known)
+        hive_table.database, hive_table.name = new_database, new_name
+        self.metastore.alter_table(database, name, hive_table)
 
     def drop(self, database: str, name: str) -> None:
-        # The Metastore takes a Flink table for a managed one, but its directory is not its own.
+        # The Metastore treats a Flink table as managed, but the table does not own its directory.
         table = self.metastore.table(database, name)
         has_files = table is not None and not flink_tables.is_flinks(table.parameters or {})
         self.metastore.drop_table(database, name, with_files=has_files)
 
     def create_database(self, name: str, options: Mapping[str, str]) -> None:
-        given = dict(options)
-        location = given.pop(_LOCATION, None)
-        self.metastore.create_database(Database(name, "", location, given))
+        parameters = dict(options)
+        location = parameters.pop(_LOCATION, None)
+        self.metastore.create_database(Database(name, "", location, parameters))
 
     def drop_database(self, name: str, cascade: bool) -> None:
-        there = self.metastore.tables(name)
-        if there and not cascade:
+        table_names = self.metastore.tables(name)
+        if table_names and not cascade:
             raise SqlError(
-                f"the database {name!r} has tables: {', '.join(there[:3])}",
+                f"the database {name!r} has tables: {', '.join(table_names[:3])}",
                 hint="DROP DATABASE ... CASCADE drops them, too",
             )
-        for table in there:
+        for table in table_names:
             self.drop(name, table)
         self.metastore.drop_database(name, cascade)
 
@@ -177,22 +178,24 @@ class HiveCatalogBackend(WritableCatalogBackend):
         }
 
     def _iceberg(self, table: Table) -> TableDescriptor:
-        """An Iceberg table, whose metadata tell more than Hive's."""
+        """Describe an Iceberg table from its own metadata, which is more complete than Hive's."""
         from flowyarn.connectors.iceberg.catalog import CatalogLoader, TableLoader
         from flowyarn.connectors.iceberg.definitions import described
 
         loader = CatalogLoader("hive", {"catalog-type": "hive", **self._place})
-        place = {"catalog-name": "hive", **loader.options, **self._named(table)}
-        return described(TableLoader(loader, table.database, table.name).load(), place)
+        options = {"catalog-name": "hive", **loader.options, **self._named(table)}
+        return described(TableLoader(loader, table.database, table.name).load(), options)
 
 
 def _delta(table: Table) -> TableDescriptor:
-    """A Delta table, whose columns are in its log only."""
+    """Describe a Delta table from its transaction log, the only source of its schema."""
     from flowyarn.connectors.delta.table import describe
 
     storage = table.storage
-    given: dict[str, Any] = (storage.serde.parameters if storage and storage.serde else None) or {}
-    path = given.get("path") or (storage.location if storage else None)
+    serde_parameters: dict[str, Any] = (
+        storage.serde.parameters if storage and storage.serde else None
+    ) or {}
+    path = serde_parameters.get("path") or (storage.location if storage else None)
     if not path:
         raise SqlError(f"the Metastore does not say where the Delta table {table.name!r} is")
     return describe(path)

@@ -1,4 +1,4 @@
-"""CREATE TABLE and ALTER TABLE as the Metastore has them."""
+"""Conversion of CREATE TABLE and ALTER TABLE definitions to Metastore tables."""
 
 from __future__ import annotations
 
@@ -15,17 +15,17 @@ from flowyarn.system.clock import SystemClock
 from flowyarn.table.schema import Schema
 from flowyarn.table.table_descriptor import TableDescriptor
 
-#: What is said of a new table of Hive's, and cannot be changed later.
+#: Options that are set when a Hive table is created and cannot be changed later.
 _FORMAT, _PATH = "format", "path"
 
 
 def new_table(
     database: str, name: str, table: TableDescriptor, settings: MetastoreSettings
 ) -> Table:
-    """A table that is not there yet: one of Hive's for the connector `hive`, else one of Flink's.
+    """Build a Metastore table: a Hive table for the `hive` connector, otherwise a Flink table.
 
     Raises:
-        SqlError: Hive has no such tables.
+        SqlError: If Hive does not support the table definition.
     """
     now = SystemClock().now_ms() // 1000
     new = Table(name, database, user(), now, now, 0, Storage([]), [], {}, "MANAGED_TABLE")
@@ -46,26 +46,26 @@ def new_table(
     columns, keys = _columns(table)
     new.storage, new.partition_keys = _storage(form, columns, path), keys
     new.parameters = {**options, **({"comment": table.comment} if table.comment else {})}
-    if path is not None:  # Hive leaves such files alone when the table is dropped
+    if path is not None:  # Hive keeps the files of an external table when it is dropped
         new.type = "EXTERNAL_TABLE"
         new.parameters["EXTERNAL"] = "TRUE"
     return new
 
 
 def changed(known: Table, table: TableDescriptor) -> Table:
-    """A table with the columns and options of another description.
+    """Update `known` in place with the columns and options of `table`, and return it.
 
     Raises:
-        SqlError: that cannot be changed.
+        SqlError: If the change is not supported.
     """
     parameters = known.parameters or {}
     if flink_tables.is_flinks(parameters):
-        others = {
+        other_parameters = {
             key: value
             for key, value in parameters.items()
             if not key.startswith(flink_tables.PREFIX)
         }
-        known.parameters = {**others, **flink_tables.written(table)}
+        known.parameters = {**other_parameters, **flink_tables.written(table)}
         return known
     if table.connector != "hive":
         raise SqlError(f"{known.name!r} is a table of {table.connector}: change it there")
@@ -79,17 +79,17 @@ def changed(known: Table, table: TableDescriptor) -> Table:
     columns, _ = _columns(table)
     assert known.storage is not None, "it has files"
     known.storage.columns = columns
-    others = {key: value for key, value in parameters.items() if key not in KEPT}
-    given = {key: value for key, value in table.options.items() if key in KEPT}
-    known.parameters = {**others, **given}
+    other_parameters = {key: value for key, value in parameters.items() if key not in KEPT}
+    new_options = {key: value for key, value in table.options.items() if key in KEPT}
+    known.parameters = {**other_parameters, **new_options}
     return known
 
 
 def _columns(table: TableDescriptor) -> tuple[list[Column], list[Column]]:
-    """The columns that are in files, and those of partitions.
+    """Return the data columns and the partition columns.
 
     Raises:
-        SqlError: Hive has no such ones.
+        SqlError: If Hive does not support the schema.
     """
     schema: Schema = table.schema
     odd = next(
@@ -114,6 +114,6 @@ def _columns(table: TableDescriptor) -> tuple[list[Column], list[Column]]:
 
 
 def _storage(form: str, columns: Sequence[Column], path: str | None) -> Storage:
-    reads, writes, rows = CLASSES[form]
-    serde = SerDe("", rows, {"serialization.format": "1"})
-    return Storage(list(columns), path, reads, writes, False, -1, serde, [], [], {})
+    input_format, output_format, serde_class = CLASSES[form]
+    serde = SerDe("", serde_class, {"serialization.format": "1"})
+    return Storage(list(columns), path, input_format, output_format, False, -1, serde, [], [], {})

@@ -1,4 +1,4 @@
-"""Reads the files of Hive's tables: their columns may be fewer, or more, than the table has now."""
+"""Readers for Hive data files, which may have fewer or more columns than the table."""
 
 from __future__ import annotations
 
@@ -24,19 +24,19 @@ if TYPE_CHECKING:
     import pyarrow as pa
 
 _BATCH_ROWS: Final = 2048
-#: The prefix of columns' names in ORC files of Hive before 2.0, which have no others.
+#: The column name prefix in ORC files from Hive before 2.0, which lack the real names.
 _UNNAMED: Final = "_col"
 
 
 class _HiveColumns(ColumnFileReader):
-    """Finds columns by their names, in any case; those that a file lacks are NULL."""
+    """Matches columns by name, ignoring case. Columns missing from a file are NULL."""
 
     def columns_of(self, schema: pa.Schema) -> list[str | None]:
         names = schema.names
         if names and all(name.startswith(_UNNAMED) for name in names):
             return [names[i] if i < len(names) else None for i in range(len(self._names))]
-        there = {name.lower(): name for name in names}
-        return [there.get(name.lower()) for name in self._names]
+        names_by_lowercase = {name.lower(): name for name in names}
+        return [names_by_lowercase.get(name.lower()) for name in self._names]
 
     def absent(self, index: int, rows: int) -> pa.Array:
         import pyarrow as pa
@@ -46,11 +46,11 @@ class _HiveColumns(ColumnFileReader):
 
 
 class _ParquetReader(_HiveColumns, ParquetReader):
-    """Parquet."""
+    """A reader for Parquet files of a Hive table."""
 
 
 class _OrcReader(_HiveColumns, OrcReader):
-    """ORC."""
+    """A reader for ORC files of a Hive table."""
 
 
 class HiveParquetFormat(ColumnarRowFormat):
@@ -79,7 +79,7 @@ class HiveTextFormat(StreamFormat):
 
     @cached_property
     def type_info(self) -> RowTypeInfo:
-        """The type of records."""
+        """The type of the produced rows."""
         return row_type(self.fields)
 
     def open(self, split: FileSplit, context: SourceReaderContext) -> SplitReader[FileSplit]:
@@ -100,8 +100,8 @@ class _TextReader(FileSplitReader):
         self._form = form
         self._columns = TextColumns(form.fields, form.layout)
         self._blocks: LineBlocks | None = None
-        is_begin = split.start == 0 and split.position is None
-        self._header_lines = form.layout.header_lines if is_begin else 0
+        at_file_start = split.start == 0 and split.position is None
+        self._header_lines = form.layout.header_lines if at_file_start else 0
 
     def fetch(self) -> Block:
         if self._blocks is None:
@@ -120,15 +120,15 @@ class _TextReader(FileSplitReader):
         rows, columns = self._columns.read(data, self._looked_at(names))
         arrays: list[Any] = []
         for name, column_info in zip(names, self._form.type_info.get_field_types(), strict=True):
-            column, wanted = columns.get(name), column_type(column_info)
-            if column is not None and wanted is not None and column.type != wanted:
-                column = cast_column(column, wanted)
+            column, target_type = columns.get(name), column_type(column_info)
+            if column is not None and target_type is not None and column.type != target_type:
+                column = cast_column(column, target_type)
             arrays.append(pa.nulls(rows) if column is None else column)
         batch = pa.RecordBatch.from_arrays(arrays, names=names)
         return RecordBatch.from_columns(batch, self._form.type_info)
 
     def _looked_at(self, names: list[str]) -> list[str]:
-        """The columns that somebody reads."""
+        """Return the names of the columns that downstream operators read."""
         read = self.context.fields_read
         if read is None or any(isinstance(field, int) and field < 0 for field in read):
             return names

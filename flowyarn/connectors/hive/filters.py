@@ -1,7 +1,7 @@
-"""Conditions of a query in the language by which the Metastore finds partitions.
+"""Translation of query predicates to Metastore partition filters.
 
-Only what it is sure to understand is asked of it. That may be less than the query says: rows are
-filtered afterwards anyway.
+Only predicates that the Metastore is known to support are pushed down. The filter may be less
+selective than the query, which is safe because rows are filtered again after reading.
 """
 
 from __future__ import annotations
@@ -16,27 +16,29 @@ from flowyarn.table.plan.expressions import Apply, Constant, Expression, Referen
 
 _MIRRORED: Final = {"=": "=", "<>": "<>", "<": ">", "<=": ">=", ">": "<", ">=": "<="}
 _WHOLE: Final = ("TINYINT", "SMALLINT", "INT", "BIGINT")
-#: Matches texts that the Metastore can quote.
+#: Matches strings that can be quoted in a Metastore filter.
 _QUOTABLE: Final = re.compile(r"[^'\"\\\n]*")
 
 
 def partition_filter(
     conditions: Iterable[Expression], fields: Sequence[RowField], keys: Sequence[str]
 ) -> str:
-    """A filter that all partitions pass which have rows for these conditions; empty: all do.
+    """Return a filter that matches every partition that may contain matching rows.
+
+    An empty string matches all partitions.
 
     Args:
-        conditions: each has to be true of a row.
-        fields: the columns that they speak of.
-        keys: those by which the table is partitioned.
+        conditions: The predicates that a row must all satisfy.
+        fields: The columns that the predicates refer to.
+        keys: The names of the partition columns.
     """
     columns = {index: field for index, field in enumerate(fields) if field.name in keys}
-    texts = [_filter(part, columns) for part in conditions]
-    return " and ".join([text for text in texts if text])
+    filters = [_filter(part, columns) for part in conditions]
+    return " and ".join([text for text in filters if text])
 
 
 def _filter(condition: Expression, columns: dict[int, RowField]) -> str:
-    """The filter of a condition; empty: it has none."""
+    """Return the filter for a predicate, or an empty string if it cannot be pushed down."""
     if not isinstance(condition, Apply):
         return ""
     function, arguments = condition.function, condition.arguments
@@ -68,7 +70,7 @@ def _comparison(
 
 
 def _literal(constant: Constant, field: RowField) -> str | None:
-    """A value as filters have it, if the column is of its type."""
+    """Format a constant as a filter literal, or return None if unsupported for the column."""
     value, column_type = constant.value, field.data_type
     if column_type.name in _WHOLE and type(value) is int:
         return str(value)

@@ -1,6 +1,7 @@
-"""Flink's own tables, of Kafka or a database, say: they stand in the parameters of Hive's tables.
+"""Flink tables, such as Kafka or JDBC tables, stored as parameters of Metastore tables.
 
-Each option stands behind `flink.`; the columns are `schema.0.name`, `schema.0.data-type` and so on.
+Each key has the prefix `flink.`. Columns are stored as `schema.0.name`, `schema.0.data-type` and so
+on.
 """
 
 from __future__ import annotations
@@ -23,7 +24,7 @@ _CODE_OPTION: Final = re.compile(
     r"properties\.(.*\.)?(kinit\.cmd|plugin\.library\.paths|ssl\.engine\.location|ssl\.providers)"
 )
 
-#: Properties of Flink 1.10: its columns, and whether the table is one of Flink's.
+#: Flink 1.10 properties: the schema prefix and the flag that marks a Flink table.
 _OLD_SCHEMA, _OLD_MARK = "generic.table.schema", "is_generic"
 
 _WATERMARK: Final = "watermark.0"
@@ -31,37 +32,39 @@ _KEYS: Final = "partition.keys"
 
 
 def is_flinks(parameters: Mapping[str, str]) -> bool:
-    """Whether a table is one of Flink's, and not of Hive's."""
+    """Return whether the parameters describe a Flink table rather than a Hive table."""
     if parameters.get(_OLD_MARK, "").lower() == "true":
         return True
     return any(f"{PREFIX}{key}" in parameters for key in ("connector", "connector.type"))
 
 
 def read(name: str, parameters: Mapping[str, str]) -> TableDescriptor:
-    """The table that parameters describe.
+    """Build a table descriptor from Metastore table parameters.
 
     Raises:
-        SqlError: there is something in them that is not understood.
+        SqlError: If the parameters are invalid or not supported.
     """
-    given = {
+    properties = {
         key.removeprefix(PREFIX): value
         for key, value in parameters.items()
         if key.startswith(PREFIX)
     }
-    connector = given.pop("connector", None)
+    connector = properties.pop("connector", None)
     if connector is None:
         raise SqlError(
             f"{name!r} is a table of Flink 1.10 or older",
             hint="CREATE TEMPORARY TABLE, with the connector's options of today",
         )
-    begin = "schema" if "schema.0.name" in given else _OLD_SCHEMA
+    schema_prefix = "schema" if "schema.0.name" in properties else _OLD_SCHEMA
     schema = {
-        key.removeprefix(f"{begin}."): value
-        for key, value in given.items()
-        if key.startswith(f"{begin}.")
+        key.removeprefix(f"{schema_prefix}."): value
+        for key, value in properties.items()
+        if key.startswith(f"{schema_prefix}.")
     }
     columns = [_column(schema, str(index)) for index in _numbers(schema, "{}.name")]
-    keys = [given[f"{_KEYS}.{index}.name"] for index in _numbers(given, _KEYS + ".{}.name")]
+    keys = [
+        properties[f"{_KEYS}.{index}.name"] for index in _numbers(properties, _KEYS + ".{}.name")
+    ]
     watermark = None
     if f"{_WATERMARK}.rowtime" in schema:
         text = schema[f"{_WATERMARK}.strategy.expr"]
@@ -71,8 +74,8 @@ def read(name: str, parameters: Mapping[str, str]) -> TableDescriptor:
     primary_key = tuple([name.strip("` ") for name in primary.split(",") if name])
     options = {
         key: value
-        for key, value in given.items()
-        if not key.startswith((f"{begin}.", f"{_KEYS}.")) and key != "comment"
+        for key, value in properties.items()
+        if not key.startswith((f"{schema_prefix}.", f"{_KEYS}.")) and key != "comment"
     }
     for key, value in options.items():
         # Only `jdbc:` URLs have a fixed set of parameters. Others can name drivers and plug-ins.
@@ -84,7 +87,7 @@ def read(name: str, parameters: Mapping[str, str]) -> TableDescriptor:
                 hint="define the table with CREATE TEMPORARY TABLE",
             )
     table_schema = Schema(tuple(columns), watermark, primary_key)
-    return TableDescriptor(connector, table_schema, options, tuple(keys), given.get("comment"))
+    return TableDescriptor(connector, table_schema, options, tuple(keys), properties.get("comment"))
 
 
 def _numbers(values: Mapping[str, str], key: str) -> list[int]:
@@ -92,7 +95,7 @@ def _numbers(values: Mapping[str, str], key: str) -> list[int]:
 
 
 def _column(schema: Mapping[str, str], index: str) -> Column:
-    """A column, which may be computed, or metadata."""
+    """Read the physical, computed or metadata column at `index`."""
     expression = schema.get(f"{index}.expr")
     type_text = schema.get(f"{index}.data-type")
     comment = schema.get(f"{index}.comment")
@@ -111,20 +114,20 @@ def _column(schema: Mapping[str, str], index: str) -> Column:
 
 
 def written(table: TableDescriptor) -> dict[str, str]:
-    """The parameters that describe a table, as Flink writes them."""
+    """Return the Metastore parameters that describe a table, in Flink's format."""
     values = dict(table.get_options())
     for index, column in enumerate(table.schema.columns):
-        begin = f"schema.{index}"
-        values[f"{begin}.name"] = column.name
+        column_prefix = f"schema.{index}"
+        values[f"{column_prefix}.name"] = column.name
         if column.expression is not None:
-            values[f"{begin}.expr"] = expression_text(column)
+            values[f"{column_prefix}.expr"] = expression_text(column)
         else:
-            values[f"{begin}.data-type"] = str(column.data_type)
+            values[f"{column_prefix}.data-type"] = str(column.data_type)
         if column.metadata is not None:
-            values[f"{begin}.metadata"] = column.metadata
-            values[f"{begin}.virtual"] = str(column.virtual).lower()
+            values[f"{column_prefix}.metadata"] = column.metadata
+            values[f"{column_prefix}.virtual"] = str(column.virtual).lower()
         if column.comment:
-            values[f"{begin}.comment"] = column.comment
+            values[f"{column_prefix}.comment"] = column.comment
     watermark, key = table.schema.watermark, table.schema.primary_key
     if watermark is not None:
         values[f"schema.{_WATERMARK}.rowtime"] = watermark.column

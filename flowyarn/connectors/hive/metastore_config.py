@@ -1,4 +1,4 @@
-"""Which Metastore the options of a catalog mean."""
+"""Resolution of the catalog options that locate the Hive Metastore."""
 
 from __future__ import annotations
 
@@ -15,31 +15,35 @@ _HIVE_DIRECTORY: Final = "hive-conf-dir"
 
 
 def without_hadoop_directory(options: Mapping[str, str]) -> dict[str, str]:
-    """Options without `hadoop-conf-dir`; it becomes `hive-conf-dir` if that is needed and it can.
+    """Return a copy of the options without `hadoop-conf-dir`.
 
-    A process reaches HDFS by one configuration, that of HADOOP_CONF_DIR: in YARN's containers the
-    cluster's own. So the option can only name the same HDFS again.
+    If the directory contains `hive-site.xml`, it becomes the default for `hive-conf-dir`.
+
+    A process accesses HDFS with a single configuration, from HADOOP_CONF_DIR. In YARN containers,
+    that is the cluster's configuration. The option must therefore refer to the same HDFS.
 
     Raises:
-        ConfigurationError: there is no such directory, or it names another HDFS.
+        ConfigurationError: If the directory does not exist or configures a different HDFS.
     """
-    left = dict(options)
-    if HADOOP_DIRECTORY not in left:
-        return left
-    directory = Path(left.pop(HADOOP_DIRECTORY).removeprefix("file://")).expanduser()
+    remaining = dict(options)
+    if HADOOP_DIRECTORY not in remaining:
+        return remaining
+    directory = Path(remaining.pop(HADOOP_DIRECTORY).removeprefix("file://")).expanduser()
     if not directory.is_dir():
         raise ConfigurationError(
             f"there is no directory {directory}", detail=f"{HADOOP_DIRECTORY} names it"
         )
-    wanted, usual = _file_system(directory), os.environ.get("HADOOP_CONF_DIR")
-    if wanted.startswith(("hdfs:", "viewfs:")) and not (usual and _file_system(usual) == wanted):
+    default_fs, env_directory = _file_system(directory), os.environ.get("HADOOP_CONF_DIR")
+    if default_fs.startswith(("hdfs:", "viewfs:")) and not (
+        env_directory and _file_system(env_directory) == default_fs
+    ):
         raise ConfigurationError(
-            f"{HADOOP_DIRECTORY} names the HDFS {wanted}, and HADOOP_CONF_DIR does not",
+            f"{HADOOP_DIRECTORY} names the HDFS {default_fs}, and HADOOP_CONF_DIR does not",
             hint=f"export HADOOP_CONF_DIR={directory}",
         )
     if (directory / "hive-site.xml").is_file():
-        left.setdefault(_HIVE_DIRECTORY, str(directory))
-    return left
+        remaining.setdefault(_HIVE_DIRECTORY, str(directory))
+    return remaining
 
 
 def _file_system(directory: str | Path) -> str:

@@ -1,7 +1,8 @@
-"""Writes to Hive's tables: files as the connector `filesystem` makes them, and new partitions.
+"""The Hive table sink: writes files with the `filesystem` connector and adds partitions.
 
-Nobody sees the rows of a partition that the Metastore does not know. So it is told of each, when
-its first files are there or when it is complete, as `sink.partition-commit.*` says.
+The rows of a partition are invisible until it is registered in the Metastore. The
+`sink.partition-commit.*` options determine whether that happens after its first files are committed
+or when it is complete.
 """
 
 from __future__ import annotations
@@ -29,11 +30,11 @@ from flowyarn.system.clock import SystemClock
 from flowyarn.table.connectors.base import SINK_PARALLELISM
 from flowyarn.table.table_descriptor import TableDescriptor
 
-#: A partition whose value is NULL is called so.
+#: The partition name for a NULL value.
 DEFAULT_PARTITION: Final = "__HIVE_DEFAULT_PARTITION__"
 
 _METASTORE: Final = "metastore"
-#: What the connector `filesystem` can be told about writing.
+#: The sink options of the `filesystem` connector.
 SINK_OPTIONS: Final = (
     *[
         option
@@ -46,12 +47,12 @@ SINK_OPTIONS: Final = (
 
 @dataclass(frozen=True)
 class MetastoreCommitPolicy(CommitPolicy):
-    """Makes partitions known to the Metastore.
+    """Registers partitions in the Metastore.
 
     Attributes:
-        settings: of the Metastore.
-        table: to which they belong.
-        storage: what describes its files.
+        settings: The Metastore connection settings.
+        table: The name of the table that the partitions belong to.
+        storage: The table's storage descriptor.
     """
 
     settings: MetastoreSettings
@@ -70,11 +71,11 @@ class MetastoreCommitPolicy(CommitPolicy):
         metastore = Metastore(self.settings)
         try:
             metastore.add_partitions(self.database, self.table, partitions)
-            known = metastore.partitions_named(self.database, self.table, directories)
+            registered = metastore.partitions_named(self.database, self.table, directories)
         finally:
             metastore.close()
         written = {_place(partition) for partition in partitions}
-        elsewhere = next((other for other in known if _place(other) not in written), None)
+        elsewhere = next((other for other in registered if _place(other) not in written), None)
         if elsewhere is not None:
             raise OutputTargetError(
                 f"a partition of {self.table} lies in {_place(elsewhere)}, "
@@ -84,18 +85,18 @@ class MetastoreCommitPolicy(CommitPolicy):
 
 
 def _place(partition: Partition) -> str:
-    """The directory of a partition, written in one way."""
+    """Return the normalized location of a partition."""
     location = (partition.storage.location if partition.storage else None) or ""
     return fs.absolute(location).rstrip("/")
 
 
 class HiveFiles(FileSystem):
-    """The files of one table.
+    """The `filesystem` connector, adapted to write the files of one Hive table.
 
     Args:
-        settings: of the Metastore.
-        table: as it is there.
-        form: what is in its files.
+        settings: The Metastore connection settings.
+        table: The table definition from the Metastore.
+        form: The table's storage format.
     """
 
     name = "hive"
@@ -106,10 +107,10 @@ class HiveFiles(FileSystem):
         self._form = form
 
     def described(self, table: TableDescriptor) -> TableDescriptor:
-        """The table as the connector `filesystem` has it.
+        """Return the equivalent descriptor for the `filesystem` connector.
 
         Raises:
-            SqlError: it cannot be written to.
+            SqlError: If writing to the table is not supported.
         """
         storage = self._table.storage
         assert storage is not None and storage.location, "checked"

@@ -1,4 +1,4 @@
-"""Reads the partitions of a Hive table, wherever the Metastore says that they lie."""
+"""The Hive table source, which reads partitions from their locations in the Metastore."""
 
 from __future__ import annotations
 
@@ -27,12 +27,12 @@ from flowyarn.table.formats.base import row_type
 
 @dataclass(frozen=True)
 class HiveTablePartition:
-    """A partition, or a whole table that has none.
+    """A partition, or an entire unpartitioned table.
 
     Attributes:
-        location: its directory; there may be none yet.
-        form: what is in its files.
-        values: those of its partition columns.
+        location: The directory, which may not exist yet.
+        form: The storage format of the files.
+        values: The values of the partition columns, by column name.
     """
 
     location: str
@@ -41,16 +41,16 @@ class HiveTablePartition:
 
 
 class Parts(ABC):
-    """Tells which parts a table has. Travels with the job."""
+    """Lists the partitions of a table. Instances are shipped with the job."""
 
     @abstractmethod
     def now(self) -> Sequence[HiveTablePartition]:
-        """Those that there are. Called on a thread of its own, which may wait."""
+        """Return the current partitions. Runs on a separate thread and may block."""
 
 
 @dataclass(frozen=True)
 class FixedParts(Parts):
-    """Those that were there when the query was made."""
+    """The partitions that existed when the query was planned."""
 
     parts: Sequence[HiveTablePartition]
 
@@ -60,19 +60,20 @@ class FixedParts(Parts):
 
 @dataclass(frozen=True)
 class HiveSplit(FileSplit):
-    """A part of a file, which knows what a path does not tell."""
+    """A file split with its partition, which cannot be derived from the path."""
 
     part: HiveTablePartition | None = None
 
 
 class HiveSource(FileSource):
-    """Reads the files of a Hive table as Rows.
+    """Reads the files of a Hive table as `Row` objects.
 
     Args:
-        fields: all columns.
-        keys: those of partitions, which files do not have.
-        parts: where files are.
-        interval_ms: how often to look for new ones; None: those that are there are all.
+        fields: All columns of the table.
+        keys: The names of the partition columns, which are not stored in the files.
+        parts: The provider of the partitions to read.
+        interval_ms: The interval between scans for new files, or None to read only the existing
+            files.
     """
 
     def __init__(
@@ -88,7 +89,7 @@ class HiveSource(FileSource):
     def create_enumerator(
         self, context: SplitEnumeratorContext, restored: Any = None
     ) -> SplitEnumerator[FileSplit]:
-        """Finds the files, once or again and again."""
+        """Create an enumerator that discovers files once or periodically."""
         finder = _Finder(self.parts, self.format, context.batch)
         return FileEnumerator(context, finder, self.interval_ms, restored)
 
@@ -103,10 +104,10 @@ class _Finder(FileFinder):
         self._part_of: dict[str, HiveTablePartition] = {}
 
     def files(self) -> list[FileInfo]:
-        """Every file of every part; not the empty ones."""
+        """Return the non-empty files of all partitions."""
         found_files = []
         for part in self._parts.now():
-            # A partition stays in the Metastore if somebody has deleted its directory by hand.
+            # A partition remains in the Metastore if its directory is deleted manually.
             files = fs.list_files(part.location) if fs.exists(part.location) else []
             for info in files:
                 if info.size:
@@ -128,7 +129,7 @@ class _Finder(FileFinder):
 
 
 class _HiveFormat(BulkFormat):
-    """Reads each file as its part says."""
+    """Reads each file in the storage format of its partition."""
 
     def __init__(self, fields: Sequence[RowField], keys: Sequence[str]) -> None:
         self._fields = tuple(fields)

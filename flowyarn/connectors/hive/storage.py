@@ -1,4 +1,4 @@
-"""Which files a Hive table has, by the classes that its description names."""
+"""Detection of a Hive table's file format from the classes in its storage descriptor."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ from flowyarn.records.data_types import RowField
 _IO: Final = "org.apache.hadoop.hive.ql.io."
 _SERDE: Final = "org.apache.hadoop.hive.serde2."
 
-#: Format -> Hive's classes that read files, write them, and make rows.
+#: Maps each format to Hive's InputFormat, OutputFormat and SerDe classes.
 CLASSES: Final = {
     "parquet": (
         f"{_IO}parquet.MapredParquetInputFormat",
@@ -34,7 +34,7 @@ _BY_SERDE: Final = {serde: name for name, (_, _, serde) in CLASSES.items()}
 
 #: The property of transactional tables, which cannot be read as files.
 _TRANSACTIONAL: Final = "transactional"
-#: Properties of text tables that change the meaning of lines, and are not supported.
+#: Unsupported text table properties that change how lines are parsed.
 _UNKNOWN_TEXT: Final = ("skip.footer.line.count", "textinputformat.record.delimiter")
 _UNKNOWN_SERDE: Final = ("timestamp.formats", "serialization.last.column.takes.rest")
 _CHARSET: Final = "serialization.encoding"
@@ -42,28 +42,28 @@ _CHARSET: Final = "serialization.encoding"
 
 @dataclass(frozen=True)
 class StorageFormat:
-    """What is in files. Plain data: it travels with splits.
+    """The storage format of a table or partition. Plain data that is shipped with splits.
 
     Attributes:
-        name: of `CLASSES`.
-        text: how lines are made, if they are text.
+        name: A key of `CLASSES`.
+        text: The line layout, used only for text files.
     """
 
     name: str
     text: TextLayout = field(default_factory=TextLayout)
 
     def reader(self, fields: Sequence[RowField]) -> FileFormat:
-        """What reads such files, which have these columns."""
+        """Return the file format that reads files with the columns `fields`."""
         if self.name == "parquet":
             return HiveParquetFormat(fields)
         return HiveOrcFormat(fields) if self.name == "orc" else HiveTextFormat(fields, self.text)
 
 
 def check_readable(name: str, table: Table) -> None:
-    """See whether a table's rows are in files that can be read as they are.
+    """Check that a table's rows can be read directly from its files.
 
     Raises:
-        SqlError: they are not.
+        SqlError: If the table is a view, is transactional or has no location.
     """
     parameters = table.parameters or {}
     if table.type == "VIRTUAL_VIEW":
@@ -81,15 +81,15 @@ def check_readable(name: str, table: Table) -> None:
 
 
 def file_form(name: str, storage: Storage, parameters: Mapping[str, str]) -> StorageFormat:
-    """What is in the files of a table or a partition.
+    """Return the storage format of a table or partition.
 
     Args:
-        name: the table's, for errors.
-        storage: its description.
-        parameters: the table's.
+        name: The table name, for error messages.
+        storage: The storage descriptor of the table or partition.
+        parameters: The table parameters.
 
     Raises:
-        SqlError: only Hive can read such files.
+        SqlError: If the format is not supported.
     """
     serde = storage.serde
     library = (serde.library if serde else None) or ""
@@ -102,14 +102,18 @@ def file_form(name: str, storage: Storage, parameters: Mapping[str, str]) -> Sto
         )
     if form != "text":
         return StorageFormat(form)
-    given = (serde.parameters if serde else None) or {}
+    serde_parameters = (serde.parameters if serde else None) or {}
     unknown = [key for key in _UNKNOWN_TEXT if parameters.get(key, "0") != "0"]
-    unknown += [key for key in _UNKNOWN_SERDE if key in given]
-    if given.get(_CHARSET, "UTF-8").upper().replace("_", "-") not in ("UTF-8", "UTF8", "US-ASCII"):
+    unknown += [key for key in _UNKNOWN_SERDE if key in serde_parameters]
+    if serde_parameters.get(_CHARSET, "UTF-8").upper().replace("_", "-") not in (
+        "UTF-8",
+        "UTF8",
+        "US-ASCII",
+    ):
         unknown.append(_CHARSET)
     if unknown:
         raise SqlError(f"{name!r} has {unknown[0]}, which only Hive understands")
-    return StorageFormat(form, _text_layout(given, parameters))
+    return StorageFormat(form, _text_layout(serde_parameters, parameters))
 
 
 def _text_layout(serde: Mapping[str, str], parameters: Mapping[str, str]) -> TextLayout:
@@ -130,5 +134,5 @@ def _text_layout(serde: Mapping[str, str], parameters: Mapping[str, str]) -> Tex
 
 
 def _sign(text: str) -> str:
-    """A separator: Hive has some as the number of a byte."""
+    """Parse a delimiter, which Hive stores as a character or as a decimal byte value."""
     return chr(int(text) % 256) if text.lstrip("-").isdecimal() else text[0]

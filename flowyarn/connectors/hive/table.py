@@ -1,6 +1,6 @@
-"""The connector `hive`: tables of a Hive Metastore whose rows are in plain files.
+"""The `hive` table connector for Metastore tables that are stored as plain files.
 
-A catalog of type `hive` makes such tables; see `catalog`.
+A `hive` catalog creates these tables (see `catalog`).
 """
 
 from __future__ import annotations
@@ -27,7 +27,7 @@ from flowyarn.table.formats.base import is_true
 from flowyarn.table.plan.expressions import Expression
 from flowyarn.table.table_descriptor import TableDescriptor
 
-#: Options that say which Metastore has a table, and its name there.
+#: Options that identify the Metastore and the table in it.
 PLACE: Final = ("uri", "hive-conf-dir", "catalog-database", "catalog-table")
 FILTER: Final = "partition-filter"
 
@@ -40,7 +40,7 @@ KEPT: Final = (*READING, *SINK_OPTIONS)
 
 
 class HiveTable(Connector):
-    """See the module's text."""
+    """The `hive` table connector."""
 
     name = "hive"
     side_effect_free = True
@@ -48,7 +48,7 @@ class HiveTable(Connector):
     required = ("catalog-database", "catalog-table")
 
     def check(self, table: TableDescriptor) -> None:
-        """Say what is wrong with the options."""
+        """Validate the options."""
         super().check(table)
         choice(table, _INCLUDE, ("all",))
         if not is_true(table.options, _STREAMING) and _INTERVAL in table.options:
@@ -60,12 +60,12 @@ class HiveTable(Connector):
     def apply_filters(
         self, table: TableDescriptor, conditions: Sequence[Expression]
     ) -> TableDescriptor:
-        """Leave out partitions that have no such rows."""
+        """Prune partitions that cannot contain matching rows."""
         text = partition_filter(conditions, table.schema.read_fields, table.partition_keys)
         if not text:
             return table
-        given = table.options.get(FILTER)
-        text = f"({given}) and {text}" if given else text
+        existing_filter = table.options.get(FILTER)
+        text = f"({existing_filter}) and {text}" if existing_filter else text
         return replace(table, options={**table.options, FILTER: text})
 
     def read(
@@ -83,8 +83,8 @@ class HiveTable(Connector):
             table.options.get(FILTER, ""),
         )
         fields, keys = table.schema.physical_fields, table.partition_keys
-        # Partitions are looked up now. So the cluster needs no access to the Metastore, and errors
-        # come at once.
+        # List the partitions during planning, so that errors are raised early and a bounded read
+        # needs no Metastore access from the cluster.
         source = HiveSource(fields, keys, FixedParts(partitions.now()))
         in_batch = env.get_configuration().get(RUNTIME_MODE) == "BATCH"
         if is_true(table.options, _STREAMING) and not in_batch:
@@ -107,14 +107,14 @@ class HiveTable(Connector):
         name: str,
         partition: Sequence[Any] | None,
     ) -> DataStreamSink:
-        """Write files, and remove those that were in their partitions."""
+        """Write files that replace the existing files in the target partitions."""
         files = self._files(table)
         return files.overwrite(rows, files.described(table), name, partition)
 
     def _files(self, table: TableDescriptor) -> HiveFiles:
-        """What writes to a table, as the Metastore has it now."""
-        place = settings(table)
-        metastore = Metastore(place)
+        """Return a file writer connector for the table's current definition in the Metastore."""
+        metastore_settings = settings(table)
+        metastore = Metastore(metastore_settings)
         try:
             hive_table = existing(
                 metastore, table.options["catalog-database"], table.options["catalog-table"]
@@ -123,14 +123,14 @@ class HiveTable(Connector):
             metastore.close()
         assert hive_table.storage is not None, "checked"
         form = file_form(hive_table.name, hive_table.storage, hive_table.parameters or {})
-        return HiveFiles(place, hive_table, form)
+        return HiveFiles(metastore_settings, hive_table, form)
 
 
 def existing(metastore: Metastore, database: str, name: str) -> Table:
-    """A table whose rows are in files.
+    """Fetch a table from the Metastore and check that its files are readable.
 
     Raises:
-        SqlError: it is gone, or is another kind of table.
+        SqlError: If the table no longer exists or is not stored as plain files.
     """
     table = metastore.table(database, name)
     if table is None:
@@ -140,17 +140,17 @@ def existing(metastore: Metastore, database: str, name: str) -> Table:
 
 
 def settings(table: TableDescriptor) -> MetastoreSettings:
-    """Which Metastore has a table.
+    """Return the Metastore connection settings for a table.
 
     Raises:
-        ConfigurationError: nothing says it.
+        ConfigurationError: If no Metastore address is configured.
     """
     return MetastoreSettings.of(table.options.get("hive-conf-dir"), table.options.get("uri"))
 
 
 @dataclass(frozen=True)
 class _Partitions(Parts):
-    """Asks the Metastore for a table's partitions."""
+    """Fetches a table's partitions from the Metastore."""
 
     settings: MetastoreSettings
     database: str
@@ -175,7 +175,7 @@ class _Partitions(Parts):
         try:
             return metastore.partitions(self.database, self.table, self.condition)
         except MetastoreError:
-            # A Metastore may be configured to compare only texts.
+            # A Metastore may be configured to filter only on string columns.
             if not self.condition:
                 raise
             return metastore.partitions(self.database, self.table)

@@ -1,8 +1,8 @@
-"""Columns out of Hive's text files: what `LazySimpleSerDe` reads, a block at a time.
+"""A vectorized parser for Hive text files in the `LazySimpleSerDe` format.
 
-A line has values with a sign between them, and no quotes. Nested values have signs of their own,
-one for each level. As Hive does, a value that is none of its column's type is read as NULL, and so
-is one that a line does not have; what a line has beyond the table's columns is left out.
+Values are delimited and never quoted. Each nesting level has its own separator. As in Hive, missing
+values and values that are invalid for the column type are read as NULL, and extra fields are
+ignored.
 """
 
 from __future__ import annotations
@@ -17,10 +17,10 @@ from flowyarn.records.data_types import DataType, RowField, RowType
 if TYPE_CHECKING:
     import pyarrow as pa
 
-#: Separators of fields, of elements, of keys and values, and of deeper levels.
+#: Separators for fields, collection elements, map keys and values, and deeper nesting levels.
 SEPARATORS: Final = ("\x01", "\x02", "\x03", "\x04", "\x05", "\x06", "\x07", "\x08")
 
-#: Characters from here on stand for escaped ones while a line is split.
+#: The first of the private-use code points that replace escaped characters while a line is split.
 _PRIVATE: Final = 0xE000
 
 _WHOLE: Final = r"^[+-]?\d{1,38}$"
@@ -29,19 +29,19 @@ _FLOATS: Final = {"FLOAT": "float32", "DOUBLE": "float64"}
 _NUMBER: Final = r"^[+-]?(\d+\.?\d*|\.\d+)([eE][+-]?\d+)?$"
 _DATE: Final = r"^\d{4}-(0[1-9]|1[0-2])-(0[1-9]|[12]\d|3[01])$"
 _TIMESTAMP: Final = r"^\d{4}-\d\d-\d\d[ T]\d\d:\d\d:\d\d(\.\d{1,9})?$"
-#: The length of a timestamp's text, down to microseconds.
+#: The length of a timestamp string with microsecond precision.
 _TIMESTAMP_CHARS: Final = 26
 
 
 @dataclass(frozen=True)
 class TextLayout:
-    """How values stand in lines.
+    """The layout of values in the lines of a text file.
 
     Attributes:
-        separators: see `SEPARATORS`.
-        null: stands for NULL.
-        escape: before a sign that is part of a value; empty: none.
-        header_lines: at the beginning of each file, which are no records.
+        separators: The separator for each nesting level (see `SEPARATORS`).
+        null: The string that represents NULL.
+        escape: The escape character, or an empty string to disable escaping.
+        header_lines: The number of lines to skip at the start of each file.
     """
 
     separators: tuple[str, ...] = SEPARATORS
@@ -51,26 +51,28 @@ class TextLayout:
 
 
 class TextColumns:
-    """Makes columns of lines.
+    """Parses lines of text into Arrow columns.
 
     Args:
-        fields: all columns of the file.
-        layout: of its lines.
+        fields: All columns of the file.
+        layout: The layout of the lines.
     """
 
     def __init__(self, fields: Sequence[RowField], layout: TextLayout) -> None:
         self._fields = fields
         self._layout = layout
-        signs = [layout.escape, *layout.separators] if layout.escape else []
-        self._escaped = [(layout.escape + sign, chr(_PRIVATE + i)) for i, sign in enumerate(signs)]
-        self._signs = signs
+        special_chars = [layout.escape, *layout.separators] if layout.escape else []
+        self._escaped = [
+            (layout.escape + char, chr(_PRIVATE + i)) for i, char in enumerate(special_chars)
+        ]
+        self._signs = special_chars
 
     def read(self, data: bytes, names: Sequence[str]) -> tuple[int, dict[str, pa.Array]]:
-        """How many lines there are, and some of their columns.
+        """Return the number of lines and the requested columns by name.
 
         Args:
-            data: whole lines.
-            names: of the columns.
+            data: A block of complete lines.
+            names: The names of the columns to parse.
         """
         import pyarrow as pa
         import pyarrow.compute as pc
@@ -79,15 +81,19 @@ class TextColumns:
         for escaped, private in self._escaped:
             text = text.replace(escaped, private)
         lines = pc.split_pattern(pa.array([text]), "\n").flatten()
-        wanted = {index: field for index, field in enumerate(self._fields) if field.name in names}
-        columns = self._split(lines, 0, list(wanted))
+        selected_fields = {
+            index: field for index, field in enumerate(self._fields) if field.name in names
+        }
+        columns = self._split(lines, 0, list(selected_fields))
         return len(lines), {
             field.name: self._value(column, field.data_type, 1)
-            for field, column in zip(wanted.values(), columns, strict=True)
+            for field, column in zip(selected_fields.values(), columns, strict=True)
         }
 
     def _split(self, texts: pa.Array, level: int, places: Sequence[int]) -> list[pa.Array]:
-        """What stands at some places between separators; NULL where there is nothing."""
+        """Split strings and return one array per index in `places`, with NULL for missing
+        fields.
+        """
         import numpy as np
         import pyarrow as pa
         import pyarrow.compute as pc
@@ -96,11 +102,13 @@ class TextColumns:
         offsets, values = parts.offsets.to_numpy(), parts.values
         counts = np.diff(offsets)
         return [
-            values.take(pa.array(offsets[:-1] + place, mask=counts <= place)) for place in places
+            values.take(pa.array(offsets[:-1] + index, mask=counts <= index)) for index in places
         ]
 
     def _value(self, texts: pa.Array, data_type: DataType, level: int) -> pa.Array:
-        """Texts as values of a type, whose parts are split by the separators from `level` on."""
+        """Parse strings as `data_type`, splitting nested values with the separators from `level`
+        on.
+        """
         import pyarrow.compute as pc
 
         texts = pc.if_else(pc.equal(texts, self._layout.null), None, texts)
@@ -108,8 +116,8 @@ class TextColumns:
             return self._rows(texts, data_type, level)
         if data_type.name in ("ARRAY", "MAP"):
             return self._collection(texts, data_type, level)
-        for sign, (_, private) in zip(self._signs, self._escaped, strict=True):
-            texts = pc.replace_substring(texts, private, sign)
+        for char, (_, private) in zip(self._signs, self._escaped, strict=True):
+            texts = pc.replace_substring(texts, private, char)
         return _converted(texts, data_type)
 
     def _rows(self, texts: pa.Array, data_type: RowType, level: int) -> pa.Array:
@@ -127,8 +135,9 @@ class TextColumns:
         import pyarrow as pa
         import pyarrow.compute as pc
 
-        full = pc.if_else(pc.equal(texts, ""), None, texts)  # an empty text means an empty list
-        parts = pc.split_pattern(full, self._layout.separators[level])
+        # an empty string is an empty collection
+        non_empty = pc.if_else(pc.equal(texts, ""), None, texts)
+        parts = pc.split_pattern(non_empty, self._layout.separators[level])
         mask = pc.is_null(texts)
         if data_type.name == "ARRAY":
             elements = self._value(parts.values, data_type.parameters[0], level + 1)
@@ -140,7 +149,7 @@ class TextColumns:
 
 
 def _converted(texts: pa.Array, data_type: DataType) -> pa.Array:
-    """Texts as values of a type that is not nested."""
+    """Parse strings as values of a scalar type."""
     import pyarrow as pa
     import pyarrow.compute as pc
 
@@ -149,8 +158,8 @@ def _converted(texts: pa.Array, data_type: DataType) -> pa.Array:
         return pc.utf8_slice_codeunits(texts, 0, data_type.parameters[0])
     if name == "BOOLEAN":
         lower = pc.utf8_lower(texts)
-        known = pc.is_in(lower, pa.array(["true", "false"]))
-        return pc.if_else(known, pc.equal(lower, "true"), None)
+        is_valid = pc.is_in(lower, pa.array(["true", "false"]))
+        return pc.if_else(is_valid, pc.equal(lower, "true"), None)
     if name == "VARBINARY":
         return _binary(texts)
     if name == "TIMESTAMP":
@@ -164,19 +173,19 @@ def _converted(texts: pa.Array, data_type: DataType) -> pa.Array:
         return _cast(texts, pa.float64(), _NUMBER).cast(
             pa.type_for_alias(_FLOATS[name]), safe=False
         )
-    wanted = pa.type_for_alias(_INTEGERS[name])
-    return _cast(texts, wanted, _WHOLE)
+    target_type = pa.type_for_alias(_INTEGERS[name])
+    return _cast(texts, target_type, _WHOLE)
 
 
 def _fitting(texts: pa.Array, pattern: str) -> pa.Array:
-    """The texts that are of a form, and NULL for others."""
+    """Replace the strings that do not match `pattern` with NULL."""
     import pyarrow.compute as pc
 
     return pc.if_else(pc.match_substring_regex(texts, pattern), texts, None)
 
 
 def _cast(texts: pa.Array, wanted: pa.DataType, pattern: str = "") -> pa.Array:
-    """Texts as values; those that are none become NULL, which takes longer."""
+    """Cast strings to a type. Invalid values take a slower path and become NULL."""
     import pyarrow as pa
     import pyarrow.compute as pc
 
@@ -187,8 +196,8 @@ def _cast(texts: pa.Array, wanted: pa.DataType, pattern: str = "") -> pa.Array:
     if pattern:
         texts = _fitting(texts, pattern)
     if pa.types.is_integer(wanted):
-        numbers, most = texts.cast(pa.decimal128(38, 0)), Decimal(1 << (wanted.bit_width - 1))
-        fits = pc.and_(pc.less(numbers, most), pc.greater_equal(numbers, -most))
+        numbers, limit = texts.cast(pa.decimal128(38, 0)), Decimal(1 << (wanted.bit_width - 1))
+        fits = pc.and_(pc.less(numbers, limit), pc.greater_equal(numbers, -limit))
         return pc.if_else(fits, numbers, None).cast(wanted)
     try:
         return pc.cast(texts, wanted)
@@ -206,29 +215,29 @@ def _cast_one(text: Any, wanted: pa.DataType) -> Any:
 
 
 def _decimals(texts: pa.Array, data_type: DataType) -> pa.Array:
-    """Numbers, rounded to the digits of their type; those that are too large are NULL."""
+    """Parse decimals, rounded to the type's scale. Values that overflow become NULL."""
     import pyarrow as pa
 
     precision, scale = data_type.parameters
-    wanted = pa.decimal128(precision, scale)
+    target_type = pa.decimal128(precision, scale)
     try:
-        return texts.cast(wanted)
+        return texts.cast(target_type)
     except pa.ArrowInvalid:
         pass
-    unit, most = Decimal(1).scaleb(-scale), Decimal(10) ** (precision - scale)
+    unit, limit = Decimal(1).scaleb(-scale), Decimal(10) ** (precision - scale)
     context = Context(prec=100, rounding=ROUND_HALF_UP)
     numbers = [
         None if text is None else Decimal(text).quantize(unit, context=context)
         for text in texts.to_pylist()
     ]
     return pa.array(
-        [number if number is not None and abs(number) < most else None for number in numbers],
-        wanted,
+        [number if number is not None and abs(number) < limit else None for number in numbers],
+        target_type,
     )
 
 
 def _binary(texts: pa.Array) -> pa.Array:
-    """Bytes, which are in base64; what is not is taken as it is, as Hive does."""
+    """Decode base64 strings. As in Hive, a string that is not base64 is used as raw bytes."""
     import binascii
 
     import pyarrow as pa

@@ -1,4 +1,4 @@
-"""Types as Hive writes them, `map<string,decimal(10,2)>`, and as SQL has them here."""
+"""Conversion between Hive type strings, such as `map<string,decimal(10,2)>`, and SQL types."""
 
 from __future__ import annotations
 
@@ -33,13 +33,13 @@ _TO_HIVE: Final = {
     },
     "DOUBLE": "double",
 }
-#: Matches a part of a type: a name (perhaps with blanks), a sign between types, or the numbers of a
-#: type.
+#: Matches one token of a type string: a name (possibly with spaces), a delimiter or numeric type
+#: parameters.
 _TOKEN: Final = re.compile(r"\s*(?:([<>,:])|(\([\d\s,]+\))|`([^`]+)`|([^<>,:()`]+))")
 
 
 def data_type(text: str) -> DataType | None:
-    """SQL's name for one of Hive's types; None: there is none."""
+    """Return the SQL type for a Hive type string, or None if it is not supported."""
     parser = _Parser(text)
     try:
         read_type = parser.read()
@@ -49,7 +49,7 @@ def data_type(text: str) -> DataType | None:
 
 
 class _Parser:
-    """Reads a type. Raises IndexError, KeyError or ValueError where it is not of a known form."""
+    """A Hive type parser. Raises IndexError, KeyError or ValueError for unsupported input."""
 
     def __init__(self, text: str) -> None:
         self._tokens: list[str] = [
@@ -59,7 +59,7 @@ class _Parser:
 
     @property
     def ended(self) -> bool:
-        """Whether all was read."""
+        """Whether all tokens have been consumed."""
         return self._place == len(self._tokens)
 
     def _next(self) -> str:
@@ -71,13 +71,13 @@ class _Parser:
             raise ValueError(sign)
 
     def _is_next(self, sign: str) -> bool:
-        """Whether a sign is next, which is read then."""
+        """Consume the next token if it equals `sign`, and return whether it did."""
         is_next = not self.ended and self._tokens[self._place] == sign
         self._place += is_next
         return is_next
 
     def read(self) -> DataType:
-        """The type that begins here."""
+        """Parse the type at the current position."""
         name = self._next().lower()
         if name in ("array", "map", "struct"):
             self._expect("<")
@@ -112,10 +112,10 @@ class _Parser:
 
 
 def hive_type(sql_type: DataType, column: str) -> str:
-    """Hive's name for a type.
+    """Return the Hive type string for a SQL type.
 
     Raises:
-        SqlError: it has none.
+        SqlError: If Hive has no equivalent type.
     """
     if isinstance(sql_type, RowType):
         fields = [

@@ -1,1 +1,1 @@
-"""Iceberg tables, over pyiceberg."""
+"""The Apache Iceberg connector, built on pyiceberg."""

@@ -1,9 +1,9 @@
-"""A commit to an Iceberg table: pyiceberg's append, which knows whose files they are.
+"""Iceberg commits: extends pyiceberg's append to track which sink committed which checkpoint.
 
-The table itself keeps how far each sink has come, as one of its properties that is set together
-with the new snapshot. (Snapshots have that number, too, as Flink's do; but they expire.)
+Each sink's last committed checkpoint ID is stored in a table property, which is set atomically with
+the new snapshot. As in Flink, snapshots also record this ID, but they expire.
 
-Imported by those who commit: it needs pyiceberg.
+This module requires pyiceberg, so only committers import it.
 """
 
 from __future__ import annotations
@@ -45,41 +45,44 @@ from flowyarn.connectors.lake.files import DataFile, Replacement
 from flowyarn.errors import OutputTargetError
 from flowyarn.system.clock import SystemClock
 
-#: Before the id of a sink: the property that has its last checkpoint, and when that was committed.
+#: The prefix, followed by a sink ID, of the property that stores the sink's last checkpoint ID and
+#: commit time.
 PROGRESS: Final = "flowyarn.committed."
-#: The key in a snapshot's summary that names the sink, as Flink has it.
+#: Flink's snapshot summary key for the sink ID.
 SINK_ID: Final = "flink.operator-id"
-#: So many sinks a table remembers; the longest idle are forgotten first.
+#: The maximum number of sinks that a table tracks. The longest idle sinks are evicted first.
 SINKS_MAX: Final = 100
 _LIMITS: Final = ("min_snapshots_to_keep", "max_snapshot_age_ms", "max_ref_age_ms")
 
 
 def committed_id(metadata: TableMetadata, sink_id: str) -> int:
-    """The last checkpoint of a sink that is in the table; 0 if there is none."""
+    """Return the ID of the last checkpoint that a sink committed, or 0 if there is none."""
     return int(metadata.properties.get(f"{PROGRESS}{sink_id}", "0").partition(" ")[0])
 
 
 def may_have_forgotten(metadata: TableMetadata) -> bool:
-    """Whether there were more sinks than a table remembers."""
+    """Return whether the table tracks `SINKS_MAX` sinks, so that others may have been evicted."""
     return sum([key.startswith(PROGRESS) for key in metadata.properties]) >= SINKS_MAX
 
 
 class CommittedElsewhereError(ValidationException):
-    """Another committer was faster with the same files."""
+    """Another committer has already committed the same files."""
 
 
 class _Transaction(Transaction):
-    """One whose changes do not depend on each other."""
+    """A transaction whose changes are independent of each other."""
 
     @property
     def table_metadata(self) -> TableMetadata:
-        """The table without the changes. pyiceberg would copy all that is known of it, with each
-        snapshot, some twenty times in a commit."""
+        """The table metadata without the pending changes.
+
+        pyiceberg would copy the full metadata, including every snapshot, about 20 times per commit.
+        """
         return self._table.metadata
 
 
 class _Append(_FastAppendFiles):
-    """Files of one sink, up to a checkpoint; they may take the place of others."""
+    """Appends one sink's files up to a checkpoint, optionally replacing existing files."""
 
     sink_id: str
     checkpoint_id: int
@@ -87,57 +90,63 @@ class _Append(_FastAppendFiles):
     _removed: Sequence[IcebergFile] = ()
 
     def _validate_concurrency(self) -> None:
-        """Called before an append is repeated because another came first: that may be this one."""
+        """Before retrying after a conflict, check that this checkpoint is not already committed."""
         metadata = self._transaction._table.metadata
         if committed_id(metadata, self.sink_id) >= self.checkpoint_id:
             raise CommittedElsewhereError(f"checkpoint {self.checkpoint_id} is in the table")
 
     def _current_branch_head_id(self) -> int | None:
-        """A new branch begins as `main` is, as with Java; pyiceberg would begin it empty."""
+        """Start a new branch from `main`, as Iceberg's Java library does. pyiceberg starts it
+        empty.
+        """
         main_id = self._transaction.table_metadata.current_snapshot_id
         return super()._current_branch_head_id() or main_id
 
     def _commit(self) -> UpdatesAndRequirements:
-        """The branch keeps its own limits of expiry, which pyiceberg would drop."""
-        (adding, moving), requirements = super()._commit()
+        """Preserve the branch's retention settings, which pyiceberg would drop."""
+        (add_snapshot, set_ref), requirements = super()._commit()
         ref = self._transaction.table_metadata.refs.get(self._target_branch or MAIN_BRANCH)
         limits = {} if ref is None else {name: getattr(ref, name) for name in _LIMITS}
-        return (adding, moving.model_copy(update=limits)), requirements
+        return (add_snapshot, set_ref.model_copy(update=limits)), requirements
 
     def _manifests(self) -> list[ManifestFile]:
-        """A manifest for each way of dividing the table, which may have changed since files began;
-        and others for files of deletes."""
+        """Return the snapshot's manifests, with a new one per partition spec and content type.
+
+        The partition spec may have changed since the files were opened. Delete files need separate
+        manifests.
+        """
         files, self._added_data_files = self._added_data_files, []
         try:
             manifests = super()._manifests()
         finally:
             self._added_data_files = files
         manifests = self._replaced(manifests) if self.replacements else self._merged(manifests)
-        for spec_id, content in sorted({(one.spec_id, one.content) for one in files}):
+        for spec_id, content in sorted({(file.spec_id, file.content) for file in files}):
             if content == DataFileContent.DATA:
                 new_writer = self.new_manifest_writer(self.spec(spec_id))
             else:
                 new_writer = self._writer_of_deletes(spec_id)
             with new_writer as writer:
-                for one in files:
-                    if (one.spec_id, one.content) == (spec_id, content):
-                        writer.add(self._entry(one))
+                for file in files:
+                    if (file.spec_id, file.content) == (spec_id, content):
+                        writer.add(self._entry(file))
             manifests.append(writer.to_manifest_file())
         return manifests
 
     def _replaced(self, manifests: list[ManifestFile]) -> list[ManifestFile]:
-        """Manifests that say which files go. A repeated commit finds those that came meanwhile.
+        """Rewrite the manifests to mark the replaced data files as deleted.
 
-        Files of deletes stay: they count for older rows only.
+        A retried commit also finds files that were added concurrently. Delete files are retained
+        because they apply only to older rows.
 
         Raises:
-            OutputTargetError: a file may have rows of these partitions, and of others.
+            OutputTargetError: If a file may contain rows of both replaced and other partitions.
         """
         spec_id = self.replacements[0].layout_id
-        partitions = {Record(*one.partition) for one in self.replacements}
+        partitions = {Record(*item.partition) for item in self.replacements}
         is_all = not self.spec(spec_id).fields
         removed: list[IcebergFile] = []
-        left = []
+        rewritten = []
         for manifest in manifests:
             is_data = manifest.content == ManifestContent.DATA
             entries = self.fetch_manifest_entry(manifest) if is_data else []
@@ -148,41 +157,51 @@ class _Append(_FastAppendFiles):
                     "another way",
                     hint="rewrite_data_files of Spark divides them anew",
                 )
-            going = [is_all or one.data_file.partition in partitions for one in entries]
-            if not any(going):
-                left.append(manifest)
+            removal_flags = [is_all or item.data_file.partition in partitions for item in entries]
+            if not any(removal_flags):
+                rewritten.append(manifest)
                 continue
             with self.new_manifest_writer(self.spec(manifest.partition_spec_id)) as writer:
-                for entry, goes in zip(entries, going, strict=True):
-                    (writer.delete if goes else writer.existing)(entry)
-                    removed += [entry.data_file] * goes
-            left.append(writer.to_manifest_file())
+                for entry, is_removed in zip(entries, removal_flags, strict=True):
+                    (writer.delete if is_removed else writer.existing)(entry)
+                    removed += [entry.data_file] * is_removed
+            rewritten.append(writer.to_manifest_file())
         self._removed = removed
-        return left
+        return rewritten
 
     def _merged(self, manifests: list[ManifestFile]) -> list[ManifestFile]:
-        """A manifest in place of many, as Java's writers make it: readers have to open each. Those
-        of deletes, and of an older way of dividing the table, stay."""
+        """Merge manifests as Iceberg's Java writers do, because readers must open each manifest.
+
+        Delete manifests and manifests of older partition specs are not merged.
+        """
         metadata, names = self._transaction.table_metadata, TableProperties
-        given = metadata.properties
-        if not property_as_bool(given, names.MANIFEST_MERGE_ENABLED, True):
+        properties = metadata.properties
+        if not property_as_bool(properties, names.MANIFEST_MERGE_ENABLED, True):
             return manifests
         size = property_as_int(
-            given, names.MANIFEST_TARGET_SIZE_BYTES, names.MANIFEST_TARGET_SIZE_BYTES_DEFAULT
+            properties, names.MANIFEST_TARGET_SIZE_BYTES, names.MANIFEST_TARGET_SIZE_BYTES_DEFAULT
         )
         count = property_as_int(
-            given, names.MANIFEST_MIN_MERGE_COUNT, names.MANIFEST_MIN_MERGE_COUNT_DEFAULT
+            properties, names.MANIFEST_MIN_MERGE_COUNT, names.MANIFEST_MIN_MERGE_COUNT_DEFAULT
         )
         assert size is not None and count is not None
-        wanted = ManifestContent.DATA, metadata.default_spec_id
-        some = [one for one in manifests if (one.content, one.partition_spec_id) == wanted]
-        others = [one for one in manifests if (one.content, one.partition_spec_id) != wanted]
-        return [*_ManifestMergeManager(size, count, True, self).merge_manifests(some), *others]
+        merge_key = ManifestContent.DATA, metadata.default_spec_id
+        mergeable = [
+            manifest
+            for manifest in manifests
+            if (manifest.content, manifest.partition_spec_id) == merge_key
+        ]
+        others = [
+            manifest
+            for manifest in manifests
+            if (manifest.content, manifest.partition_spec_id) != merge_key
+        ]
+        return [*_ManifestMergeManager(size, count, True, self).merge_manifests(mergeable), *others]
 
     def _writer_of_deletes(self, spec_id: int) -> ManifestWriter:
-        place = self.new_manifest_output()
+        output_file = self.new_manifest_output()
         spec, schema = self.spec(spec_id), self.schema()
-        return _ManifestOfDeletes(spec, schema, place, self._snapshot_id, self._compression)
+        return _ManifestOfDeletes(spec, schema, output_file, self._snapshot_id, self._compression)
 
     def _entry(self, file: IcebergFile) -> ManifestEntry:
         return ManifestEntry.from_args(
@@ -195,24 +214,24 @@ class _Append(_FastAppendFiles):
 
     def _summary(self, snapshot_properties: Mapping[str, str] | None = None) -> Summary:
         metadata, totals = self._transaction.table_metadata, SnapshotSummaryCollector(0)
-        for one in self._added_data_files:
-            spec = metadata.specs()[one.spec_id]
-            totals.add_file(data_file=one, schema=metadata.schema(), partition_spec=spec)
-        for one in self._removed:
-            spec = metadata.specs()[one.spec_id]
-            totals.remove_file(data_file=one, schema=metadata.schema(), partition_spec=spec)
+        for file in self._added_data_files:
+            spec = metadata.specs()[file.spec_id]
+            totals.add_file(data_file=file, schema=metadata.schema(), partition_spec=spec)
+        for file in self._removed:
+            spec = metadata.specs()[file.spec_id]
+            totals.remove_file(data_file=file, schema=metadata.schema(), partition_spec=spec)
         parent = self._parent_snapshot_id
-        before = None if parent is None else metadata.snapshot_by_id(parent)
+        parent_snapshot = None if parent is None else metadata.snapshot_by_id(parent)
         return update_snapshot_summaries(
             summary=Summary(
                 operation=self._operation, **totals.build(), **(snapshot_properties or {})
             ),
-            previous_summary=None if before is None else before.summary,
+            previous_summary=None if parent_snapshot is None else parent_snapshot.summary,
         )
 
 
 class _ManifestOfDeletes(ManifestWriterV2):
-    """pyiceberg writes none of these."""
+    """A writer for delete manifests, which pyiceberg does not provide."""
 
     def content(self) -> ManifestContent:
         return ManifestContent.DELETES
@@ -222,15 +241,15 @@ class _ManifestOfDeletes(ManifestWriterV2):
         return {**super()._meta, "content": "deletes"}
 
     def _with_partition(self, format_version: TableVersion) -> Schema:
-        """Numbers of columns are ints; pyiceberg would write longs, and Java fail to read them."""
-        whole = super()._with_partition(format_version)
-        return Schema(*[_with_ints(one) for one in whole.fields])
+        """Write column IDs as ints. pyiceberg would write longs, which Java readers reject."""
+        schema = super()._with_partition(format_version)
+        return Schema(*[_with_ints(field) for field in schema.fields])
 
 
 def _with_ints(field: NestedField) -> NestedField:
-    """The schema of an entry, with the right type for `equality_ids`."""
+    """Return a manifest entry field with the element type of `equality_ids` set to int."""
     if isinstance(field.field_type, StructType):
-        inner = StructType(*[_with_ints(one) for one in field.field_type.fields])
+        inner = StructType(*[_with_ints(child) for child in field.field_type.fields])
         return NestedField(field.field_id, field.name, inner, required=field.required)
     if field.name != "equality_ids":
         return field
@@ -241,31 +260,32 @@ def _with_ints(field: NestedField) -> NestedField:
 def append(
     table: Table, sink_id: str, files: Sequence[DataFile], branch: str = MAIN_BRANCH
 ) -> None:
-    """Commit files of one sink as one snapshot.
+    """Commit the files of one sink as a single snapshot.
 
     Raises:
-        CommittedElsewhereError: they are in the table by now.
-        CommitFailedException: others are faster again and again; nothing has changed.
+        CommittedElsewhereError: If the files have already been committed.
+        CommitFailedException: If every retry conflicts with a concurrent commit. The table is
+            unchanged.
     """
-    checkpoint_id = max([one.checkpoint_id for one in files])
+    checkpoint_id = max([file.checkpoint_id for file in files])
     properties = {
         "flink.job-id": sink_id.partition("-")[0],
         SINK_ID: sink_id,
         "flink.max-committed-checkpoint-id": str(checkpoint_id),
     }
     transaction = _Transaction(table)
-    replacements = [one for one in files if isinstance(one, Replacement)]
-    takes_back = replacements or any([one.keys for one in files])
-    operation = Operation.OVERWRITE if takes_back else Operation.APPEND
-    adding = _Append(
+    replacements = [file for file in files if isinstance(file, Replacement)]
+    removes_rows = replacements or any([file.keys for file in files])
+    operation = Operation.OVERWRITE if removes_rows else Operation.APPEND
+    producer = _Append(
         operation, transaction, table.io, snapshot_properties=properties, branch=branch
     )
-    adding.sink_id, adding.checkpoint_id = sink_id, checkpoint_id
-    adding.replacements = replacements
-    for one in files:
-        if not isinstance(one, Replacement):
-            adding.append_data_file(_described(one))
-    adding.commit()
+    producer.sink_id, producer.checkpoint_id = sink_id, checkpoint_id
+    producer.replacements = replacements
+    for file in files:
+        if not isinstance(file, Replacement):
+            producer.append_data_file(_described(file))
+    producer.commit()
     key = f"{PROGRESS}{sink_id}"
     idle = _longest_idle(table.metadata, key)
     if idle:
@@ -275,8 +295,10 @@ def append(
 
 
 def _longest_idle(metadata: TableMetadata, new_key: str) -> list[str]:
-    """The properties that go, so that there is room for another sink's."""
-    sinks = {key: one for key, one in metadata.properties.items() if key.startswith(PROGRESS)}
+    """Return the progress properties to evict to make room for `new_key`."""
+    sinks = {
+        key: progress for key, progress in metadata.properties.items() if key.startswith(PROGRESS)
+    }
     if new_key in sinks:
         return []
     by_time = sorted(sinks, key=lambda key: int(sinks[key].partition(" ")[2]))
@@ -284,8 +306,8 @@ def _longest_idle(metadata: TableMetadata, new_key: str) -> list[str]:
 
 
 def _described(file: DataFile) -> IcebergFile:
-    """A file as manifests have it."""
-    made = IcebergFile.from_args(
+    """Convert a data file to its representation in a manifest."""
+    iceberg_file = IcebergFile.from_args(
         content=DataFileContent.EQUALITY_DELETES if file.keys else DataFileContent.DATA,
         file_path=file.path,
         file_format=FileFormat.PARQUET,
@@ -296,12 +318,12 @@ def _described(file: DataFile) -> IcebergFile:
         key_metadata=None,
         **file.statistics,
     )
-    made.spec_id = file.layout_id  # `from_args` would drop it
-    return made
+    iceberg_file.spec_id = file.layout_id  # `from_args` would drop it
+    return iceberg_file
 
 
 def known_paths(table: Table, branch: str = MAIN_BRANCH) -> set[str]:
-    """The paths of all data files that a branch of the table has now."""
+    """Return the paths of all files in the current snapshot of a branch."""
     snapshot = table.snapshot_by_name(branch)
     if snapshot is None:
         return set()

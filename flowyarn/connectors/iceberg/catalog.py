@@ -1,6 +1,7 @@
-"""Where Iceberg's tables are found: a Hive Metastore, a REST server, a database, or a directory.
+"""Loaders for Iceberg catalogs (Hive Metastore, REST, JDBC, Hadoop) and their tables.
 
-Options are those of Iceberg's connector to Flink. pyiceberg is imported when a catalog is opened.
+The options match those of Iceberg's Flink connector. pyiceberg is imported only when a catalog is
+opened.
 """
 
 from __future__ import annotations
@@ -22,19 +23,19 @@ if TYPE_CHECKING:
     from pyiceberg.catalog import Catalog
     from pyiceberg.table import Table
 
-#: Values of `catalog-type`. Tables of `hadoop` are read only.
+#: Valid values of `catalog-type`. Tables in a `hadoop` catalog are read-only.
 _TYPES: Final = ("hadoop", "hive", "jdbc", "rest")
-#: Java's classes, which `catalog-impl` may name in place of these.
+#: Maps the Java class names accepted in `catalog-impl` to catalog types.
 _CLASSES: Final = {
     "org.apache.iceberg.hadoop.HadoopCatalog": "hadoop",
     "org.apache.iceberg.hive.HiveCatalog": "hive",
     "org.apache.iceberg.jdbc.JdbcCatalog": "jdbc",
     "org.apache.iceberg.rest.RESTCatalog": "rest",
 }
-#: Options of Flink's that set upper limits which hold anyway, since nothing is cached and a catalog
-#: has one connection; and the version of these options, of which there is one.
+#: Flink options that have no effect. The limits always hold, because nothing is cached and a
+#: catalog uses one connection. `property-version` has only one valid value.
 _LIMITS: Final = ("cache-enabled", "cache.expiration-interval-ms", "clients", "property-version")
-#: Options of Flink's that say which catalog, and those that pyiceberg gets as they are.
+#: Flink options that select the catalog, followed by options passed to pyiceberg unchanged.
 OPTIONS: Final = (
     *(
         "catalog-type",
@@ -50,15 +51,15 @@ OPTIONS: Final = (
 )
 #: The table property that turns flowyarn's snapshot expiry on or off. Other engines ignore it.
 EXPIRE_SNAPSHOTS: Final = "flowyarn.expire-snapshots"
-#: pyiceberg's modules import each other in a circle: two threads that begin at once get an error.
+#: pyiceberg has circular imports, which fail if two threads start importing at the same time.
 _IMPORTS: Final = threading.Lock()
 
 
 def import_pyiceberg() -> None:
-    """Load all that is used of pyiceberg.
+    """Import the pyiceberg modules that the connector uses.
 
     Raises:
-        ConfigurationError: it is not installed.
+        ConfigurationError: If pyiceberg is not installed.
     """
     with _IMPORTS:
         try:
@@ -73,11 +74,12 @@ def import_pyiceberg() -> None:
 
 @contextmanager
 def translated(doing: str, error_class: type[FlowyarnError]) -> Iterator[None]:
-    """pyiceberg's errors become ours.
+    """Convert errors from pyiceberg and its client libraries to flowyarn errors.
 
     Args:
-        doing: what is done, with the name of the table or catalog.
-        error_class: what is raised; but ClusterUnreachableError if a REST server is away.
+        doing: The operation, including the table or catalog name, for the error message.
+        error_class: The error type to raise. If a REST server is unavailable,
+            `ClusterUnreachableError` is raised instead.
     """
     try:
         yield
@@ -85,12 +87,12 @@ def translated(doing: str, error_class: type[FlowyarnError]) -> Iterator[None]:
         raise
     except _foreign_errors() as error:
         text = str(error) or type(error).__name__
-        raised = ClusterUnreachableError if _is_away(error) else error_class
-        raise raised(f"{doing} failed: {text.splitlines()[0]}", detail=text) from error
+        error_type = ClusterUnreachableError if _is_away(error) else error_class
+        raise error_type(f"{doing} failed: {text.splitlines()[0]}", detail=text) from error
 
 
 def _is_away(error: Exception) -> bool:
-    """Whether a REST server has not answered, and may do so later."""
+    """Return whether the error means that a REST server is temporarily unavailable."""
     from pyiceberg.exceptions import ServiceUnavailableError
 
     requests = sys.modules.get("requests.exceptions")
@@ -100,25 +102,31 @@ def _is_away(error: Exception) -> bool:
 
 
 def _foreign_errors() -> tuple[type[Exception], ...]:
-    """What pyiceberg raises, and the libraries by which it reaches catalogs."""
+    """Return the exception types raised by pyiceberg and its catalog client libraries."""
     from pyiceberg import exceptions
 
-    own = [one for one in vars(exceptions).values() if isinstance(one, type)]
-    others: list[type[Exception]] = [OSError, ValueError]
+    pyiceberg_types = [
+        error_type for error_type in vars(exceptions).values() if isinstance(error_type, type)
+    ]
+    library_errors: list[type[Exception]] = [OSError, ValueError]
     for module, name in (("sqlalchemy.exc", "SQLAlchemyError"), ("thrift.Thrift", "TException")):
         if module in sys.modules:
-            others.append(getattr(sys.modules[module], name))
-    return (*[one for one in own if issubclass(one, Exception)], *others)
+            library_errors.append(getattr(sys.modules[module], name))
+    return (
+        *[error_type for error_type in pyiceberg_types if issubclass(error_type, Exception)],
+        *library_errors,
+    )
 
 
 @dataclass(frozen=True)
 class CatalogLoader:
-    """Which catalog.
+    """A serializable description of an Iceberg catalog that can open the catalog.
 
-    Attributes:
-        name: of the catalog. In a database it is part of the tables' names.
-        options: those of CREATE CATALOG.
-        metastore: where that is, once it was looked up: see `travelling`.
+    Args:
+        name: The catalog name. A JDBC catalog stores it as part of each table's identifier.
+        options: The catalog options, as in `CREATE CATALOG`.
+        metastore: The Hive Metastore connection settings, or `None` if they have not been resolved
+            yet. See `travelling`.
     """
 
     name: str
@@ -127,24 +135,51 @@ class CatalogLoader:
 
     @staticmethod
     def hive(name: str, hadoop_conf: object, properties: Mapping[str, str]) -> CatalogLoader:
-        """A catalog in a Metastore. `hadoop_conf` is not needed: HADOOP_CONF_DIR says it all."""
+        """Create a loader for a Hive Metastore catalog.
+
+        Args:
+            name: The catalog name.
+            hadoop_conf: Ignored. The Hadoop configuration is read from `HADOOP_CONF_DIR`.
+            properties: The catalog options, such as `uri` and `warehouse`.
+
+        Returns:
+            The catalog loader.
+        """
         return CatalogLoader(name, {**properties, "catalog-type": "hive"})
 
     @staticmethod
     def hadoop(name: str, hadoop_conf: object, properties: Mapping[str, str]) -> CatalogLoader:
-        """A catalog of directories, which can only be read; see `hive`."""
+        """Create a loader for a read-only Hadoop catalog, which locates tables by directory.
+
+        Args:
+            name: The catalog name.
+            hadoop_conf: Ignored. The Hadoop configuration is read from `HADOOP_CONF_DIR`.
+            properties: The catalog options. `warehouse` is required.
+
+        Returns:
+            The catalog loader.
+        """
         return CatalogLoader(name, {**properties, "catalog-type": "hadoop"})
 
     @staticmethod
     def rest(name: str, hadoop_conf: object, properties: Mapping[str, str]) -> CatalogLoader:
-        """A catalog of a REST server; see `hive`."""
+        """Create a loader for a REST catalog.
+
+        Args:
+            name: The catalog name.
+            hadoop_conf: Ignored. The Hadoop configuration is read from `HADOOP_CONF_DIR`.
+            properties: The catalog options. `uri` is required.
+
+        Returns:
+            The catalog loader.
+        """
         return CatalogLoader(name, {**properties, "catalog-type": "rest"})
 
     def check(self) -> None:
-        """Say what is wrong with the options.
+        """Validate the catalog options.
 
         Raises:
-            ConfigurationError: something is.
+            ConfigurationError: If an option is missing, invalid or not supported.
         """
         kind = self._type
         if kind not in _TYPES:
@@ -154,7 +189,7 @@ class CatalogLoader:
             )
         if self.options.get("property-version", "1") != "1":
             raise ConfigurationError("there is only the property-version 1")
-        for key in [one for one in self.options if one.startswith("s3.")]:
+        for key in [option for option in self.options if option.startswith("s3.")]:
             raise ConfigurationError(
                 f"{key} cannot be said of a catalog: all files in S3 are reached in one way",
                 hint="AWS_ENDPOINT_URL, AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY say it",
@@ -168,33 +203,40 @@ class CatalogLoader:
 
     @property
     def _type(self) -> str:
-        named = self.options.get("catalog-impl", "hive")
-        return self.options.get("catalog-type", _CLASSES.get(named, named))
+        implementation = self.options.get("catalog-impl", "hive")
+        return self.options.get("catalog-type", _CLASSES.get(implementation, implementation))
 
     @property
     def is_directory(self) -> bool:
-        """Whether tables are found by their directories, and nobody says which version is the
-        last.
-        """
+        """Whether this is a Hadoop catalog, where no service tracks the current table version."""
         return self._type == "hadoop"
 
     def travelling(self) -> CatalogLoader:
-        """The same, for machines that have no `hive-site.xml`.
+        """Return a copy of this loader that works on machines without `hive-site.xml`.
+
+        The Hive Metastore settings are resolved locally and stored in the copy.
 
         Raises:
-            ConfigurationError: nothing says where the Metastore is.
+            ConfigurationError: If the address of the Hive Metastore is not configured.
         """
-        options, found = without_hadoop_directory(self.options), self.metastore
-        if self._type == "hive" and found is None:
-            found = MetastoreSettings.of(options.get("hive-conf-dir"), options.get("uri"))
-        return CatalogLoader(self.name, options, found)
+        options, settings = without_hadoop_directory(self.options), self.metastore
+        if self._type == "hive" and settings is None:
+            settings = MetastoreSettings.of(options.get("hive-conf-dir"), options.get("uri"))
+        return CatalogLoader(self.name, options, settings)
 
     def load(self) -> Catalog:
-        """The catalog.
+        """Open the catalog.
+
+        Hadoop catalogs cannot be opened. Use `load_table` to read their tables.
+
+        Returns:
+            The pyiceberg catalog.
 
         Raises:
-            ConfigurationError: an option is wrong, or pyiceberg is not installed.
-            InputError, ClusterUnreachableError: it cannot be reached.
+            ConfigurationError: If an option is invalid, or if pyiceberg or the database driver is
+                not installed.
+            InputError: If the catalog cannot be opened.
+            ClusterUnreachableError: If the catalog server is unavailable.
         """
         self.check()
         assert not self.is_directory, "see load_table"
@@ -221,20 +263,28 @@ class CatalogLoader:
                 ) from error
 
     def _properties(self) -> dict[str, str]:
-        own = ("type", "catalog-type", "catalog-impl", HADOOP_DIRECTORY, *_LIMITS)
-        given = {key: one for key, one in self.options.items() if key not in own}
-        properties = {"py-io-impl": "flowyarn.connectors.iceberg.files.FileSystems", **given}
+        excluded = ("type", "catalog-type", "catalog-impl", HADOOP_DIRECTORY, *_LIMITS)
+        options = {key: value for key, value in self.options.items() if key not in excluded}
+        properties = {"py-io-impl": "flowyarn.connectors.iceberg.files.FileSystems", **options}
         if self._type == "jdbc":
-            properties["uri"] = _database(given)
-        if "warehouse" in given and fs.is_local(given["warehouse"]):
-            properties["warehouse"] = f"file://{fs.absolute(given['warehouse'])}"
+            properties["uri"] = _database(options)
+        if "warehouse" in options and fs.is_local(options["warehouse"]):
+            properties["warehouse"] = f"file://{fs.absolute(options['warehouse'])}"
         return properties
 
     def load_table(self, database: str, name: str) -> Table:
-        """A table.
+        """Load a table from the catalog.
+
+        Args:
+            database: The database name.
+            name: The table name.
+
+        Returns:
+            The pyiceberg table.
 
         Raises:
-            InputError: there is none of that name.
+            ConfigurationError: If an option is invalid or pyiceberg is not installed.
+            InputError: If the table does not exist or cannot be opened.
         """
         if not self.is_directory:
             catalog = self.load()
@@ -244,10 +294,10 @@ class CatalogLoader:
                 try:
                     return catalog.load_table((database, name))
                 except NoSuchTableError as error:
-                    there = [one[-1] for one in catalog.list_tables(database)]
+                    table_names = [identifier[-1] for identifier in catalog.list_tables(database)]
                     raise InputError(
                         f"the catalog {self.name!r} has no Iceberg table {database}.{name}",
-                        hint=nearest(name, there),
+                        hint=nearest(name, table_names),
                     ) from error
         self.check()
         import_pyiceberg()
@@ -269,7 +319,7 @@ class CatalogLoader:
 
 
 def _database(options: Mapping[str, str]) -> str:
-    """A URL of Java's, with user and password beside it, as SQLAlchemy's."""
+    """Convert a JDBC URL and the `jdbc.user` and `jdbc.password` options to an SQLAlchemy URL."""
     from flowyarn.connectors.jdbc.urls import parse_url
 
     try:
@@ -282,15 +332,27 @@ def _database(options: Mapping[str, str]) -> str:
     url = parse_url(options["uri"])
     if isinstance(url.parts, str):
         return url.parts
-    made = sqlalchemy.URL.create(url.drivername, **url.parts).update_query_dict(url.arguments)
+    sqlalchemy_url = sqlalchemy.URL.create(url.drivername, **url.parts).update_query_dict(
+        url.arguments
+    )
     if "jdbc.user" in options:
-        made = made.set(username=options["jdbc.user"], password=options.get("jdbc.password"))
-    return made.render_as_string(hide_password=False)
+        sqlalchemy_url = sqlalchemy_url.set(
+            username=options["jdbc.user"], password=options.get("jdbc.password")
+        )
+    return sqlalchemy_url.render_as_string(hide_password=False)
 
 
 @dataclass(frozen=True)
 class TableLoader:
-    """Which table: what sources and sinks keep, and open where they run."""
+    """A serializable reference to an Iceberg table.
+
+    Sources and sinks store a loader and open the table in the process where they run.
+
+    Args:
+        catalog: The loader of the catalog that contains the table.
+        database: The database name.
+        table: The table name.
+    """
 
     catalog: CatalogLoader
     database: str
@@ -298,23 +360,51 @@ class TableLoader:
 
     @staticmethod
     def from_catalog(catalog_loader: CatalogLoader, identifier: str) -> TableLoader:
-        """A table of a catalog, by `database.table`."""
+        """Create a loader for a table in a catalog.
+
+        Args:
+            catalog_loader: The loader of the catalog that contains the table.
+            identifier: The table identifier, in the form `database.table`.
+
+        Returns:
+            The table loader.
+        """
         database, _, name = identifier.rpartition(".")
         return TableLoader(catalog_loader, database, name)
 
     @staticmethod
     def from_hadoop_table(location: str, hadoop_conf: object = None) -> TableLoader:
-        """A table by its directory, which can only be read."""
+        """Create a loader for a read-only table that is identified by its directory.
+
+        Args:
+            location: The path or URI of the table's directory.
+            hadoop_conf: Ignored. The Hadoop configuration is read from `HADOOP_CONF_DIR`.
+
+        Returns:
+            The table loader.
+        """
         warehouse, database, name = fs.absolute(location).rstrip("/").rsplit("/", 2)
         catalog = CatalogLoader.hadoop("hadoop", None, {"warehouse": warehouse or "/"})
         return TableLoader(catalog, database, name)
 
     def travelling(self) -> TableLoader:
-        """See `CatalogLoader.travelling`."""
+        """Return a copy of this loader that works on machines without `hive-site.xml`.
+
+        Raises:
+            ConfigurationError: If the address of the Hive Metastore is not configured.
+        """
         return replace(self, catalog=self.catalog.travelling())
 
     def load(self) -> Table:
-        """See `CatalogLoader.load_table`."""
+        """Load the table from its catalog.
+
+        Returns:
+            The pyiceberg table.
+
+        Raises:
+            ConfigurationError: If a catalog option is invalid or pyiceberg is not installed.
+            InputError: If the table does not exist or cannot be opened.
+        """
         return self.catalog.load_table(self.database, self.table)
 
     def __str__(self) -> str:

@@ -1,4 +1,4 @@
-"""Commits files to an Iceberg table, and lets its old snapshots expire now and then."""
+"""The Iceberg committer, which commits files and periodically expires old snapshots."""
 
 from __future__ import annotations
 
@@ -14,15 +14,15 @@ from flowyarn.system.clock import SystemClock
 
 logger = logging.getLogger(__name__)
 
-#: Snapshots expire after a committer's first commit, and then after so many. Expiring is a commit
-#: of its own, and reads manifests.
+#: Snapshot expiry runs after a committer's first commit and then once per this many commits. Expiry
+#: needs a separate commit and reads manifests.
 COMMITS_PER_EXPIRY: Final = 20
-#: The branch that readers get if they name none.
+#: The default branch.
 MAIN: Final = "main"
 
 
 class IcebergCommitter(Committer):
-    """Adds files to a branch of a table."""
+    """A committer that adds files to a branch of an Iceberg table."""
 
     def __init__(self, loader: TableLoader, branch: str = MAIN) -> None:
         self._branch = branch
@@ -31,21 +31,21 @@ class IcebergCommitter(Committer):
         self._commits_to_expiry = 1
 
     def commit(self, committables: Sequence[DataFile]) -> Sequence[DataFile]:
-        """One snapshot for all that is there; what cannot be committed now is given back."""
+        """Commit the pending files together, and return any that must be retried later."""
         try:
-            left = self._commit(committables)
-        except ClusterUnreachableError as error:  # the next attempt will find what the table has
+            remaining = self._commit(committables)
+        except ClusterUnreachableError as error:  # the retry detects files that were committed
             logger.warning("the catalog is away table=%s %s", self._loader, error)
             return committables
         self._commits_to_expiry -= 1
-        if not left and self._commits_to_expiry <= 0 and self._expire():
+        if not remaining and self._commits_to_expiry <= 0 and self._expire():
             self._commits_to_expiry = COMMITS_PER_EXPIRY
-        return left
+        return remaining
 
     def _expire(self) -> bool:
-        """Let old snapshots go; returns False if some are left that the next commit may expire.
+        """Expire old snapshots, and return False if expiry should run again at the next commit.
 
-        A failure is logged only: the rows are committed, and the job can go on.
+        Failures are only logged, because the rows are already committed and the job can continue.
         """
         from pyiceberg.exceptions import CommitFailedException
 
@@ -65,25 +65,25 @@ class IcebergCommitter(Committer):
     def _commit(self, committables: Sequence[DataFile]) -> Sequence[DataFile]:
         from flowyarn.connectors.iceberg import append
 
-        left: list[DataFile] = []
-        for sink_id in dict.fromkeys([one.sink_id for one in committables]):
+        remaining: list[DataFile] = []
+        for sink_id in dict.fromkeys([file.sink_id for file in committables]):
             with translated(f"reading {self._loader}", OutputError):
                 self._table.refresh()
             last_id = append.committed_id(self._table.metadata, sink_id)
             files = [
-                one
-                for one in committables
-                if one.sink_id == sink_id and one.checkpoint_id > last_id
+                file
+                for file in committables
+                if file.sink_id == sink_id and file.checkpoint_id > last_id
             ]
             if files and not last_id and append.may_have_forgotten(self._table.metadata):
                 files = not_committed(files, append.known_paths(self._table, self._branch))
             for part in commits_of(files):
-                if not left and not self._append(sink_id, part) or left:
-                    left += part
-        return left
+                if not remaining and not self._append(sink_id, part) or remaining:
+                    remaining += part
+        return remaining
 
     def _append(self, sink_id: str, files: Sequence[DataFile]) -> bool:
-        """Whether files are in the table now; if not, they may be later."""
+        """Commit the files, and return False if a conflict requires a retry."""
         from pyiceberg.exceptions import CommitFailedException, CommitStateUnknownException
 
         from flowyarn.connectors.iceberg import append
@@ -95,7 +95,8 @@ class IcebergCommitter(Committer):
             cause = error.__cause__
             if isinstance(cause, append.CommittedElsewhereError):
                 return True
-            # A commit to another branch fails no requirement, but takes the next sequence number.
+            # A concurrent commit to another branch violates no requirement, but uses up the next
+            # sequence number.
             is_overtaken = "older than last sequence number" in str(cause)
             is_conflict = isinstance(cause, CommitFailedException | CommitStateUnknownException)
             if not (is_overtaken or is_conflict):

@@ -1,6 +1,6 @@
-"""Iceberg tables that a database knows: `'catalog-type' = 'jdbc'`.
+"""The Iceberg JDBC catalog: `'catalog-type' = 'jdbc'`.
 
-Imported where such a catalog is opened: it needs pyiceberg and SQLAlchemy.
+This module requires pyiceberg and SQLAlchemy, so it is imported only when such a catalog is opened.
 """
 
 from __future__ import annotations
@@ -16,7 +16,7 @@ from flowyarn.system.read_only import is_read_only
 
 
 class DatabaseTables(MetadataFiles, SqlCatalog):
-    """pyiceberg's catalog, which reads and changes metadata as `MetadataFiles` does."""
+    """pyiceberg's SQL catalog, with the metadata handling of `MetadataFiles`."""
 
     def __init__(self, name: str, **properties: str) -> None:
         # Opening a new catalog would create its database file and its tables.

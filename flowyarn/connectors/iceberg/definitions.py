@@ -1,4 +1,4 @@
-"""Iceberg tables as SQL describes them, and the other way round."""
+"""Conversion between SQL table definitions and Iceberg tables."""
 
 from __future__ import annotations
 
@@ -17,8 +17,8 @@ if TYPE_CHECKING:
     from pyiceberg.catalog import Catalog
     from pyiceberg.table import Table
 
-#: Properties of a new table, unless it says otherwise. Each commit writes a file that lists all
-#: snapshots: gigabytes a day, if none of them were removed. The last hundred stay.
+#: Default properties of new tables. Each commit writes a metadata file that lists all snapshots,
+#: which adds up to gigabytes per day without cleanup. The last 100 files are retained.
 _NEW: Final = {"write.metadata.delete-after-commit.enabled": "true", EXPIRE_SNAPSHOTS: "true"}
 
 
@@ -47,24 +47,28 @@ def create_missing(loader: TableLoader, table: TableDescriptor) -> None:
 
 
 def create(catalog: Catalog, database: str, name: str, table: TableDescriptor) -> None:
-    """Make a table.
+    """Create a table unless it already exists.
 
     Raises:
-        SqlError: a column is of a type that Iceberg lacks, or the catalog refuses it.
+        SqlError: If Iceberg does not support a column type, or the catalog rejects the table.
     """
     from pyiceberg.exceptions import TableAlreadyExistsError
 
-    computed = [one.name for one in table.schema.columns if one.data_type is None or one.metadata]
+    computed = [
+        column.name
+        for column in table.schema.columns
+        if column.data_type is None or column.metadata
+    ]
     if computed or table.schema.watermark is not None:
         raise SqlError(
             f"an Iceberg table has no {'column that is computed' if computed else 'watermark'}",
             hint="say it of a TEMPORARY TABLE with the connector iceberg",
         )
-    # Columns of the primary key are never NULL, whether declared so or not.
+    # Primary key columns are NOT NULL, even if they are not declared that way.
     keys = table.schema.primary_key
     fields = [
-        RowField(one.name, one.data_type.not_null()) if one.name in keys else one
-        for one in table.schema.physical_fields
+        RowField(column.name, column.data_type.not_null()) if column.name in keys else column
+        for column in table.schema.physical_fields
     ]
     with translated(f"creating the Iceberg table {database}.{name}", SqlError):
         try:
@@ -84,7 +88,7 @@ def create(catalog: Catalog, database: str, name: str, table: TableDescriptor) -
 
 
 def properties_of(table: TableDescriptor) -> dict[str, str]:
-    """What the table itself keeps of its options."""
+    """Return the options and the comment that are stored as Iceberg table properties."""
     from flowyarn.connectors.iceberg.untrusted_metadata import check_writable
 
     properties = _without_connector_options(table.options)
@@ -106,14 +110,14 @@ def _without_connector_options(options: Mapping[str, str]) -> dict[str, str]:
 
 
 def described(table: Table, place: Mapping[str, str]) -> TableDescriptor:
-    """A table as CREATE TABLE would have it.
+    """Return the SQL definition of an Iceberg table.
 
     Args:
-        table: the table.
-        place: the options by which the connector finds it.
+        table: The Iceberg table.
+        place: The connector options that locate the table.
 
     Raises:
-        ProgramError: a column is of a type that SQL lacks.
+        ProgramError: If a column type has no SQL equivalent.
     """
     from pyiceberg.io.pyarrow import schema_to_pyarrow
     from pyiceberg.transforms import IdentityTransform
@@ -121,32 +125,36 @@ def described(table: Table, place: Mapping[str, str]) -> TableDescriptor:
     from flowyarn.connectors.iceberg.append import PROGRESS
 
     schema = table.schema()
-    columns = [Column(one.name, one.data_type) for one in row_fields(schema_to_pyarrow(schema))]
+    columns = [
+        Column(field.name, field.data_type) for field in row_fields(schema_to_pyarrow(schema))
+    ]
     keys = [
-        schema.find_column_name(one.source_id)
-        for one in table.spec().fields
-        if isinstance(one.transform, IdentityTransform)
+        schema.find_column_name(field.source_id)
+        for field in table.spec().fields
+        if isinstance(field.transform, IdentityTransform)
     ]
     # A property such as `oauth2-server-uri` or `overwrite-enabled` must not act as an option.
     properties = _without_connector_options(table.properties)
     comment = properties.pop("comment", None)
-    own = {key: one for key, one in properties.items() if not key.startswith(PROGRESS)}
-    names = {one.field_id: one.name for one in schema.fields}
-    primary_key = tuple([names[number] for number in schema.identifier_field_ids])
+    table_options = {
+        key: field for key, field in properties.items() if not key.startswith(PROGRESS)
+    }
+    names = {field.field_id: field.name for field in schema.fields}
+    primary_key = tuple([names[field_id] for field_id in schema.identifier_field_ids])
     return TableDescriptor(
         "iceberg",
         Schema(tuple(columns), None, primary_key),
-        {**own, **place},
+        {**table_options, **place},
         tuple([str(key) for key in keys]),
         comment,
     )
 
 
 def alter(table: Table, old: TableDescriptor, new: TableDescriptor) -> None:
-    """Change a table as a description was changed.
+    """Apply the differences between two table definitions to an Iceberg table.
 
     Raises:
-        SqlError: Iceberg does not allow that.
+        SqlError: If Iceberg does not allow the change.
     """
     before, after = properties_of(old), properties_of(new)
     with translated(f"changing the Iceberg table {'.'.join(table.name())}", SqlError):
@@ -154,7 +162,7 @@ def alter(table: Table, old: TableDescriptor, new: TableDescriptor) -> None:
         removed = [key for key in before if key not in after]
         if removed:
             transaction.remove_properties(*removed)
-        changed = {key: one for key, one in after.items() if before.get(key) != one}
+        changed = {key: value for key, value in after.items() if before.get(key) != value}
         if changed:
             transaction.set_properties(changed)
         if old.schema.physical_fields != new.schema.physical_fields:
@@ -164,23 +172,23 @@ def alter(table: Table, old: TableDescriptor, new: TableDescriptor) -> None:
 
 
 def _change_columns(update: Any, old: TableDescriptor, new: TableDescriptor) -> None:
-    """Add, drop, rename columns, and give them other types."""
-    before = {one.name: one.data_type for one in old.schema.physical_fields}
-    after = {one.name: one.data_type for one in new.schema.physical_fields}
-    gone = [name for name in before if name not in after]
-    come = [name for name in after if name not in before]
+    """Add, drop and rename columns, and change their types."""
+    before = {field.name: field.data_type for field in old.schema.physical_fields}
+    after = {field.name: field.data_type for field in new.schema.physical_fields}
+    dropped = [name for name in before if name not in after]
+    added = [name for name in after if name not in before]
     is_renamed = (
-        len(gone) == len(come) == 1
-        and list(before).index(gone[0]) == list(after).index(come[0])
-        and before[gone[0]] == after[come[0]]
+        len(dropped) == len(added) == 1
+        and list(before).index(dropped[0]) == list(after).index(added[0])
+        and before[dropped[0]] == after[added[0]]
     )
     if is_renamed:
-        update.rename_column(gone[0], come[0])
+        update.rename_column(dropped[0], added[0])
         return
     types = _iceberg_types(new)
-    for name in gone:
+    for name in dropped:
         update.delete_column(name)
-    for name in come:
+    for name in added:
         update.add_column(name, types[name], required=not after[name].nullable)
     for name, data_type in after.items():
         if name in before and before[name] != data_type:
@@ -188,8 +196,8 @@ def _change_columns(update: Any, old: TableDescriptor, new: TableDescriptor) -> 
 
 
 def _iceberg_types(table: TableDescriptor) -> dict[str, Any]:
-    """The types of columns as pyiceberg has them."""
+    """Return the pyiceberg type of each column, by name."""
     from pyiceberg.io.pyarrow import _pyarrow_to_schema_without_ids
 
     schema = _pyarrow_to_schema_without_ids(arrow_schema(table.schema.physical_fields))
-    return {one.name: one.field_type for one in schema.fields}
+    return {field.name: field.field_type for field in schema.fields}

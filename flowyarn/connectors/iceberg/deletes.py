@@ -1,7 +1,7 @@
-"""Rows of Iceberg's data files that other files say are gone.
+"""Application of Iceberg delete files to data files.
 
-They are named by their file and place in it, or by the values of some columns: a stream of changes
-does not know where the older row of a key is.
+Position deletes identify a row by file and position. Equality deletes identify a row by column
+values, because a changelog stream does not know where the previous row for a key is stored.
 """
 
 from __future__ import annotations
@@ -21,12 +21,11 @@ if TYPE_CHECKING:
 
 @dataclass(frozen=True)
 class DeleteFile:
-    """A file that says which rows are gone.
+    """An Iceberg delete file.
 
     Attributes:
-        path: where it is.
-        keys: the numbers of the columns by whose values rows are named; none: they are named by
-            their file and place.
+        path: The file's location.
+        keys: The field IDs of the equality columns. Empty for a position delete file.
     """
 
     path: str
@@ -41,38 +40,44 @@ class _Split(Protocol):
 
 
 class DeletedRows(Deletions):
-    """Those of one data file.
+    """The deleted rows of one data file.
 
     Args:
-        split: the file, with what was deleted of it.
-        schema: its columns.
+        split: The data file and its delete files.
+        schema: The schema of the data file.
     """
 
     def __init__(self, split: _Split, schema: pa.Schema) -> None:
         import numpy as np
 
-        places = [_places(one.path, split.path) for one in split.deletes if not one.keys]
-        self._places = np.unique(np.concatenate([np.zeros(0, np.int64), *places]))
+        positions = [
+            _places(delete_file.path, split.path)
+            for delete_file in split.deletes
+            if not delete_file.keys
+        ]
+        self._places = np.unique(np.concatenate([np.zeros(0, np.int64), *positions]))
         by_keys: dict[tuple[int, ...], list[pa.Table]] = {}
-        for one in split.deletes:
-            if one.keys:
-                by_keys.setdefault(one.keys, []).append(_keys(one))
+        for delete_file in split.deletes:
+            if delete_file.keys:
+                by_keys.setdefault(delete_file.keys, []).append(_keys(delete_file))
         names = _names(schema)
-        #: Columns of the data file, each with the deleted values.
+        #: Pairs of equality column names in the data file and the deleted key values.
         self._keys = [
             ([names.get(key) for key in keys], _joined(tables)) for keys, tables in by_keys.items()
         ]
-        self.columns = [name for found, _ in self._keys for name in found if name is not None]
+        self.columns = [
+            name for key_names, _ in self._keys for name in key_names if name is not None
+        ]
 
     def kept(self, batch: pa.RecordBatch, first: int) -> np.ndarray:
         import numpy as np
 
-        kept = np.ones(batch.num_rows, bool)
+        mask = np.ones(batch.num_rows, bool)
         begin, end = np.searchsorted(self._places, [first, first + batch.num_rows])
-        kept[self._places[begin:end] - first] = False
-        for names, gone in self._keys:
-            kept &= ~_are_among(batch, names, gone)
-        return kept
+        mask[self._places[begin:end] - first] = False
+        for names, deleted_keys in self._keys:
+            mask &= ~_are_among(batch, names, deleted_keys)
+        return mask
 
 
 def _read(path: str) -> pa.Table:
@@ -83,17 +88,17 @@ def _read(path: str) -> pa.Table:
 
 
 def _places(path: str, data_path: str) -> np.ndarray:
-    """The numbers of the rows of a data file that a file names."""
+    """Return the row positions that a position delete file lists for a data file."""
     import pyarrow.compute as pc
 
     table = _read(path)
-    ours = table.filter(pc.equal(table["file_path"], data_path))
-    places: np.ndarray = ours["pos"].to_numpy()
-    return places
+    matching = table.filter(pc.equal(table["file_path"], data_path))
+    positions: np.ndarray = matching["pos"].to_numpy()
+    return positions
 
 
 def _names(schema: pa.Schema) -> dict[int, str]:
-    """What a file calls the columns of these numbers."""
+    """Return the column names of a file, by field ID."""
     return {
         int(field.metadata[FIELD_ID]): field.name
         for field in schema
@@ -108,18 +113,22 @@ def _keys(file: DeleteFile) -> pa.Table:
 
 
 def _joined(tables: Iterable[pa.Table]) -> pa.RecordBatch:
-    """All keys, each once."""
+    """Concatenate the key tables and remove duplicates."""
     import pyarrow as pa
 
-    given = list(tables)
-    names = given[0].column_names
-    whole = pa.concat_tables([one.rename_columns(names) for one in given]).combine_chunks()
-    batch = pa.RecordBatch.from_arrays([one.combine_chunks() for one in whole.columns], names)
+    key_tables = list(tables)
+    names = key_tables[0].column_names
+    combined = pa.concat_tables(
+        [table.rename_columns(names) for table in key_tables]
+    ).combine_chunks()
+    batch = pa.RecordBatch.from_arrays(
+        [table.combine_chunks() for table in combined.columns], names
+    )
     return batch.take(pa.array(distinct_rows(batch.columns)[0])) if len(batch) else batch
 
 
 def _are_among(batch: pa.RecordBatch, names: list[str | None], gone: pa.RecordBatch) -> np.ndarray:
-    """Whether each row has the keys of one that is gone. NULL is a value like others here."""
+    """Return a mask of the rows that match a deleted key. NULL matches NULL."""
     import numpy as np
     import pyarrow as pa
     import pyarrow.compute as pc
@@ -131,8 +140,8 @@ def _are_among(batch: pa.RecordBatch, names: list[str | None], gone: pa.RecordBa
         for name, values in zip(names, gone.columns, strict=True)
     ]
     if len(rows) == 1:
-        are_gone: np.ndarray = pc.is_in(rows[0], value_set=gone.column(0)).to_numpy(False)
-        return are_gone
+        is_deleted: np.ndarray = pc.is_in(rows[0], value_set=gone.column(0)).to_numpy(False)
+        return is_deleted
     pairs = zip(gone.columns, rows, strict=True)
     _, numbers = distinct_rows([pa.concat_arrays([old, new]) for old, new in pairs])
     return np.isin(numbers[len(gone) :], numbers[: len(gone)])

@@ -1,12 +1,12 @@
-"""Expires the old snapshots of an Iceberg table, and removes the files that only they referred to.
+"""Expiry of old Iceberg snapshots, and removal of the files that only they reference.
 
-Expiry is on only for tables that ask for it; see `Retention.of`.
+Expiry runs only for tables that enable it. See `Retention.of`.
 
-The table's properties say for how long snapshots stay, as they do for Spark's `expire_snapshots`;
-a branch or tag may have limits of its own. How far a sink has come is a property of the table (see
-`append.py`), so no snapshot has to stay for that.
+Table properties control retention, as for Spark's `expire_snapshots`. A branch or tag can override
+the limits. A sink's progress is stored in a table property (see `append.py`), so no snapshot has to
+be retained for it.
 
-Imported by those who commit: it needs pyiceberg.
+This module requires pyiceberg, so it is imported lazily.
 """
 
 from __future__ import annotations
@@ -37,21 +37,20 @@ from flowyarn.connectors.iceberg.catalog import EXPIRE_SNAPSHOTS
 from flowyarn.connectors.iceberg.scan import ancestors
 from flowyarn.errors import ConfigurationError
 
-#: The most snapshots that expire at once. The next checkpoint's commit waits meanwhile.
+#: The maximum number of snapshots to expire at once. Expiry delays the next checkpoint's commit.
 EXPIRED_MAX: Final = 500
 _DAY_MS: Final = 24 * 60 * 60 * 1000
 
 
 @dataclass(frozen=True)
 class Retention:
-    """For how long a table keeps its history.
+    """The snapshot retention policy of a table.
 
     Attributes:
         is_enabled: Whether flowyarn may expire snapshots of the table.
-        max_snapshot_age_ms: how far back a branch can be read.
-        min_snapshots: how many snapshots a branch keeps, however old they are.
-        max_ref_age_ms: how old the snapshot of a tag, or of a branch but `main`, may become before
-            that name is dropped.
+        max_snapshot_age_ms: The length of history that each branch retains.
+        min_snapshots: The number of snapshots that each branch retains regardless of age.
+        max_ref_age_ms: The snapshot age at which a tag or a branch other than `main` is dropped.
     """
 
     is_enabled: bool
@@ -61,14 +60,14 @@ class Retention:
 
     @staticmethod
     def of(properties: Mapping[str, str], table_name: str) -> Retention:
-        """What a table's properties say, with Iceberg's defaults.
+        """Read the retention policy from table properties, using Iceberg's defaults.
 
-        Expiry is on if `flowyarn.expire-snapshots` is true, as it is in tables that flowyarn
-        creates. Without that property, it is on if the table sets a `history.expire.*` property.
-        `gc.enabled = false` always turns it off.
+        Expiry is enabled if `flowyarn.expire-snapshots` is true, as in tables that flowyarn
+        creates. Without that property, expiry is enabled if the table sets a `history.expire.*`
+        property. `gc.enabled = false` always disables expiry.
 
         Raises:
-            ConfigurationError: a value makes no sense.
+            ConfigurationError: If a property has an invalid value.
         """
 
         def wrong(key: str, wanted: str) -> ConfigurationError:
@@ -100,17 +99,18 @@ class Retention:
 
 
 def expire(table: Table, retention: Retention, now_ms: int) -> int:
-    """Expire what is too old; returns the number of snapshots.
+    """Expire old snapshots and return the number that expired.
 
-    Files are removed after the commit. If the process dies in between they stay as orphans.
+    Files are deleted after the commit. If the process crashes in between, they remain as orphan
+    files.
 
     Raises:
-        CommitFailedException: a branch or tag has changed meanwhile; nothing has expired.
+        CommitFailedException: If a branch or tag changed concurrently. No snapshot is expired.
     """
     if not retention.is_enabled:
         return 0
     metadata = table.metadata
-    snapshots = {one.snapshot_id: one for one in metadata.snapshots}
+    snapshots = {snapshot.snapshot_id: snapshot for snapshot in metadata.snapshots}
     refs = {
         name: ref
         for name, ref in metadata.refs.items()
@@ -118,8 +118,10 @@ def expire(table: Table, retention: Retention, now_ms: int) -> int:
         or now_ms - snapshots[ref.snapshot_id].timestamp_ms
         <= (ref.max_ref_age_ms or retention.max_ref_age_ms)
     }
-    kept = _kept_ids(metadata, refs.values(), retention, now_ms)
-    expired = [one for one in metadata.snapshots if one.snapshot_id not in kept][:EXPIRED_MAX]
+    retained_ids = _kept_ids(metadata, refs.values(), retention, now_ms)
+    expired = [
+        snapshot for snapshot in metadata.snapshots if snapshot.snapshot_id not in retained_ids
+    ][:EXPIRED_MAX]
     dropped = [
         RemoveSnapshotRefUpdate.model_validate({"ref-name": name})
         for name in metadata.refs
@@ -127,10 +129,14 @@ def expire(table: Table, retention: Retention, now_ms: int) -> int:
     ]
     if not expired and not dropped:
         return 0
-    ids = [one.snapshot_id for one in expired]
-    # REST catalogs that are built on Iceberg 1.8 or older take only one snapshot in an update.
-    parts = [ids] if isinstance(table.catalog, MetastoreCatalog) else [[one] for one in ids]
-    removals = [RemoveSnapshotsUpdate.model_validate({"snapshot-ids": one}) for one in parts]
+    ids = [snapshot.snapshot_id for snapshot in expired]
+    # REST catalogs based on Iceberg 1.8 or older accept only one snapshot per update.
+    parts = (
+        [ids] if isinstance(table.catalog, MetastoreCatalog) else [[snapshot] for snapshot in ids]
+    )
+    removals = [
+        RemoveSnapshotsUpdate.model_validate({"snapshot-ids": snapshot}) for snapshot in parts
+    ]
     table._do_commit((*dropped, *removals), _unchanged(table))
     for path in _unused_files(table, expired):
         table.io.delete(path)
@@ -140,31 +146,40 @@ def expire(table: Table, retention: Retention, now_ms: int) -> int:
 def _kept_ids(
     metadata: TableMetadata, refs: Iterable[SnapshotRef], retention: Retention, now_ms: int
 ) -> set[int]:
-    """The snapshots that stay.
+    """Return the IDs of the snapshots to retain.
 
-    A snapshot of a branch is as old as the one that followed it: until then it was the branch's
-    state. So a reader of a quiet table does not lose its place when new rows come.
+    The age of a snapshot in a branch is measured from its successor, because it was the branch's
+    current state until then. A reader of an idle table therefore does not lose its position when
+    new rows arrive.
     """
-    kept: set[int] = set()
-    of_branches: set[int] = set()
+    retained_ids: set[int] = set()
+    branch_snapshot_ids: set[int] = set()
     for ref in refs:
-        kept.add(ref.snapshot_id)
+        retained_ids.add(ref.snapshot_id)
         if ref.snapshot_ref_type == SnapshotRefType.TAG:
             continue
-        line = ancestors(metadata, ref.snapshot_id)
-        of_branches.update([one.snapshot_id for one in line])
+        lineage = ancestors(metadata, ref.snapshot_id)
+        branch_snapshot_ids.update([snapshot.snapshot_id for snapshot in lineage])
         limit_ms = now_ms - (ref.max_snapshot_age_ms or retention.max_snapshot_age_ms)
-        last_young = max([at for at, one in enumerate(line) if one.timestamp_ms > limit_ms] or [-1])
-        count = max(last_young + 2, ref.min_snapshots_to_keep or retention.min_snapshots)
-        kept.update([one.snapshot_id for one in line[:count]])
-    # Snapshots of no branch were rolled back, or are staged and may still be published.
+        last_recent = max(
+            [index for index, snapshot in enumerate(lineage) if snapshot.timestamp_ms > limit_ms]
+            or [-1]
+        )
+        count = max(last_recent + 2, ref.min_snapshots_to_keep or retention.min_snapshots)
+        retained_ids.update([snapshot.snapshot_id for snapshot in lineage[:count]])
+    # Snapshots outside any branch were rolled back, or are staged and may still be published.
     limit_ms = now_ms - retention.max_snapshot_age_ms
-    young = {one.snapshot_id for one in metadata.snapshots if one.timestamp_ms > limit_ms}
-    return kept | (young - of_branches)
+    recent_ids = {
+        snapshot.snapshot_id for snapshot in metadata.snapshots if snapshot.timestamp_ms > limit_ms
+    }
+    return retained_ids | (recent_ids - branch_snapshot_ids)
 
 
 class _NoOtherRefs(ValidatableTableRequirement):
-    """No branch or tag was made meanwhile: it would be dropped together with its snapshot."""
+    """A commit requirement that no branch or tag was created concurrently.
+
+    A new reference would be dropped together with its expired snapshot.
+    """
 
     type: Literal["assert-no-other-refs"] = "assert-no-other-refs"
     names: frozenset[str]
@@ -175,55 +190,59 @@ class _NoOtherRefs(ValidatableTableRequirement):
 
 
 def _unchanged(table: Table) -> tuple[Any, ...]:
-    """Requirements by which a commit fails if branches and tags are no longer what they were."""
+    """Return commit requirements that fail if any branch or tag has changed."""
     refs = table.metadata.refs
-    same = [
+    ref_requirements = [
         AssertRefSnapshotId.model_validate({"ref": name, "snapshot-id": ref.snapshot_id})
         for name, ref in refs.items()
     ]
-    # The protocol of REST catalogs cannot say "no others".
+    # The REST catalog protocol cannot assert that no other references exist.
     is_checked_here = isinstance(table.catalog, MetastoreCatalog)
     no_others = [_NoOtherRefs(names=frozenset(refs))] if is_checked_here else []
-    return AssertTableUUID(uuid=table.metadata.table_uuid), *same, *no_others
+    return AssertTableUUID(uuid=table.metadata.table_uuid), *ref_requirements, *no_others
 
 
 def _unused_files(table: Table, expired: Sequence[Snapshot]) -> list[str]:
-    """The data files, manifests and lists of manifests that only expired snapshots referred to.
+    """Return the data files, manifests and manifest lists that only expired snapshots reference.
 
-    Reading all snapshots that are left would take minutes. What one of them has, it has either
-    added itself, or taken over from its parent: so it is enough to know who added a file, and to
-    read those without a parent. Other programs may also add a file again that the table had before
-    (a cherry-pick does), so their snapshots are read before a data file goes.
+    Reading all remaining snapshots would take minutes. A snapshot either added a file or inherited
+    it from its parent. It is therefore enough to check which snapshot added each file and to read
+    the snapshots without a parent. Other engines can add an earlier file again, for example in a
+    cherry-pick, so their snapshots are also read before a data file is deleted.
     """
-    kept = {one.snapshot_id: one for one in table.metadata.snapshots}
-    oldest = [one for one in kept.values() if one.parent_snapshot_id not in kept]
-    heads = [kept[ref.snapshot_id] for ref in table.metadata.refs.values()]
-    used = {one.manifest_path: one for one in _manifests(table, [*oldest, *heads])}
+    retained = {item.snapshot_id: item for item in table.metadata.snapshots}
+    oldest = [item for item in retained.values() if item.parent_snapshot_id not in retained]
+    heads = [retained[ref.snapshot_id] for ref in table.metadata.refs.values()]
+    used = {item.manifest_path: item for item in _manifests(table, [*oldest, *heads])}
     manifests = [
-        one
-        for one in _manifests(table, expired)
-        if one.manifest_path not in used and one.added_snapshot_id not in kept
+        item
+        for item in _manifests(table, expired)
+        if item.manifest_path not in used and item.added_snapshot_id not in retained
     ]
     files = {
         entry.data_file.file_path
-        for one in manifests
-        for entry in one.fetch_manifest_entry(table.io)
-        if entry.snapshot_id not in kept
+        for item in manifests
+        for entry in item.fetch_manifest_entry(table.io)
+        if entry.snapshot_id not in retained
     }
-    of_others = [one for one in kept.values() if one.summary is None or not one.summary[SINK_ID]]
-    for one in chain(used.values(), _manifests(table, of_others)):
+    external_snapshots = [
+        item for item in retained.values() if item.summary is None or not item.summary[SINK_ID]
+    ]
+    for item in chain(used.values(), _manifests(table, external_snapshots)):
         if not files:
             break
-        files -= {entry.data_file.file_path for entry in one.fetch_manifest_entry(table.io)}
-    lists = {one.manifest_list for one in expired} - {one.manifest_list for one in kept.values()}
-    return [*files, *[one.manifest_path for one in manifests], *lists]
+        files -= {entry.data_file.file_path for entry in item.fetch_manifest_entry(table.io)}
+    lists = {item.manifest_list for item in expired} - {
+        item.manifest_list for item in retained.values()
+    }
+    return [*files, *[item.manifest_path for item in manifests], *lists]
 
 
 def _manifests(table: Table, snapshots: Iterable[Snapshot]) -> Iterator[ManifestFile]:
-    """The manifests of snapshots, each once."""
+    """Yield the distinct manifests of the snapshots."""
     seen: set[str] = set()
     for snapshot in snapshots:
-        for one in snapshot.manifests(table.io):
-            if one.manifest_path not in seen:
-                seen.add(one.manifest_path)
-                yield one
+        for manifest in snapshot.manifests(table.io):
+            if manifest.manifest_path not in seen:
+                seen.add(manifest.manifest_path)
+                yield manifest

@@ -1,6 +1,7 @@
-"""What pyiceberg reads and writes goes through `filesystems`, as all other files do.
+"""A pyiceberg `FileIO` backed by flowyarn's `filesystems` layer.
 
-So HDFS needs no JVM, and whatever fsspec knows works. pyiceberg finds this by `py-io-impl`.
+HDFS therefore needs no JVM, and every fsspec file system works. pyiceberg loads the class through
+the `py-io-impl` property.
 """
 
 from __future__ import annotations
@@ -25,7 +26,7 @@ class _File(InputFile, OutputFile):
         try:
             file = fs.open_input(self.location)
         except FlowyarnError as error:
-            if isinstance(error.__cause__, FileNotFoundError):  # pyiceberg expects that
+            if isinstance(error.__cause__, FileNotFoundError):  # pyiceberg expects this type
                 raise FileNotFoundError(self.location) from error
             raise
         return io.BufferedReader(cast(Any, file)) if fs.is_local(self.location) else file
@@ -41,15 +42,15 @@ class _File(InputFile, OutputFile):
 
 
 class FileSystems(FileIO):
-    """See the module's text."""
+    """A `FileIO` that reads and writes through flowyarn's file systems."""
 
     def new_input(self, location: str) -> InputFile:
-        """A file to read."""
+        """Return an input file for the location."""
         return _File(location)
 
     def new_output(self, location: str) -> OutputFile:
-        """A file to write."""
+        """Return an output file for the location."""
         return _File(location)
 
     def delete(self, location: str | InputFile | OutputFile) -> None:
-        """Delete nothing: only a table may delete files; see `untrusted_metadata.py`."""
+        """Do nothing, because only a table may delete files. See `untrusted_metadata.py`."""

@@ -1,4 +1,4 @@
-"""Which snapshots of an Iceberg table are read, and which files came with them."""
+"""Selection of the Iceberg snapshots to read, and discovery of the files that they added."""
 
 from __future__ import annotations
 
@@ -27,7 +27,7 @@ if TYPE_CHECKING:
     from pyiceberg.table.snapshots import Snapshot
 
 _KEEP_LONGER: Final = "and keep snapshots for longer: history.expire.max-snapshot-age-ms"
-#: Iceberg's types of times -> what their bounds count.
+#: Maps Iceberg timestamp types to the unit of their column bounds.
 _TIME_UNITS: Final = {
     "timestamp": "MICROSECONDS",
     "timestamptz": "MICROSECONDS",
@@ -37,39 +37,39 @@ _TIME_UNITS: Final = {
 
 
 class StreamingStartingStrategy(Enum):
-    """What a source that goes on reads first."""
+    """The position at which a streaming Iceberg source starts reading."""
 
-    #: Reads all rows of the table, then follows it.
+    #: Read all current rows of the table, then read new snapshots incrementally.
     TABLE_SCAN_THEN_INCREMENTAL = "TABLE_SCAN_THEN_INCREMENTAL"
-    #: Begins with the changes of the latest snapshot. The default.
+    #: Start with the changes of the latest snapshot. This is the default.
     INCREMENTAL_FROM_LATEST_SNAPSHOT = "INCREMENTAL_FROM_LATEST_SNAPSHOT"
-    #: Begins with what comes after the latest snapshot.
+    #: Start after the latest snapshot.
     INCREMENTAL_FROM_LATEST_SNAPSHOT_EXCLUSIVE = "INCREMENTAL_FROM_LATEST_SNAPSHOT_EXCLUSIVE"
-    #: Begins with the changes of the first known snapshot.
+    #: Start with the changes of the earliest retained snapshot.
     INCREMENTAL_FROM_EARLIEST_SNAPSHOT = "INCREMENTAL_FROM_EARLIEST_SNAPSHOT"
-    #: Begins with the changes of a given snapshot.
+    #: Start with the changes of the specified snapshot.
     INCREMENTAL_FROM_SNAPSHOT_ID = "INCREMENTAL_FROM_SNAPSHOT_ID"
-    #: Begins with the changes at a given time.
+    #: Start with the first snapshot at or after the specified time.
     INCREMENTAL_FROM_SNAPSHOT_TIMESTAMP = "INCREMENTAL_FROM_SNAPSHOT_TIMESTAMP"
 
 
 @dataclass(frozen=True)
 class ScanOptions:
-    """What is read of a table.
+    """Options that select the data to read from a table.
 
     Attributes:
-        snapshot_id: the table as it was then.
-        as_of_ms: the table as it was at that time.
-        ref: the table as a branch or tag has it.
-        interval_ms: how often to look for new snapshots; None: what is there is all.
-        strategy: what comes first, if there is an interval.
-        start_id: the snapshot by which the strategy goes, or its tag; without an interval: only
-            what came after it is read.
-        start_ms: the time by which the strategy goes.
-        end_id: the last snapshot, if `start_id` is the first, without an interval.
-        time_column: files are read in the order of their lowest values of this column; None: in the
-            order in which they were committed.
-        split_bytes: see `LakeSource`.
+        snapshot_id: The snapshot to read.
+        as_of_ms: The time, in epoch milliseconds, as of which the table is read.
+        ref: The branch or tag to read.
+        interval_ms: The polling interval for new snapshots, or `None` for a bounded read.
+        strategy: The starting strategy of a streaming read.
+        start_id: The snapshot ID or tag for the starting strategy. A bounded read includes only the
+            changes after this snapshot.
+        start_ms: The time for the starting strategy, in epoch milliseconds.
+        end_id: The last snapshot of a bounded read that starts from `start_id`.
+        time_column: The column whose minimum values determine the order in which files are read, or
+            `None` for commit order.
+        split_bytes: See `LakeSource`.
     """
 
     snapshot_id: int | None = None
@@ -85,10 +85,10 @@ class ScanOptions:
 
 
 def check_columns(names: Sequence[str], there: Sequence[str], loader: TableLoader) -> None:
-    """See whether a table has columns.
+    """Check that a table has all the requested columns.
 
     Raises:
-        InputError: it lacks one.
+        InputError: If a column is missing.
     """
     missing = [name for name in names if name not in there]
     if missing:
@@ -98,7 +98,10 @@ def check_columns(names: Sequence[str], there: Sequence[str], loader: TableLoade
 
 
 class Snapshots(TableHistory):
-    """The snapshots of a table. How far it was looked at is the id of the last one; 0: none."""
+    """The snapshot history of a table.
+
+    The scan position is the ID of the last scanned snapshot, or 0 if the table had none.
+    """
 
     def __init__(
         self,
@@ -117,43 +120,43 @@ class Snapshots(TableHistory):
         with translated(f"reading {self._loader}", InputError):
             if self._table is None:
                 self._table = self._loader.load()
-                there = [one.name for one in self._table.schema().fields]
-                check_columns(self._names, there, self._loader)
+                column_names = [field.name for field in self._table.schema().fields]
+                check_columns(self._names, column_names, self._loader)
             elif not self._loader.catalog.is_directory:
                 self._table.refresh()
-            else:  # the name of the file contains its version
+            else:  # each version has a different metadata file name
                 self._table = self._loader.load()
             return self._grown(self._table, seen)
 
     def _grown(self, table: Table, seen: int | None) -> IncrementalScanResult:
-        reading, now = self._reading, self._chosen(table)
+        options, latest = self._reading, self._chosen(table)
         earliest = self._earliest(table)
-        if now is None:
+        if latest is None:
             return IncrementalScanResult(0, [])
-        is_whole = (
-            reading.start_id is None
-            if reading.interval_ms is None
-            else reading.strategy is StreamingStartingStrategy.TABLE_SCAN_THEN_INCREMENTAL
+        is_full_scan = (
+            options.start_id is None
+            if options.interval_ms is None
+            else options.strategy is StreamingStartingStrategy.TABLE_SCAN_THEN_INCREMENTAL
         )
-        if seen is None and is_whole:
+        if seen is None and is_full_scan:
             return IncrementalScanResult(
-                now.snapshot_id, [files_of(table, now, self._filter, earliest)]
+                latest.snapshot_id, [files_of(table, latest, self._filter, earliest)]
             )
-        new = self._after(table, now, seen)
+        new = self._after(table, latest, seen)
         return IncrementalScanResult(
-            now.snapshot_id, [self._added(table, one, earliest) for one in new]
+            latest.snapshot_id, [self._added(table, snapshot, earliest) for snapshot in new]
         )
 
     def _earliest(self, table: Table) -> Earliest:
-        """What tells the earliest times of files.
+        """Return a function that computes the earliest timestamp in a data file.
 
         Raises:
-            InputError: the table lacks the column, or it is no time.
+            InputError: If the time column is missing or has an unsupported type.
         """
         time = self._reading.time_column
         if time is None:
             return lambda file: NO_TIMESTAMP
-        check_columns([time.name], [one.name for one in table.schema().fields], self._loader)
+        check_columns([time.name], [field.name for field in table.schema().fields], self._loader)
         column = table.schema().find_field(time.name)
         kind = str(column.field_type)
         if kind not in ("long", *_TIME_UNITS):
@@ -167,43 +170,43 @@ class Snapshots(TableHistory):
         return earliest
 
     def _chosen(self, table: Table) -> Snapshot | None:
-        """The last snapshot that is to be read.
+        """Return the last snapshot to read, or `None` if the table has no snapshots.
 
         Raises:
-            InputError: there is none such.
+            InputError: If the requested snapshot, branch or tag does not exist.
         """
         reading = self._reading
-        wanted, found = "", table.current_snapshot()
+        description, snapshot = "", table.current_snapshot()
         snapshot_id = reading.snapshot_id or reading.end_id
         if snapshot_id is not None:
-            wanted, found = f"snapshot {snapshot_id}", table.snapshot_by_id(snapshot_id)
+            description, snapshot = f"snapshot {snapshot_id}", table.snapshot_by_id(snapshot_id)
         elif reading.ref is not None:
-            wanted = f"branch or tag {reading.ref!r}"
-            found = table.snapshot_by_name(reading.ref) if reading.ref in table.refs() else None
+            description = f"branch or tag {reading.ref!r}"
+            snapshot = table.snapshot_by_name(reading.ref) if reading.ref in table.refs() else None
         elif reading.as_of_ms is not None:
-            wanted = f"snapshot at {reading.as_of_ms} ms since 1970"
-            found = table.snapshot_as_of_timestamp(reading.as_of_ms)
-        if wanted and found is None:
+            description = f"snapshot at {reading.as_of_ms} ms since 1970"
+            snapshot = table.snapshot_as_of_timestamp(reading.as_of_ms)
+        if description and snapshot is None:
             raise InputError(
-                f"{self._loader} has no {wanted}",
+                f"{self._loader} has no {description}",
                 detail=f"it has {len(table.snapshots())} snapshots; others may have expired",
             )
-        return found
+        return snapshot
 
     def _after(self, table: Table, now: Snapshot, seen: int | None) -> list[Snapshot]:
-        """The snapshots that have come, in their order.
+        """Return the unread snapshots, oldest first.
 
         Raises:
-            InputError: some of them have expired.
+            InputError: If an unread snapshot has expired.
         """
-        line = ancestors(table.metadata, now.snapshot_id)
-        ids = [one.snapshot_id for one in line]
+        lineage = ancestors(table.metadata, now.snapshot_id)
+        ids = [snapshot.snapshot_id for snapshot in lineage]
         if seen is None:
-            return line[: self._first(table, ids, line)][::-1]
+            return lineage[: self._first(table, ids, lineage)][::-1]
         if seen in ids:
-            return line[: ids.index(seen)][::-1]
-        if seen == line[-1].parent_snapshot_id or (seen == 0 and is_first(table, line[-1])):
-            return line[::-1]
+            return lineage[: ids.index(seen)][::-1]
+        if seen == lineage[-1].parent_snapshot_id or (seen == 0 and is_first(table, lineage[-1])):
+            return lineage[::-1]
         raise InputError(
             f"snapshots of {self._loader} have expired before this job has read them",
             detail=f"the last one that it has read: {seen or 'none'}; it may have been rolled back",
@@ -211,7 +214,7 @@ class Snapshots(TableHistory):
         )
 
     def _first(self, table: Table, ids: list[int], line: list[Snapshot]) -> int:
-        """How many of the latest snapshots are read by who begins."""
+        """Return the number of most recent snapshots that the first scan reads."""
         reading, strategy = self._reading, self._reading.strategy
         if reading.interval_ms is None or (
             strategy is StreamingStartingStrategy.INCREMENTAL_FROM_SNAPSHOT_ID
@@ -236,23 +239,23 @@ class Snapshots(TableHistory):
                     detail=f"the oldest one that it has is of {line[-1].timestamp_ms} ms",
                     hint=f"start at that time or later, {_KEEP_LONGER}",
                 )
-            return len([one for one in line if one.timestamp_ms >= start_ms])
+            return len([snapshot for snapshot in line if snapshot.timestamp_ms >= start_ms])
         return int(strategy is StreamingStartingStrategy.INCREMENTAL_FROM_LATEST_SNAPSHOT)
 
     def _added(
         self, table: Table, snapshot: Snapshot, earliest: Earliest
     ) -> Sequence[IcebergSplit]:
-        """The files that came with a snapshot.
+        """Return the splits for the files that a snapshot added.
 
         Raises:
-            InputError: it takes rows back.
+            InputError: If the snapshot updates or deletes rows.
         """
         from pyiceberg.table.snapshots import Operation
 
         operation = Operation.APPEND if snapshot.summary is None else snapshot.summary.operation
         if operation == Operation.APPEND:
             return added_files(table, snapshot, self._filter, earliest)
-        if operation == Operation.REPLACE:  # a compaction contains the same rows again
+        if operation == Operation.REPLACE:  # compaction only rewrites existing rows
             return ()
         raise InputError(
             f"snapshot {snapshot.snapshot_id} of {self._loader} changes or deletes rows, "

@@ -1,9 +1,9 @@
-"""Reads and changes a table's file of metadata, for catalogs that have no server to do that.
+"""Reading and updating of table metadata files, for catalogs without a server that does so.
 
-That file lists all snapshots. For one commit pyiceberg would parse it twice and copy each snapshot,
-which takes ten times as long as the rest at a thousand snapshots.
+A metadata file lists all snapshots. For each commit, pyiceberg would parse the file twice and copy
+every snapshot. With 1,000 snapshots, that takes ten times as long as the rest of the commit.
 
-Imported where a catalog is opened: it needs pyiceberg.
+This module requires pyiceberg, so it is imported only when a catalog is opened.
 """
 
 from __future__ import annotations
@@ -33,15 +33,15 @@ from flowyarn.system.clock import SystemClock
 
 
 class MetadataFiles(GuardedCatalog, MetastoreCatalog):
-    """A catalog that remembers the last file of metadata that it has read or written.
+    """A catalog that caches the metadata file that it most recently read or wrote.
 
-    Such a file never changes, and the catalog is still asked each time which one is the table's.
+    Metadata files are immutable, and each load still asks the catalog for the table's current file.
     """
 
     _last: tuple[str, TableMetadata] | None = None
 
     def table_at(self, names: tuple[str, ...], location: str) -> Table:
-        """The table that a file of metadata describes."""
+        """Return the table described by the metadata file at `location`."""
         last = self._last
         if last is None or last[0] != location:
             file = self._load_file_io(location=location).new_input(location)
@@ -67,7 +67,7 @@ class MetadataFiles(GuardedCatalog, MetastoreCatalog):
 
 
 def _updated(table: Table, updates: Sequence[TableUpdate]) -> TableMetadata:
-    """pyiceberg's `update_table_metadata`, but what has not changed is shared, and not copied."""
+    """Apply updates like pyiceberg's `update_table_metadata`, without copying unchanged parts."""
     base = metadata = table.metadata
     context = _TableMetadataUpdateContext()
     for update in updates:
@@ -80,16 +80,20 @@ def _updated(table: Table, updates: Sequence[TableUpdate]) -> TableMetadata:
     changes: dict[str, Any] = {}
     if metadata.last_updated_ms == base.last_updated_ms:
         changes["last_updated_ms"] = SystemClock().now_ms()
-    gone = {
-        number
+    removed_ids = {
+        snapshot_id
         for update in updates
         if isinstance(update, RemoveSnapshotsUpdate)
-        for number in update.snapshot_ids
+        for snapshot_id in update.snapshot_ids
     }
-    if gone:
-        # The log must have no gap, as the format says. A reader of the table as it was at a time
-        # within the gap would get an older snapshot, which a tag has kept.
-        gaps = [at for at, one in enumerate(base.snapshot_log) if one.snapshot_id in gone]
+    if removed_ids:
+        # The Iceberg specification forbids gaps in the snapshot log. A time travel query into a gap
+        # would read an older snapshot that a tag has retained.
+        gaps = [
+            index
+            for index, entry in enumerate(base.snapshot_log)
+            if entry.snapshot_id in removed_ids
+        ]
         before_last_gap = max(gaps, default=-1) + 1 - len(gaps)
         changes["snapshot_log"] = metadata.snapshot_log[before_last_gap:]
     return metadata.model_copy(update=changes)

@@ -1,8 +1,10 @@
-"""Iceberg tables that a Hive Metastore knows, as pyiceberg wants a catalog to be.
+"""A pyiceberg catalog backed by a Hive Metastore.
 
-pyiceberg's own needs packages with a C compiler for Kerberos, has no tokens, asks the first of
-several servers only, and describes tables to Hive as ones of text. Imported where a catalog is
-opened: it needs pyiceberg.
+pyiceberg's own Hive catalog needs a C compiler to install Kerberos support and does not support
+delegation tokens. It also contacts only the first of several servers and registers tables in Hive
+as text tables.
+
+This module requires pyiceberg, so it is imported only when a catalog is opened.
 """
 
 from __future__ import annotations
@@ -45,26 +47,28 @@ from flowyarn.hadoop.metastore.types import Table as HiveTable
 from flowyarn.system.clock import SystemClock
 
 _COMMENT: Final = "comment"
-#: Parameters of a table that say that it is one of Iceberg's, and where its metadata is.
+#: Hive table parameters that mark an Iceberg table and locate its metadata.
 _TYPE, _METADATA, _FORMER = "table_type", "metadata_location", "previous_metadata_location"
 _HANDLER: Final = "storage_handler"
-#: In Hive's filter language. (LIKE, since `=` fails on databases that have parameters as CLOBs.)
+#: A Hive filter expression. It uses LIKE because `=` fails on databases that store parameters as
+#: CLOBs.
 _ICEBERG_ONLY: Final = f'hive_filter_field_params__{_TYPE} LIKE "ICEBERG"'
-#: In the Metastore's refusal of columns whose types do not fit those that were in their places.
+#: Part of the Metastore's error for column types that are incompatible with the existing columns at
+#: the same positions.
 _OTHER_TYPES: Final = "types incompatible with the existing columns"
-#: Iceberg's classes for Hive.
+#: The common prefix of Iceberg's Hive integration classes.
 _CLASSES: Final = "org.apache.iceberg.mr.hive.HiveIceberg"
 
 
 def metastore_catalog(
     name: str, settings: MetastoreSettings, properties: Mapping[str, str]
 ) -> MetastoreCatalog:
-    """The Iceberg tables of a Metastore.
+    """Return a catalog of the Iceberg tables in a Hive Metastore.
 
     Args:
-        name: of the catalog.
-        settings: where the Metastore is.
-        properties: pyiceberg's.
+        name: The catalog name.
+        settings: The Metastore connection settings.
+        properties: The pyiceberg catalog properties.
     """
     return _MetastoreTables(name, settings, **properties)
 
@@ -81,11 +85,11 @@ class _MetastoreTables(MetadataFiles):
 
     def load_table(self, identifier: Any) -> Table:
         database, name = self.identifier_to_database_and_table(identifier, NoSuchTableError)
-        known = self._metastore.table(database, name)
-        if known is None or not _is_iceberg(known):
-            kind = "no Iceberg table" if known else "no table"
+        hive_table = self._metastore.table(database, name)
+        if hive_table is None or not _is_iceberg(hive_table):
+            kind = "no Iceberg table" if hive_table else "no table"
             raise NoSuchTableError(f"the Metastore has {kind} {database}.{name}")
-        return self._loaded(known)
+        return self._loaded(hive_table)
 
     def _loaded(self, known: HiveTable) -> Table:
         return self.table_at((known.database, known.name), (known.parameters or {})[_METADATA])
@@ -107,7 +111,7 @@ class _MetastoreTables(MetadataFiles):
         return self.load_table(identifier)
 
     def _register(self, table: Table) -> None:
-        """Tell the Metastore of a new table."""
+        """Register a new table in the Metastore."""
         database, name = table.name()
         now_s = SystemClock().now_ms() // 1000
         new = HiveTable(name, database, user(), now_s, now_s, 0, None, [], {}, "EXTERNAL_TABLE")
@@ -122,25 +126,25 @@ class _MetastoreTables(MetadataFiles):
     def commit_table(self, table: Table, requirements: Any, updates: Any) -> CommitTableResponse:
         database, name = self.identifier_to_database_and_table(table.name(), NoSuchTableError)
         with self._locked(database, name) as lock:
-            known = self._metastore.table(database, name)
-            current = None if known is None else self._loaded(known)
+            hive_table = self._metastore.table(database, name)
+            current = None if hive_table is None else self._loaded(hive_table)
             staged = self._update_and_stage_table(current, table.name(), requirements, updates)
             if current is not None and staged.metadata == current.metadata:
                 return _answer(current)
             self._write_metadata(staged.metadata, staged.io, staged.metadata_location)
-            if known is None or current is None:
+            if hive_table is None or current is None:
                 self._register(staged)
             else:
-                _describe(known, staged, current)
+                _describe(hive_table, staged, current)
                 lock.check()
                 try:
-                    self._replace(known, current.metadata_location)
+                    self._replace(hive_table, current.metadata_location)
                 except MetastoreError as error:
                     if _OTHER_TYPES not in str(error):
                         raise
                     self._forget_columns(database, name)
                     lock.check()
-                    self._replace(known, current.metadata_location)
+                    self._replace(hive_table, current.metadata_location)
         return _answer(staged)
 
     @contextmanager
@@ -152,9 +156,9 @@ class _MetastoreTables(MetadataFiles):
             raise CommitFailedException(str(error)) from error
 
     def _replace(self, table: HiveTable, former: str) -> None:
-        """Change a table, if its metadata are still where they were.
+        """Update a table if its metadata location is still `former`.
 
-        Hive 4 compares that itself; older ones only have the lock.
+        Hive 4 checks the location itself. Older versions rely on the table lock alone.
         """
         expected = {"expected_parameter_key": _METADATA, "expected_parameter_value": former}
         if not self._can_compare:
@@ -167,22 +171,23 @@ class _MetastoreTables(MetadataFiles):
                 raise CommitFailedException(str(error)) from error
             if "CLOB" not in str(error) or not self._can_compare:
                 raise
-            # The Metastore's database cannot compare parameters (Derby cannot). No writer can do
-            # without the lock there, so that is enough. It is not asked again: it takes 20 s to
-            # refuse, by default.
+            # The Metastore's database (Derby, for example) cannot compare parameters. Every writer
+            # must then take the lock, so the lock is sufficient. Skip the comparison from now on,
+            # because it takes 20 s to fail by default.
             self._can_compare = False
             self._replace(table, former)
 
     def _forget_columns(self, database: str, name: str) -> None:
-        """Let the Metastore know no columns of a table, so that it takes any.
+        """Clear a table's columns in the Metastore so that it accepts any new schema.
 
-        It compares the types of old and new columns by position, and so refuses to drop one in the
-        middle. Readers have the columns from the metadata; the next commit tells them again.
+        The Metastore compares old and new column types by position, so it rejects dropping a column
+        in the middle. Readers use the schema in the Iceberg metadata, and the next commit restores
+        the columns.
         """
-        known = self._metastore.table(database, name)
-        if known is not None and known.storage is not None:
-            known.storage.columns = []
-            self._metastore.alter_table(database, name, known, DO_NOT_UPDATE_STATS="true")
+        hive_table = self._metastore.table(database, name)
+        if hive_table is not None and hive_table.storage is not None:
+            hive_table.storage.columns = []
+            self._metastore.alter_table(database, name, hive_table, DO_NOT_UPDATE_STATS="true")
 
     def drop_table(self, identifier: Any) -> None:
         database, name = self.identifier_to_database_and_table(identifier, NoSuchTableError)
@@ -195,27 +200,27 @@ class _MetastoreTables(MetadataFiles):
         database, name = self.identifier_to_database_and_table(from_identifier, NoSuchTableError)
         new_names = self.identifier_to_database_and_table(to_identifier)
         with self._locked(database, name):
-            known = self._metastore.table(database, name)
-            if known is None:
+            hive_table = self._metastore.table(database, name)
+            if hive_table is None:
                 raise NoSuchTableError(f"the Metastore has no table {database}.{name}")
-            known.database, known.name = new_names
-            self._metastore.alter_table(database, name, known)
+            hive_table.database, hive_table.name = new_names
+            self._metastore.alter_table(database, name, hive_table)
         return self.load_table(to_identifier)
 
     def list_tables(self, namespace: Any) -> list[tuple[str, ...]]:
         database = self.identifier_to_database(namespace, NoSuchNamespaceError)
-        given = (TEXT, database), (TEXT, _ICEBERG_ONLY), (I16, -1)
-        names = self._metastore.ask("get_table_names_by_filter", *given, result=list_of(TEXT))
-        return [(database, one) for one in names]
+        arguments = (TEXT, database), (TEXT, _ICEBERG_ONLY), (I16, -1)
+        names = self._metastore.ask("get_table_names_by_filter", *arguments, result=list_of(TEXT))
+        return [(database, name) for name in names]
 
     # --------------------------------------------------------------------------------- databases
 
     def create_namespace(self, namespace: Any, properties: Any = None) -> None:
-        given = dict(properties or {})
-        comment, location = given.pop(_COMMENT, ""), given.pop(LOCATION, None)
+        parameters = dict(properties or {})
+        comment, location = parameters.pop(_COMMENT, ""), parameters.pop(LOCATION, None)
         name = self.identifier_to_database(namespace)
         try:
-            self._metastore.create_database(Database(name, comment, location, given))
+            self._metastore.create_database(Database(name, comment, location, parameters))
         except AlreadyExistsError as error:
             raise NamespaceAlreadyExistsError(f"there is a database {name}") from error
 
@@ -227,7 +232,7 @@ class _MetastoreTables(MetadataFiles):
         self._metastore.drop_database(name)
 
     def list_namespaces(self, namespace: Any = ()) -> list[tuple[str, ...]]:
-        return [] if namespace else [(one,) for one in self._metastore.databases()]
+        return [] if namespace else [(name,) for name in self._metastore.databases()]
 
     def _database(self, name: str) -> Database:
         try:
@@ -237,16 +242,16 @@ class _MetastoreTables(MetadataFiles):
 
     def load_namespace_properties(self, namespace: Any) -> dict[str, str]:
         database = self._database(self.identifier_to_database(namespace, NoSuchNamespaceError))
-        others = {LOCATION: database.location, _COMMENT: database.description}
+        attributes = {LOCATION: database.location, _COMMENT: database.description}
         return {
             **(database.parameters or {}),
-            **{key: one for key, one in others.items() if one},
+            **{key: value for key, value in attributes.items() if value},
         }
 
     def _get_default_warehouse_location(self, database_name: str, table_name: str) -> str:
         return self._get_hive_style_warehouse_location(database_name, table_name)
 
-    # ------------------------------------------ what pyiceberg's catalogs have, and no job asks for
+    # ---------------------------------------------- pyiceberg catalog methods that jobs do not use
 
     def list_views(self, namespace: Any) -> list[tuple[str, ...]]:
         return []
@@ -274,11 +279,13 @@ def _is_iceberg(table: HiveTable) -> bool:
 
 
 def _describe(known: HiveTable, table: Table, former: Table | None) -> None:
-    """Let the Metastore say of a table what its metadata say; what others have put there stays."""
+    """Update a Hive table from its Iceberg metadata, preserving parameters set by other clients."""
     before = {} if former is None else former.properties
-    parameters = {key: one for key, one in (known.parameters or {}).items() if key not in before}
+    parameters = {
+        key: value for key, value in (known.parameters or {}).items() if key not in before
+    }
     parameters |= {
-        key: one for key, one in table.properties.items() if not key.startswith(PROGRESS)
+        key: value for key, value in table.properties.items() if not key.startswith(PROGRESS)
     }
     parameters |= {"EXTERNAL": "TRUE", _TYPE: "ICEBERG", _METADATA: table.metadata_location}
     if former is not None:
@@ -294,7 +301,7 @@ def _describe(known: HiveTable, table: Table, former: Table | None) -> None:
 
 
 def _columns(schema: Schema) -> list[Column]:
-    """A table's columns as Hive has them; where it lacks a type, as texts."""
+    """Convert a schema to Hive columns, using `string` for types that Hive does not support."""
     columns = []
     for field in row_fields(schema_to_pyarrow(schema)):
         try:

@@ -11,7 +11,7 @@ from flowyarn.connectors.iceberg.untrusted_metadata import GuardedCatalog, Guard
 
 
 class RestTables(GuardedCatalog, RestCatalog):
-    """pyiceberg's client, without the settings by which a server or a table selects code."""
+    """pyiceberg's REST client, without the settings that let a server or table load code."""
 
     def _fetch_config(self) -> None:
         configured = dict(self.properties)

@@ -1,7 +1,7 @@
-"""Which files a snapshot of an Iceberg table has, and what was deleted of them.
+"""Scan planning: lists the data files of an Iceberg snapshot and their delete files.
 
-pyiceberg's own plan gives up where rows were deleted by their keys, as streams of changes do it.
-Its part that reads manifests, and leaves out files by a filter, is used here.
+pyiceberg's planner does not support equality deletes, which changelog streams write. This module
+reuses only its manifest reading and file pruning.
 """
 
 from __future__ import annotations
@@ -25,10 +25,10 @@ if TYPE_CHECKING:
 
 @dataclass(frozen=True)
 class IcebergSplit(LakeSplit):
-    """A data file, or a part of it.
+    """A split that covers all or part of a data file.
 
     Attributes:
-        deletes: what says which of its rows are gone.
+        deletes: The delete files that apply to the data file.
     """
 
     deletes: tuple[DeleteFile, ...] = ()
@@ -37,38 +37,40 @@ class IcebergSplit(LakeSplit):
         return DeletedRows(self, schema) if self.deletes else None
 
 
-#: Gives the earliest time of a file's rows, in ms; NO_TIMESTAMP if it is not known.
+#: Returns the earliest timestamp in a file, in milliseconds, or NO_TIMESTAMP if it is unknown.
 Earliest = Callable[["DataFile"], int]
 
 
 def ancestors(metadata: TableMetadata, snapshot_id: int) -> list[Snapshot]:
-    """A snapshot and those before it that have not expired, newest first.
+    """Return a snapshot and its unexpired ancestors, newest first.
 
-    pyiceberg's `ancestors_of` searches all snapshots for each parent.
+    This avoids pyiceberg's `ancestors_of`, which searches all snapshots for each parent.
     """
-    snapshots: dict[int | None, Snapshot] = {one.snapshot_id: one for one in metadata.snapshots}
-    line = [snapshots[snapshot_id]]
-    while (parent := snapshots.get(line[-1].parent_snapshot_id)) is not None:
-        line.append(parent)
-    return line
+    snapshots: dict[int | None, Snapshot] = {
+        snapshot.snapshot_id: snapshot for snapshot in metadata.snapshots
+    }
+    lineage = [snapshots[snapshot_id]]
+    while (parent := snapshots.get(lineage[-1].parent_snapshot_id)) is not None:
+        lineage.append(parent)
+    return lineage
 
 
 def is_first(table: Table, snapshot: Snapshot) -> bool:
-    """Whether a table had no rows before a snapshot.
+    """Return whether the table was empty before the snapshot.
 
-    Its manifests tell: pyiceberg takes the parent's id away when that expires.
+    The manifests must be checked, because pyiceberg clears the parent ID when the parent expires.
     """
     return snapshot.parent_snapshot_id is None and all(
-        one.added_snapshot_id == snapshot.snapshot_id
-        and not (one.existing_files_count or one.deleted_files_count)
-        for one in snapshot.manifests(table.io)
+        manifest.added_snapshot_id == snapshot.snapshot_id
+        and not (manifest.existing_files_count or manifest.deleted_files_count)
+        for manifest in snapshot.manifests(table.io)
     )
 
 
 def files_of(
     table: Table, snapshot: Snapshot, row_filter: Any, earliest: Earliest
 ) -> list[IcebergSplit]:
-    """All rows of a snapshot that may pass a filter, in the order in which they were committed."""
+    """Return splits for the snapshot's files that may match the filter, in commit order."""
     from pyiceberg.manifest import DataFileContent
 
     entries = _entries(table, snapshot.manifests(table.io), row_filter)
@@ -77,24 +79,26 @@ def files_of(
         if entry.data_file.content != DataFileContent.DATA:
             _check_format(table, entry.data_file)
             deletes[_place(table, entry.data_file)].append(entry)
-    everywhere = deletes.pop(None, [])
-    made = []
-    for entry in sorted(entries, key=lambda one: one.sequence_number or 0):
+    global_deletes = deletes.pop(None, [])
+    splits = []
+    for entry in sorted(entries, key=lambda item: item.sequence_number or 0):
         file = entry.data_file
         if file.content == DataFileContent.DATA:
-            others = [*everywhere, *deletes.get(_place(table, file), ())]
-            made.append(_split(table, file, _applying(entry, others), earliest))
-    return made
+            candidates = [*global_deletes, *deletes.get(_place(table, file), ())]
+            splits.append(_split(table, file, _applying(entry, candidates), earliest))
+    return splits
 
 
 def added_files(
     table: Table, snapshot: Snapshot, row_filter: Any, earliest: Earliest
 ) -> list[IcebergSplit]:
-    """The rows that came with a snapshot which only adds some; see `files_of`."""
+    """Return splits for the files added by an append snapshot that may match the filter."""
     from pyiceberg.manifest import ManifestEntryStatus
 
     manifests = [
-        one for one in snapshot.manifests(table.io) if one.added_snapshot_id == snapshot.snapshot_id
+        manifest
+        for manifest in snapshot.manifests(table.io)
+        if manifest.added_snapshot_id == snapshot.snapshot_id
     ]
     return [
         _split(table, entry.data_file, (), earliest)
@@ -106,28 +110,28 @@ def added_files(
 def _entries(
     table: Table, manifests: Iterable[ManifestFile], row_filter: Any
 ) -> list[ManifestEntry]:
-    """What is in manifests, but for files without a row that passes the filter."""
+    """Return the manifest entries, excluding files in which no row can match the filter."""
     from pyiceberg.expressions import AlwaysTrue
     from pyiceberg.table import ManifestGroupPlanner
 
-    given = list(manifests)
+    manifest_files = list(manifests)
     where = AlwaysTrue() if row_filter is None else row_filter
     planner = ManifestGroupPlanner(table.metadata, table.io, where)
-    return [entry for part in planner.plan_manifest_entries(given) for entry in part]
+    return [entry for part in planner.plan_manifest_entries(manifest_files) for entry in part]
 
 
 def _place(table: Table, file: DataFile) -> Any:
-    """The partition of a file; None: it is for the whole table."""
+    """Return a file's partition, or `None` if the file is unpartitioned."""
     if not table.specs()[file.spec_id].fields:
         return None
     return file.spec_id, *[file.partition[index] for index in range(len(file.partition))]
 
 
 def _check_format(table: Table, file: DataFile) -> None:
-    """See whether a file can be read.
+    """Check that a file has a supported format.
 
     Raises:
-        InputError: it is not one of Parquet.
+        InputError: If the file is not a Parquet file.
     """
     from pyiceberg.manifest import FileFormat
 
@@ -141,18 +145,21 @@ def _check_format(table: Table, file: DataFile) -> None:
 
 
 def _applying(entry: ManifestEntry, deletes: Iterable[ManifestEntry]) -> tuple[DeleteFile, ...]:
-    """The deletes that came after a file; places in it can be named by its own snapshot already."""
+    """Return the delete files that apply to a data file.
+
+    These are all later delete files, plus position deletes with the same sequence number.
+    """
     from pyiceberg.manifest import DataFileContent
 
-    number = entry.sequence_number or 0
+    sequence_number = entry.sequence_number or 0
     return tuple(
         [
-            DeleteFile(one.data_file.file_path, tuple(one.data_file.equality_ids or ()))
-            for one in deletes
-            if (one.sequence_number or 0) > number
+            DeleteFile(delete.data_file.file_path, tuple(delete.data_file.equality_ids or ()))
+            for delete in deletes
+            if (delete.sequence_number or 0) > sequence_number
             or (
-                (one.sequence_number or 0) == number
-                and one.data_file.content == DataFileContent.POSITION_DELETES
+                (delete.sequence_number or 0) == sequence_number
+                and delete.data_file.content == DataFileContent.POSITION_DELETES
             )
         ]
     )
@@ -165,12 +172,12 @@ def _split(
 
     _check_format(table, file)
     schema, spec = table.schema(), table.specs()[file.spec_id]
-    columns = {one.name: one.field_id for one in schema.fields}
-    names = {number: name for name, number in columns.items()}
+    columns = {field.name: field.field_id for field in schema.fields}
+    names = {field_id: name for name, field_id in columns.items()}
     constants = {
-        names[one.source_id]: _value(schema, one.source_id, file.partition[index])
-        for index, one in enumerate(spec.fields)
-        if isinstance(one.transform, IdentityTransform) and one.source_id in names
+        names[field.source_id]: _value(schema, field.source_id, file.partition[index])
+        for index, field in enumerate(spec.fields)
+        if isinstance(field.transform, IdentityTransform) and field.source_id in names
     }
     return IcebergSplit(
         file.file_path,
@@ -184,7 +191,7 @@ def _split(
 
 
 def _value(schema: Any, field_id: int, value: Any) -> Any:
-    """A value of a partition as its column has it."""
+    """Convert a partition value to the type of its source column."""
     import pyarrow as pa
     from pyiceberg.io.pyarrow import schema_to_pyarrow
 

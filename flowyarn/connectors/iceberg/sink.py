@@ -1,4 +1,4 @@
-"""Writes to Iceberg tables: a snapshot for each checkpoint, exactly once."""
+"""The exactly-once Iceberg sink, which commits one snapshot per checkpoint."""
 
 from __future__ import annotations
 
@@ -31,30 +31,32 @@ if TYPE_CHECKING:
 
 logger = logging.getLogger(__name__)
 
-#: The newest version of Iceberg's format that pyiceberg can write.
+#: The latest Iceberg format version that pyiceberg can write.
 _FORMAT_MAX: Final = 2
-#: Properties of tables that writers respect.
+#: Table properties that the writers honor.
 _FILE_BYTES: Final = "write.target-file-size-bytes"
 _CODEC: Final = "write.parquet.compression-codec"
 _CODECS: Final = ("zstd", "snappy", "gzip", "lz4", "brotli", "uncompressed")
 
 
 class IcebergSink(Sink):
-    """Writes Rows to an Iceberg table.
+    """A sink that writes `Row` records to an Iceberg table.
 
-    `IcebergSink.for_row_data(stream).table_loader(loader).append()`. New rows are seen when a
-    checkpoint is complete, or when the input has ended.
+    Add the sink with `IcebergSink.for_row_data(stream).table_loader(loader).append()`. New rows
+    become visible when a checkpoint completes or the input ends.
 
     Args:
-        loader: says which table.
-        properties: in place of the table's own.
-        keys: columns of which the table has each combination of values once: a row takes the place
-            of an older one, and one that is taken back (see `RowKind`) removes it. The stream has
-            to be keyed by them.
-        merged_type: the table gets those of these columns that it lacks, when the job starts.
-        overwrites: the rows take the place of those of their partitions, in batch mode. It has the
-            values of a partition that is replaced even without rows, or none. None: rows are added.
-        branch: which one gets the rows; a new one begins as `main` is.
+        loader: The loader of the target table.
+        properties: Properties that override the table's own.
+        keys: The upsert key columns, or empty to append. A row replaces the previous row with the
+            same key, and a retraction (see `RowKind`) deletes it. The stream must be keyed by these
+            columns.
+        merged_type: A row type whose columns are added to the table at job start if they are
+            missing.
+        overwrites: `None` to append rows. A mapping overwrites the partitions that receive rows, in
+            batch mode. If not empty, it contains the values of a partition that is overwritten even
+            if it receives no rows.
+        branch: The branch to write to. A new branch starts from the current state of `main`.
     """
 
     two_phase = True
@@ -80,7 +82,14 @@ class IcebergSink(Sink):
 
     @staticmethod
     def for_row_data(stream: Any) -> SinkBuilder:
-        """Write a stream of Rows, whose fields have the names of the table's columns."""
+        """Create a builder for a sink that writes a stream to an Iceberg table.
+
+        Args:
+            stream: A stream of `Row` records whose field names match the table's columns.
+
+        Returns:
+            A builder. Call its `table_loader` and `append` methods to add the sink.
+        """
         return SinkBuilder(stream, IcebergSink)
 
     def check_job(self, configuration: Mapping[str, str]) -> None:
@@ -109,24 +118,25 @@ class IcebergSink(Sink):
         table = self.loader.load()
         last_id = committed_id(table.metadata, sink_id)
         if not last_id and may_have_forgotten(table.metadata):
-            return  # any file may belong to the table then, so none is removed
-        paths = {one.path for one in known}
+            return  # any file might belong to the table, so delete nothing
+        paths = {file.path for file in known}
         count = remove_abandoned(data_directory(table), sink_id, last_id, paths, is_later)
         logger.info("removed files that nobody commits count=%d table=%s", count, table.name())
 
 
 def _add_columns(loader: TableLoader, row_type: RowType) -> None:
-    """Give a table the columns that it lacks.
+    """Add the columns of `row_type` that the table does not have yet.
 
     Raises:
-        OutputError: the catalog refuses that, or others are faster again and again.
+        OutputError: If the catalog rejects the change, or every attempt conflicts with another
+            writer.
     """
     table = loader.load()
     from pyiceberg.exceptions import CommitFailedException
 
     with translated(f"adding columns to {loader}", OutputError):
         for tries_left in reversed(range(NEW_COLUMNS_TRIES)):
-            new = missing_columns(row_type, [one.name for one in table.schema().fields])
+            new = missing_columns(row_type, [field.name for field in table.schema().fields])
             try:
                 if new:
                     table.update_schema().union_by_name(new).commit()
@@ -138,12 +148,12 @@ def _add_columns(loader: TableLoader, row_type: RowType) -> None:
 
 
 def data_directory(table: Table) -> str:
-    """Where the table wants its data files."""
+    """Return the directory for the table's data files."""
     return table.properties.get("write.data.path") or fs.join(table.location(), "data")
 
 
 class IcebergLayout(Layout):
-    """Files have all columns, with the numbers by which Iceberg knows them."""
+    """The file layout of an Iceberg table. Files store all columns with their field IDs."""
 
     adds_columns = "'merge-schema' = 'true', or merge_schema(...) of the sink's builder,"
 
@@ -155,40 +165,44 @@ class IcebergLayout(Layout):
             schema_to_pyarrow,
         )
 
-        given = {**table.properties, **properties}
-        _check_writable(table, loader, given)
+        effective_properties = {**table.properties, **properties}
+        _check_writable(table, loader, effective_properties)
         self.name = str(loader)
         self.directory = data_directory(table)
         self.schema = self.stored = schema_to_pyarrow(table.schema())
         self.layout_id = table.spec().spec_id
-        codec = given.get(_CODEC, _CODECS[0]).lower()
+        codec = effective_properties.get(_CODEC, _CODECS[0]).lower()
         self.codec = "none" if codec == "uncompressed" else codec
         try:
-            self.target_bytes = parse_memory_size(given.get(_FILE_BYTES, str(self.target_bytes)))
+            self.target_bytes = parse_memory_size(
+                effective_properties.get(_FILE_BYTES, str(self.target_bytes))
+            )
         except ValueError as error:
             raise ConfigurationError(f"{_FILE_BYTES} of {loader} is wrong: {error}") from error
         self._version = table.format_version
-        self._plan = compute_statistics_plan(table.schema(), given)
+        self._plan = compute_statistics_plan(table.schema(), effective_properties)
         self._ids = parquet_path_to_id_mapping(table.schema())
         self._transforms = _transforms(table, self.name)
         self.partition_keys = [name for name, _ in self._transforms]
 
     def check_keys(self, keys: Sequence[str]) -> None:
-        """See whether rows can be found by the values of columns.
+        """Check that the table supports upserts on the key columns.
 
         Raises:
-            ConfigurationError: not in this table.
+            ConfigurationError: If a key column is missing, a partition column is not in the key, or
+                the table's format version is too old.
         """
         names = self.schema.names
-        missing = [one for one in keys if one not in names]
+        missing = [key for key in keys if key not in names]
         if missing:
             raise ConfigurationError(
                 f"{self.name} has no column {missing[0]!r}", detail=f"it has {', '.join(names)}"
             )
-        others = [name for name in self.partition_keys if name not in keys]
-        if keys and others:
+        non_key_columns = [name for name in self.partition_keys if name not in keys]
+        if keys and non_key_columns:
             raise ConfigurationError(
-                f"{self.name} is divided by {others[0]}, which is not in the key {', '.join(keys)}",
+                f"{self.name} is divided by {non_key_columns[0]}, which is not in the key "
+                f"{', '.join(keys)}",
                 detail="an older row of the key could be in any partition",
             )
         if keys and self._version < _FORMAT_MAX:
@@ -211,11 +225,11 @@ class IcebergLayout(Layout):
 
 
 def _check_writable(table: Table, loader: TableLoader, given: Mapping[str, str]) -> None:
-    """See whether files as they are written here are files for this table.
+    """Check that this sink can write to the table.
 
     Raises:
-        OutputTargetError: they are not.
-        ConfigurationError: it says nonsense about the expiry of snapshots.
+        OutputTargetError: If the catalog type, format, codec or partitioning is not supported.
+        ConfigurationError: If a snapshot expiry property is invalid.
     """
     from flowyarn.connectors.iceberg.expiry import Retention
     from flowyarn.connectors.iceberg.untrusted_metadata import check_writable
@@ -248,14 +262,14 @@ def _is_floating(field: Any) -> bool:
 
 
 def _transforms(table: Table, name: str) -> list[tuple[str, Callable[[pa.Array], pa.Array]]]:
-    """How a table is divided: by which columns, and by what of their values.
+    """Return the source column name and transform function of each partition field.
 
     Raises:
-        ConfigurationError: a part of pyiceberg is not installed that this needs.
+        ConfigurationError: If a transform requires pyiceberg-core and it is not installed.
     """
     from pyiceberg.exceptions import NotInstalledError
 
-    schema, found = table.schema(), []
+    schema, transforms = table.schema(), []
     for field in table.spec().fields:
         column = schema.find_field(field.source_id)
         try:
@@ -266,12 +280,12 @@ def _transforms(table: Table, name: str) -> list[tuple[str, Callable[[pa.Array],
                 detail="that needs the package pyiceberg-core",
                 hint="pip install 'flowyarn[iceberg]'",
             ) from error
-        found.append((column.name, apply))
-    return found
+        transforms.append((column.name, apply))
+    return transforms
 
 
 def _as_numbers(column: pa.Array) -> pa.Array:
-    """Values by which a table is divided, as manifests have them: days, microseconds."""
+    """Convert temporal partition values to days or microseconds, as stored in manifests."""
     import pyarrow as pa
 
     if pa.types.is_date32(column.type):

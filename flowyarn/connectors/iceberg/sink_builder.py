@@ -1,4 +1,4 @@
-"""Makes a sink of Flink's write options, for SQL and for programs alike."""
+"""The builder that creates an Iceberg sink from Flink's write options, for SQL and DataStream."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ if TYPE_CHECKING:
 
 UPSERT, _DISTRIBUTION = "upsert-enabled", "distribution-mode"
 _OVERWRITE, _BRANCH, _PARALLELISM = "overwrite-enabled", "branch", "write-parallelism"
-#: Options of writers -> the properties of the table that they replace.
+#: Maps write options to the table properties that they override.
 PROPERTIES: Final = {
     "target-file-size-bytes": "write.target-file-size-bytes",
     "compression-codec": "write.parquet.compression-codec",
@@ -27,16 +27,16 @@ PROPERTIES: Final = {
     UPSERT: "write.upsert.enabled",
     _DISTRIBUTION: "write.distribution-mode",
 }
-#: All options of writers.
+#: All supported write options.
 OPTIONS: Final = (*PROPERTIES, _OVERWRITE, _BRANCH, _PARALLELISM)
 
 
 class SinkBuilder:
-    """Configures a sink. What it is not told, the table's properties say.
+    """A builder for an Iceberg sink. Unset options default to the table's properties.
 
     Args:
-        stream: of Rows.
-        new_sink: the class `IcebergSink`.
+        stream: The stream of `Row` records to write.
+        new_sink: The `IcebergSink` class.
     """
 
     def __init__(self, stream: Any, new_sink: Callable[..., Sink]) -> None:
@@ -49,15 +49,15 @@ class SinkBuilder:
         self._named: Mapping[str, Any] = {}
 
     def table_loader(self, new_table_loader: TableLoader) -> Self:
-        """Say which table."""
+        """Set the loader of the target table."""
         self._loader = new_table_loader
         return self
 
     def set(self, property: str, value: str) -> Self:
-        """Set one of `OPTIONS`, or a property `write.*` in place of the table's.
+        """Set a write option from `OPTIONS`, or override a `write.*` table property.
 
         Raises:
-            ConfigurationError: it is neither.
+            ConfigurationError: If `property` is neither a write option nor a `write.*` property.
         """
         if property not in OPTIONS and not property.startswith("write."):
             raise ConfigurationError(
@@ -69,44 +69,49 @@ class SinkBuilder:
         return self
 
     def set_all(self, properties: Mapping[str, str]) -> Self:
-        """`set` for each of them."""
+        """Call `set` for each entry of `properties`."""
         for key, value in properties.items():
             self.set(key, value)
         return self
 
     def equality_field_columns(self, columns: Sequence[str]) -> Self:
-        """Say by which columns `upsert` finds older rows; by default by the table's key."""
+        """Set the key columns for `upsert`. The default is the table's primary key."""
         self._keys = columns
         return self
 
     def upsert(self, enabled: bool) -> Self:
-        """Let a row take the place of the older one with the same key."""
+        """Set whether a row replaces the previous row with the same key."""
         return self.set(UPSERT, str(enabled))
 
     def overwrite(self, new_overwrite: bool, partition: Mapping[str, Any] | None = None) -> Self:
-        """Replace the partitions that get rows, or a table that has none; in batch mode.
+        """Overwrite the partitions that receive rows, or all of an unpartitioned table.
+
+        Overwriting requires batch mode.
 
         Args:
-            new_overwrite: whether to.
-            partition: the values of one that is replaced even if it gets no row.
+            new_overwrite: Whether to overwrite instead of appending.
+            partition: The values of a partition that is overwritten even if it receives no rows.
         """
         self._named = partition or {}
         return self.set(_OVERWRITE, str(new_overwrite))
 
     def distribution_mode(self, mode: str) -> Self:
-        """`hash`: one subtask writes a partition; `none`: rows stay where they are."""
+        """Set how rows are distributed to the writer subtasks.
+
+        With `hash`, one subtask writes each partition. With `none`, rows are not shuffled.
+        """
         return self.set(_DISTRIBUTION, mode)
 
     def write_parallelism(self, new_write_parallelism: int) -> Self:
-        """How many subtasks write."""
+        """Set the number of writer subtasks."""
         return self.set(_PARALLELISM, str(new_write_parallelism))
 
     def to_branch(self, branch: str) -> Self:
-        """Write to this branch; a new one begins as `main` is."""
+        """Set the branch to write to. A new branch starts from the current state of `main`."""
         return self.set(_BRANCH, branch)
 
     def merge_schema(self, row_type: RowType) -> Self:
-        """Give the table those of these columns that it lacks, when the job starts."""
+        """Add any missing columns of `row_type` to the table when the job starts."""
         self._merged_type = row_type
         return self
 
@@ -114,8 +119,8 @@ class SinkBuilder:
         """Add the sink to the stream.
 
         Raises:
-            ConfigurationError: no table was named, or no key; or an option is wrong.
-            InputError: there is no such table.
+            ConfigurationError: If no table is set, upserts have no key, or an option is invalid.
+            InputError: If the table does not exist.
         """
         if self._loader is None:
             raise ConfigurationError(
@@ -127,7 +132,7 @@ class SinkBuilder:
         branch = options.get(_BRANCH, MAIN)
         if branch in table.refs() and table.refs()[branch].snapshot_ref_type != "branch":
             raise ConfigurationError(f"{branch!r} of {self._loader} is a tag, and no branch")
-        if branch != MAIN and not table.snapshots():  # pyiceberg would refuse each commit
+        if branch != MAIN and not table.snapshots():  # pyiceberg would reject every commit
             raise ConfigurationError(
                 f"{self._loader} has no snapshot from which the branch {branch!r} could begin",
                 hint=f"write to {MAIN} first",
@@ -136,13 +141,13 @@ class SinkBuilder:
         if not subtasks.isdecimal() or not int(subtasks):
             raise ConfigurationError(f"{_PARALLELISM} is a number above 0, not {subtasks!r}")
         sink = self._new_sink(self._loader, options, keys, self._merged_type, overwrites, branch)
-        hashed = self._hashed(table)
-        by = keys or hashed
-        added = (keyed(self._stream, by) if by else self._stream).sink_to(sink)
+        hash_columns = self._hashed(table)
+        key_columns = keys or hash_columns
+        added = (keyed(self._stream, key_columns) if key_columns else self._stream).sink_to(sink)
         return added.set_parallelism(int(subtasks)) if _PARALLELISM in options else added
 
     def _upsert_keys(self, table: Table) -> tuple[str, ...]:
-        """The columns by which older rows are found; none if rows are only added."""
+        """Return the upsert key columns, or an empty tuple if the sink only appends."""
         if not _is_on({**table.properties, **self._options}, PROPERTIES[UPSERT]):
             if self._keys:
                 raise ConfigurationError(
@@ -159,22 +164,29 @@ class SinkBuilder:
         return tuple(map(str, keys))
 
     def _hashed(self, table: Table) -> list[str]:
-        """The columns by which rows are sent to writers. They only decide how many files there are.
+        """Return the columns by which rows are hash-partitioned among the writers.
 
-        Of a table's own property what cannot be done is left out, as Flink does with `range`.
+        The distribution affects only the number of files. An unsupported mode in the table's own
+        properties is ignored, as Flink does with `range`.
         """
         from pyiceberg.transforms import IdentityTransform
 
         key = PROPERTIES[_DISTRIBUTION]
         mode = {**table.properties, **self._options}.get(key, "none").lower()
-        there = named_rows(self._stream.get_type(), str(self._loader)).get_field_names()
+        stream_columns = named_rows(self._stream.get_type(), str(self._loader)).get_field_names()
         fields = table.spec().fields
-        plain = [one.source_id for one in fields if isinstance(one.transform, IdentityTransform)]
-        names = [str(one) for one in map(table.schema().find_column_name, plain) if one in there]
-        is_asked_for = mode != table.properties.get(key, "none").lower()
-        if is_asked_for and mode not in ("none", "hash"):
+        identity_ids = [
+            item.source_id for item in fields if isinstance(item.transform, IdentityTransform)
+        ]
+        names = [
+            str(item)
+            for item in map(table.schema().find_column_name, identity_ids)
+            if item in stream_columns
+        ]
+        is_overridden = mode != table.properties.get(key, "none").lower()
+        if is_overridden and mode not in ("none", "hash"):
             raise ConfigurationError(f"{_DISTRIBUTION} is one of none, hash, not {mode!r}")
-        if is_asked_for and mode == "hash" and fields and not names:
+        if is_overridden and mode == "hash" and fields and not names:
             raise ConfigurationError(
                 f"{_DISTRIBUTION} hash goes by columns, and {self._loader} is divided by "
                 f"{fields[0].transform} of one",

@@ -1,4 +1,4 @@
-"""Reads Iceberg tables: as they are or were, or as they grow, snapshot by snapshot."""
+"""The Iceberg source: batch, time travel and incremental streaming reads."""
 
 from __future__ import annotations
 
@@ -23,24 +23,24 @@ from flowyarn.records.data_types import DataTypes, RowType
 if TYPE_CHECKING:
     from pyiceberg.table import Table
 
-#: How often a table is asked for a new snapshot, ms (as in Flink's connector).
+#: The default interval for polling a table for new snapshots, in ms (as in Flink's connector).
 MONITOR_INTERVAL_MS: Final = 60_000
 
 
 class IcebergSource(LakeSource):
-    """Reads the rows of an Iceberg table as Rows.
+    """A source that reads an Iceberg table and emits `Row` objects.
 
-    `IcebergSource.for_row_data().table_loader(loader).build()`.
+    Create it with `IcebergSource.for_row_data().table_loader(loader).build()`.
 
     Args:
-        loader: says which table.
-        row_type: the columns that are read; None: all that the table has now.
-        reading: which snapshots.
-        row_filter: an expression of pyiceberg's as a text; files without such rows are not read.
-            (Files that have some are read whole.)
+        loader: The loader of the table to read.
+        row_type: The columns to read, or None for all columns of the current schema.
+        reading: The scan options, which select the snapshots. None reads the current snapshot.
+        row_filter: A pyiceberg expression string for skipping files without matching rows. All
+            other files are read in full, including the rows that do not match.
 
     Raises:
-        InputError: there is no table.
+        InputError: If the table does not exist.
     """
 
     side_effect_free = True
@@ -64,11 +64,11 @@ class IcebergSource(LakeSource):
 
     @staticmethod
     def for_row_data() -> IcebergSource.Builder:
-        """Configure a source."""
+        """Return a builder for a source that emits `Row` objects."""
         return IcebergSource.Builder()
 
     class Builder:
-        """Configures a source."""
+        """A builder for `IcebergSource`. The table loader is required."""
 
         def __init__(self) -> None:
             self._loader: TableLoader | None = None
@@ -81,17 +81,20 @@ class IcebergSource(LakeSource):
             self._reading: dict[str, Any] = {}
 
         def table_loader(self, loader: TableLoader) -> Self:
-            """Say which table."""
+            """Set the loader of the table to read."""
             self._loader = loader
             return self
 
         def project(self, *columns: str) -> Self:
-            """Read these columns only."""
+            """Read only the specified columns, in the specified order."""
             self._names = columns
             return self
 
         def filters(self, row_filter: str) -> Self:
-            """Leave out files without rows such as `day > '2026-12-24' AND id < 5`."""
+            """Skip files that have no rows matching an expression.
+
+            For example, `day > '2026-12-24' AND id < 5`. All other files are read in full.
+            """
             self._row_filter = row_filter
             return self
 
@@ -100,83 +103,93 @@ class IcebergSource(LakeSource):
             return self
 
         def use_snapshot_id(self, new_snapshot_id: int) -> Self:
-            """Read the table as it was in a snapshot."""
+            """Read the table as of a snapshot."""
             return self._set(snapshot_id=new_snapshot_id)
 
         def as_of_timestamp(self, new_as_of_timestamp: int) -> Self:
-            """Read the table as it was at a time, in ms since 1970."""
+            """Read the table as of a timestamp, in milliseconds since the epoch."""
             return self._set(as_of_ms=new_as_of_timestamp)
 
         def branch(self, branch: str) -> Self:
-            """Read the table as a branch has it."""
+            """Read from a branch of the table."""
             return self._set(ref=branch)
 
         def tag(self, tag: str) -> Self:
-            """Read the table as a tag has it."""
+            """Read the table as of a tag."""
             return self._set(ref=tag)
 
         def streaming(self, streaming: bool) -> Self:
-            """Go on with what comes."""
+            """Set whether the source keeps reading new snapshots. The default is false."""
             self._streaming = streaming
             return self
 
         def monitor_interval(self, new_monitor_interval: Duration | timedelta) -> Self:
-            """How often to look for new snapshots."""
-            given = new_monitor_interval
-            is_ours = isinstance(given, Duration)
+            """Set the interval for polling new snapshots in streaming mode (default: 60 s)."""
+            interval = new_monitor_interval
+            is_duration = isinstance(interval, Duration)
             self._interval_ms = (
-                given.to_millis() if is_ours else int(given.total_seconds() * 1000)  # type: ignore[union-attr]
+                interval.to_millis() if is_duration else int(interval.total_seconds() * 1000)  # type: ignore[union-attr]
             )
             return self
 
         def streaming_starting_strategy(self, new_strategy: StreamingStartingStrategy) -> Self:
-            """What is read first."""
+            """Set the strategy that determines where a streaming read starts."""
             return self._set(strategy=new_strategy)
 
         def start_snapshot_id(self, new_start_snapshot_id: int) -> Self:
-            """The snapshot by which the strategy goes."""
+            """Set the snapshot from which an incremental read starts.
+
+            A batch read excludes this snapshot. A streaming read includes it, and uses it only with
+            the strategy `INCREMENTAL_FROM_SNAPSHOT_ID`.
+            """
             return self._set(start_id=new_start_snapshot_id)
 
         def start_snapshot_timestamp(self, new_start_snapshot_timestamp: int) -> Self:
-            """The time by which the strategy goes, in ms since 1970."""
+            """Set the start time of a streaming read, in milliseconds since the epoch.
+
+            It applies to the strategy `INCREMENTAL_FROM_SNAPSHOT_TIMESTAMP`.
+            """
             return self._set(start_ms=new_start_snapshot_timestamp)
 
         def end_snapshot_id(self, new_end_snapshot_id: int) -> Self:
-            """The last snapshot that is read."""
+            """Set the last snapshot to read (inclusive)."""
             return self._set(end_id=new_end_snapshot_id)
 
         def start_tag(self, start_tag: str) -> Self:
-            """`start_snapshot_id`, by a tag."""
+            """Set the start snapshot by its tag. See `start_snapshot_id`."""
             return self._set(start_id=start_tag)
 
         def end_tag(self, end_tag: str) -> Self:
-            """`end_snapshot_id`, by a tag."""
+            """Set the last snapshot to read by its tag. See `end_snapshot_id`."""
             return self._set(ref=end_tag)
 
         def split_size(self, new_split_size: int) -> Self:
-            """Read files in parts of about so many bytes; a row group is never divided."""
+            """Set the approximate split size in bytes. A row group is never divided."""
             return self._set(split_bytes=new_split_size)
 
         def watermark_column(self, column_name: str) -> Self:
-            """Read files in the order of their earliest times in this column.
+            """Read files in the order of their minimum timestamps in a column.
 
-            No watermark passes a row of a file that is known. With `no_watermarks()` the source
-            makes them of these times alone.
+            The watermark never passes a row of a file that has already been discovered. With
+            `no_watermarks()`, the source derives watermarks from these timestamps alone.
             """
             self._time_column = column_name
             return self
 
         def watermark_column_time_unit(self, time_unit: str) -> Self:
-            """What that column counts if it is a BIGINT: MILLISECONDS ...; else MICROSECONDS."""
+            """Set the unit of a BIGINT watermark column, for example `MILLISECONDS`.
+
+            The default is `MICROSECONDS`.
+            """
             self._time_unit = time_unit
             return self
 
         def build(self) -> IcebergSource:
-            """The source; the table tells its columns.
+            """Load the table's schema and create the source.
 
             Raises:
-                ConfigurationError: no table was named.
-                InputError: there is no such table or column.
+                ConfigurationError: If no table loader is set.
+                InputError: If the table or a projected column does not exist.
             """
             if self._loader is None:
                 raise ConfigurationError(
@@ -197,7 +210,7 @@ class IcebergSource(LakeSource):
 
 
 def table_type(table: Table) -> RowType:
-    """All columns of a table."""
+    """Return the row type of the table's current schema."""
     from pyiceberg.io.pyarrow import schema_to_pyarrow
 
     return DataTypes.ROW(row_fields(schema_to_pyarrow(table.schema())))

@@ -1,4 +1,4 @@
-"""The connector `iceberg`. Options are those of Iceberg's connector to Flink."""
+"""The `iceberg` table connector, with the options of Iceberg's Flink connector."""
 
 from __future__ import annotations
 
@@ -29,20 +29,20 @@ from flowyarn.table.table_descriptor import TableDescriptor
 
 #: Options that name the table and its catalog.
 PLACE: Final = ("catalog-name", "catalog-database", "catalog-table")
-#: Options for reading a table's present or earlier state, and for following it.
+#: Options that select the last snapshot of a batch read.
 _LAST: Final = ("snapshot-id", "as-of-timestamp", "tag", "end-snapshot-id", "end-tag")
 _ON: Final = ("monitor-interval", "starting-strategy", "start-snapshot-timestamp")
 _FIRST: Final = ("start-snapshot-id", "start-tag")
 _READING: Final = ("streaming", "split-size", *TIME_OPTIONS, *_FIRST, *_LAST, *_ON, FILTER)
 _MERGE: Final = "merge-schema"
-#: Prefixes of further properties that a table keeps.
+#: Prefixes of additional options that are stored as table properties.
 _PROPERTIES: Final = ("format-version", "write.", "read.", "commit.", "history.", "gc.", "engine.")
-#: Options that are no properties of the table.
+#: Options that are not stored as table properties.
 NO_PROPERTIES: Final = (*PLACE, *OPTIONS, *_READING, *sink_builder.OPTIONS, _MERGE)
 
 
 class IcebergTable(LakeTable):
-    """New rows, in a snapshot for each checkpoint."""
+    """The `iceberg` table connector. Its sink commits one snapshot per checkpoint."""
 
     name = "iceberg"
     side_effect_free = True
@@ -50,7 +50,7 @@ class IcebergTable(LakeTable):
     required = ("catalog-name",)
 
     def check(self, table: TableDescriptor) -> None:
-        """Say what is wrong with the options."""
+        """Validate the table's options."""
         super().check(table)
         _catalog(table.options).check()
         reading(table)
@@ -61,16 +61,16 @@ class IcebergTable(LakeTable):
             )
 
     def check_keys(self, table: TableDescriptor, keys: Collection[str]) -> None:
-        """Properties that other engines gave the table are known, too: LIKE copies them."""
+        """Also accept table properties set by other engines, because LIKE copies them."""
         try:
             super().check_keys(table, keys)
         except SqlError:
             if not set(PLACE) <= table.options.keys():
                 raise
-            own: Collection[str] = ()
-            with suppress(InputError):  # there is no such table yet
-                own = _loader(table, "").load().properties
-            super().check_keys(table, [key for key in keys if key not in own])
+            properties: Collection[str] = ()
+            with suppress(InputError):  # the table does not exist yet
+                properties = _loader(table, "").load().properties
+            super().check_keys(table, [key for key in keys if key not in properties])
 
     def is_missing(self, table: TableDescriptor, name: str) -> bool:
         return is_missing(_loader(table, name))
@@ -97,11 +97,14 @@ class IcebergTable(LakeTable):
         loader = _loader(table, name)
         create_missing(loader, table)
         sink = IcebergSink.for_row_data(rows).table_loader(loader)
-        sink.set_all({key: one for key, one in table.options.items() if key.startswith("write.")})
         sink.set_all(
-            {key: one for key, one in table.options.items() if key in sink_builder.OPTIONS}
+            {key: value for key, value in table.options.items() if key.startswith("write.")}
         )
-        # The planner has to know this, and may not have seen the table's properties.
+        sink.set_all(
+            {key: value for key, value in table.options.items() if key in sink_builder.OPTIONS}
+        )
+        # Set the upsert mode explicitly. The planner depends on it and may not have seen the
+        # table's properties.
         sink.upsert(_upserts(table))
         if _upserts(table):
             sink.equality_field_columns(table.schema.primary_key)
@@ -113,38 +116,41 @@ class IcebergTable(LakeTable):
 
 
 def _upserts(table: TableDescriptor) -> bool:
-    """Whether a row takes the place of the older one with the same key."""
+    """Return whether the table is written in upsert mode."""
     key = sink_builder.UPSERT
     return is_true(table.options, key if key in table.options else sink_builder.PROPERTIES[key])
 
 
 def _catalog(options: Mapping[str, str]) -> CatalogLoader:
-    begins = tuple([one for one in OPTIONS if one.endswith(".")])
-    given = {key: one for key, one in options.items() if key in OPTIONS or key.startswith(begins)}
-    return CatalogLoader(options["catalog-name"], given)
+    prefixes = tuple([option for option in OPTIONS if option.endswith(".")])
+    catalog_options = {
+        key: option for key, option in options.items() if key in OPTIONS or key.startswith(prefixes)
+    }
+    return CatalogLoader(options["catalog-name"], catalog_options)
 
 
 def _loader(table: TableDescriptor, name: str) -> TableLoader:
-    """Which table that is; by default it has the same name in the catalog."""
+    """Return the table's loader. Its name in the catalog defaults to `name`."""
     database = table.options.get("catalog-database", "default")
     return TableLoader(_catalog(table.options), database, table.options.get("catalog-table", name))
 
 
 def reading(table: TableDescriptor) -> ScanOptions:
-    """Which snapshots the options of a table want.
+    """Convert a table's options to scan options.
 
     Raises:
-        SqlError: they contradict each other.
+        SqlError: If the options conflict.
     """
     options = table.options
-    goes_on = is_true(options, "streaming")
-    idle = [key for key in (_LAST if goes_on else _ON) if key in options]
-    if idle:
+    is_streaming = is_true(options, "streaming")
+    ignored_keys = [key for key in (_LAST if is_streaming else _ON) if key in options]
+    if ignored_keys:
         raise SqlError(
-            f"{idle[0]} has no effect {'with' if goes_on else 'without'} 'streaming' = 'true'"
+            f"{ignored_keys[0]} has no effect {'with' if is_streaming else 'without'} 'streaming' "
+            "= 'true'"
         )
-    for rivals in ((*_LAST, "branch"), (*_FIRST, "start-snapshot-timestamp")):
-        chosen = [key for key in rivals if key in options]
+    for exclusive_keys in ((*_LAST, "branch"), (*_FIRST, "start-snapshot-timestamp")):
+        chosen = [key for key in exclusive_keys if key in options]
         if len(chosen) > 1:
             raise SqlError(f"{chosen[0]} and {chosen[1]} both say which snapshot: leave one out")
 
@@ -152,7 +158,7 @@ def reading(table: TableDescriptor) -> ScanOptions:
         return number(table, key, 0) if key in options else None
 
     start_id, start_ms = numbered("start-snapshot-id"), numbered("start-snapshot-timestamp")
-    once = ScanOptions(
+    batch_options = ScanOptions(
         snapshot_id=numbered("snapshot-id"),
         as_of_ms=numbered("as-of-timestamp"),
         ref=options.get("branch", options.get("tag", options.get("end-tag"))),
@@ -161,18 +167,21 @@ def reading(table: TableDescriptor) -> ScanOptions:
         time_column=time_column(table),
         split_bytes=numbered("split-size"),
     )
-    if not goes_on:
-        return once
+    if not is_streaming:
+        return batch_options
     strategies = StreamingStartingStrategy
-    usual = strategies.INCREMENTAL_FROM_LATEST_SNAPSHOT
-    if once.start_id is not None:
-        usual = strategies.INCREMENTAL_FROM_SNAPSHOT_ID
+    default_strategy = strategies.INCREMENTAL_FROM_LATEST_SNAPSHOT
+    if batch_options.start_id is not None:
+        default_strategy = strategies.INCREMENTAL_FROM_SNAPSHOT_ID
     if start_ms is not None:
-        usual = strategies.INCREMENTAL_FROM_SNAPSHOT_TIMESTAMP
-    names = [usual.name, *[one.name for one in strategies if one is not usual]]
+        default_strategy = strategies.INCREMENTAL_FROM_SNAPSHOT_TIMESTAMP
+    names = [
+        default_strategy.name,
+        *[candidate.name for candidate in strategies if candidate is not default_strategy],
+    ]
     strategy = strategies[choice(table, "starting-strategy", names)]
     needed = {
-        strategies.INCREMENTAL_FROM_SNAPSHOT_ID: ("start-snapshot-id", once.start_id),
+        strategies.INCREMENTAL_FROM_SNAPSHOT_ID: ("start-snapshot-id", batch_options.start_id),
         strategies.INCREMENTAL_FROM_SNAPSHOT_TIMESTAMP: ("start-snapshot-timestamp", start_ms),
     }
     key, value = needed.get(strategy, ("", 0))
@@ -181,4 +190,4 @@ def reading(table: TableDescriptor) -> ScanOptions:
     interval_ms = MONITOR_INTERVAL_MS
     if "monitor-interval" in options:
         interval_ms = milliseconds(table, "monitor-interval")
-    return replace(once, interval_ms=interval_ms, strategy=strategy, start_ms=start_ms)
+    return replace(batch_options, interval_ms=interval_ms, strategy=strategy, start_ms=start_ms)

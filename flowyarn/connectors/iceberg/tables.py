@@ -1,4 +1,4 @@
-"""Catalogs of type `iceberg`: what is made there is there for Spark and Trino, too."""
+"""The `iceberg` catalog type. Its tables are also visible to Spark and Trino."""
 
 from __future__ import annotations
 
@@ -21,30 +21,32 @@ _DEFAULT: Final = "default-database"
 
 
 class IcebergCatalogBackend(WritableCatalogBackend):
-    """The tables of an Iceberg catalog.
+    """A catalog backend for the tables of an Iceberg catalog.
 
     Args:
-        options: those of CREATE CATALOG.
+        options: The options of the CREATE CATALOG statement.
 
     Raises:
-        SqlError, ConfigurationError: one is unknown, missing or wrong.
+        SqlError, ConfigurationError: If an option is unknown, missing or invalid.
     """
 
     connector = "iceberg"
     side_effect_free = True
 
     def __init__(self, options: Mapping[str, str]) -> None:
-        begins = tuple([one for one in OPTIONS if one.endswith(".")])
+        prefixes = tuple([option for option in OPTIONS if option.endswith(".")])
         for key in options:
-            if key not in (*OPTIONS, "type", _DEFAULT) and not key.startswith(begins):
+            if key not in (*OPTIONS, "type", _DEFAULT) and not key.startswith(prefixes):
                 raise SqlError(
                     f"a catalog of type iceberg has no option {key!r}",
                     detail=f"it has {', '.join((*OPTIONS, _DEFAULT))}",
                     hint=nearest(key, OPTIONS),
                 )
         self._default = options.get(_DEFAULT, "default")
-        given = {key: one for key, one in options.items() if key not in ("type", _DEFAULT)}
-        self._loader = CatalogLoader("", given)
+        catalog_options = {
+            key: option for key, option in options.items() if key not in ("type", _DEFAULT)
+        }
+        self._loader = CatalogLoader("", catalog_options)
         self._loader.check()
 
     def called(self, name: str) -> None:
@@ -61,16 +63,19 @@ class IcebergCatalogBackend(WritableCatalogBackend):
 
     def databases(self) -> list[str]:
         if self._loader.is_directory:
-            found = self._directories()
+            names = self._directories()
         else:
             with translated(f"reading the catalog {self._loader.name!r}", SqlError):
-                found = [".".join(one) for one in self._catalog.list_namespaces()]
-        return [self._default, *sorted([one for one in found if one != self._default])]
+                names = [".".join(namespace) for namespace in self._catalog.list_namespaces()]
+        return [
+            self._default,
+            *sorted([namespace for namespace in names if namespace != self._default]),
+        ]
 
     def _directories(self, *below: str) -> list[str]:
         directory = fs.join(self._loader.options["warehouse"], *below)
         return sorted(
-            [one for one in fs.names(directory) if fs.is_directory(fs.join(directory, one))]
+            [name for name in fs.names(directory) if fs.is_directory(fs.join(directory, name))]
         )
 
     def tables(self, database: str) -> list[str]:
@@ -79,7 +84,7 @@ class IcebergCatalogBackend(WritableCatalogBackend):
         with translated(f"reading the catalog {self._loader.name!r}", SqlError):
             if not self._catalog.namespace_exists(database):
                 return []
-            return sorted([one[-1] for one in self._catalog.list_tables(database)])
+            return sorted([identifier[-1] for identifier in self._catalog.list_tables(database)])
 
     def table(self, database: str, name: str) -> TableDescriptor | None:
         if name not in self.tables(database):
@@ -88,13 +93,13 @@ class IcebergCatalogBackend(WritableCatalogBackend):
             table = TableLoader(self._loader, database, name).load()
         except InputError as error:
             raise SqlError(error.message, detail=error.detail, hint=error.hint) from error
-        place = {
+        table_options = {
             **self._loader.options,
             "catalog-name": self._loader.name,
             "catalog-database": database,
             "catalog-table": name,
         }
-        return definitions.described(table, place)
+        return definitions.described(table, table_options)
 
     # ----------------------------------------------------------------------------------- changes
 
@@ -112,9 +117,9 @@ class IcebergCatalogBackend(WritableCatalogBackend):
         definitions.create(self._catalog, database, name, table)
 
     def alter(self, database: str, name: str, table: TableDescriptor) -> None:
-        known = self.table(database, name)
-        assert known is not None, "it was there when it was altered"
-        definitions.alter(TableLoader(self._loader, database, name).load(), known, table)
+        current = self.table(database, name)
+        assert current is not None, "it was there when it was altered"
+        definitions.alter(TableLoader(self._loader, database, name).load(), current, table)
 
     def rename(self, database: str, name: str, new_database: str, new_name: str) -> None:
         with self._changing(f"renaming {database}.{name}"):
@@ -129,13 +134,13 @@ class IcebergCatalogBackend(WritableCatalogBackend):
             self._catalog.create_namespace(name, dict(options))
 
     def drop_database(self, name: str, cascade: bool) -> None:
-        there = self.tables(name)
-        if there and not cascade:
+        table_names = self.tables(name)
+        if table_names and not cascade:
             raise SqlError(
-                f"the database {name!r} has tables: {', '.join(there[:3])}",
+                f"the database {name!r} has tables: {', '.join(table_names[:3])}",
                 hint="DROP DATABASE ... CASCADE drops them, too",
             )
-        for one in there:
-            self.drop(name, one)
+        for table_name in table_names:
+            self.drop(name, table_name)
         with self._changing(f"dropping the database {name}"):
             self._catalog.drop_namespace(name)

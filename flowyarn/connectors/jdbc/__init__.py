@@ -1,1 +1,1 @@
-"""Databases, over SQLAlchemy and their drivers. No JDBC is in it, but for the URLs."""
+"""The JDBC connector. It accepts JDBC URLs but uses SQLAlchemy and Python drivers."""

@@ -1,7 +1,7 @@
-"""Catalogs of type `jdbc`: the tables of a database server, without CREATE TABLE.
+"""The `jdbc` catalog type, which exposes a server's tables without CREATE TABLE.
 
-As in Flink, a database is one of the server's. A table of PostgreSQL has its schema in its name,
-`schema.table`, unless that is `public`.
+As in Flink, each catalog database maps to a database on the server. A PostgreSQL table is named
+`schema.table`. The schema `public` can be omitted.
 """
 
 from __future__ import annotations
@@ -23,14 +23,15 @@ if TYPE_CHECKING:
 
 _NEEDED: Final = ("base-url", "default-database", "username", "password")
 
-#: Kind of database -> the query for its databases, without the server's own.
+#: The query that lists the non-system databases, by kind of database.
 _DATABASES: Final = {
     "postgresql": "SELECT datname FROM pg_database WHERE NOT datistemplate ORDER BY datname",
     "mysql": "SELECT schema_name FROM information_schema.schemata WHERE schema_name NOT IN "
     "('information_schema', 'mysql', 'performance_schema', 'sys') ORDER BY schema_name",
 }
 
-#: SQLAlchemy's names of types without parameters. (For longer integers see `_data_type`.)
+#: Data types without parameters, by SQLAlchemy type name. Unsigned integers need wider types; see
+#: `_data_type`.
 _TYPES: Final = {
     "BIGINT": DataTypes.BIGINT(),
     "BOOLEAN": DataTypes.BOOLEAN(),
@@ -56,13 +57,13 @@ _UNSIGNED: Final = {
 
 
 class JdbcCatalogBackend:
-    """The tables of a server.
+    """A catalog backend for the tables of a PostgreSQL, MySQL or MariaDB server.
 
     Args:
-        options: those of CREATE CATALOG.
+        options: The options of the CREATE CATALOG statement.
 
     Raises:
-        SqlError: an option is missing, unknown or wrong.
+        SqlError: If an option is missing, unknown or invalid.
     """
 
     side_effect_free = True
@@ -99,10 +100,10 @@ class JdbcCatalogBackend:
         return Database(builder.build(), InputError).engine
 
     def databases(self) -> list[str]:
-        """The server's databases, the default one first.
+        """Return the names of the server's databases, with the default database first.
 
         Raises:
-            FlowyarnError: there is no such server, or it lets nobody in.
+            FlowyarnError: If the server is unreachable or rejects the connection.
         """
         default = self._options["default-database"]
         with self._engine(default).connect() as connection:
@@ -110,35 +111,41 @@ class JdbcCatalogBackend:
         return [default, *[name for name in names if name != default]]
 
     def tables(self, database: str) -> list[str]:
-        """The names of a database's tables."""
+        """Return the sorted names of the tables in a database."""
         from sqlalchemy import inspect
 
         with self._engine(database).connect() as connection:
-            given = inspect(connection)
+            inspector = inspect(connection)
             if self._kind == "mysql":
-                return sorted(given.get_table_names())
-            schemas = [name for name in given.get_schema_names() if name != "information_schema"]
+                return sorted(inspector.get_table_names())
+            schemas = [
+                name for name in inspector.get_schema_names() if name != "information_schema"
+            ]
             return sorted(
-                [f"{schema}.{name}" for schema in schemas for name in given.get_table_names(schema)]
+                [
+                    f"{schema}.{name}"
+                    for schema in schemas
+                    for name in inspector.get_table_names(schema)
+                ]
             )
 
     def table(self, database: str, name: str) -> TableDescriptor | None:
-        """A table, or a view, of a database; None if there is none.
+        """Return the descriptor of a table or view, or None if it does not exist.
 
         Raises:
-            SqlError: a column is of a type that tables here do not have.
+            SqlError: If a column has an unsupported type.
         """
         from sqlalchemy import inspect
         from sqlalchemy.exc import NoSuchTableError
 
         schema, _, table = name.rpartition(".") if self._kind == "postgresql" else ("", "", name)
         with self._engine(database).connect() as connection:
-            given = inspect(connection)
+            inspector = inspect(connection)
             try:
-                columns = given.get_columns(table, schema or None)
+                columns = inspector.get_columns(table, schema or None)
             except NoSuchTableError:
                 return None
-            keys = given.get_pk_constraint(table, schema or None)["constrained_columns"]
+            keys = inspector.get_pk_constraint(table, schema or None)["constrained_columns"]
         fields = []
         for column in columns:
             data_type = _data_type(column["type"])
@@ -161,7 +168,7 @@ class JdbcCatalogBackend:
 
 
 def _data_type(kind: Any) -> DataType | None:
-    """The type that Flink's catalogs have for one of SQLAlchemy's; None: there is none."""
+    """Map a SQLAlchemy type as Flink's JDBC catalogs do. Return None if unsupported."""
     name = kind.__visit_name__
     if name == "TINYINT" and kind.display_width == 1:
         return DataTypes.BOOLEAN()

@@ -1,6 +1,6 @@
-"""The one door to a database: connections, and what the errors of its driver mean to a person.
+"""Database access for the JDBC connector: connections and driver error handling.
 
-SQLAlchemy finds the driver and knows its ways; records go straight to the driver.
+SQLAlchemy locates the driver and handles its dialect. Records are passed directly to the driver.
 """
 
 from __future__ import annotations
@@ -26,17 +26,17 @@ if TYPE_CHECKING:
 
 logger = logging.getLogger(__name__)
 
-#: How long one attempt to connect may take, s, unless the URL sets it.
+#: The timeout of one connection attempt in seconds, unless the URL overrides it.
 _CONNECT_TIMEOUT_S: Final = 10
 
 #: The drivers that `flowyarn[jdbc]` installs, by kind of database.
 _PACKAGES: Final = {"mysql": "pymysql", "mariadb": "pymysql", "postgresql": "psycopg"}
 
-#: MySQL's error numbers after which a later attempt to connect may succeed: nobody answers, or the
-#: server is starting, ending or full. Numbers from 2000 on are those of the client.
+#: MySQL error codes for transient connection failures: the server is unreachable, starting,
+#: shutting down or at its connection limit. Codes of 2000 and above are client errors.
 _MYSQL_PASSING: Final = (1040, 1053, 1203, 1226, 2002, 2003, 2005, 2006, 2013)
 
-#: The bit in MySQL's protocol by which a server says that it supports TLS.
+#: The MySQL capability flag that indicates TLS support.
 _MYSQL_CLIENT_SSL: Final = 0x800
 
 #: The statement that makes a session reject writes, by kind of database.
@@ -47,19 +47,19 @@ _READ_ONLY_SESSION: Final = {
     "sqlite": "PRAGMA query_only = ON",
 }
 
-#: Classes of SQLSTATE that a retry cannot mend: the statement, the data or the rights are wrong.
+#: SQLSTATE classes that a retry cannot fix: invalid statements, data or privileges.
 _LASTING_STATES: Final = ("0A", "21", "22", "23", "25", "28", "42")
 
 
 class Database:
-    """A database that a program names. Plain configuration: it travels to tasks.
+    """The configuration and connection factory of a database. It is shipped to tasks.
 
     Args:
-        options: where it is.
-        failure: what is raised when it does not answer.
+        options: The URL, credentials and connection timeout.
+        failure: The exception class to raise if the database is unreachable.
 
     Raises:
-        ConfigurationError: the URL cannot be understood, or a package is missing.
+        ConfigurationError: If the URL is invalid or a required package is missing.
     """
 
     def __init__(self, options: JdbcConnectionOptions, failure: type[FlowyarnError]) -> None:
@@ -81,7 +81,7 @@ class Database:
                 hint="pip install 'flowyarn[jdbc]'",
             )
 
-        #: Arguments for the driver that the first connection has found out, such as the use of TLS.
+        #: Driver arguments detected on the first connection, such as whether to use TLS.
         self._learned: dict[str, Any] = {}
 
     def __getstate__(self) -> dict[str, Any]:
@@ -90,10 +90,10 @@ class Database:
 
     @cached_property
     def engine(self) -> Engine:
-        """SQLAlchemy's, for queries.
+        """The SQLAlchemy engine, used for queries.
 
         Raises:
-            ConfigurationError: SQLAlchemy does not know the URL, or the driver is not installed.
+            ConfigurationError: If SQLAlchemy rejects the URL or the driver is not installed.
         """
         from sqlalchemy import create_engine
         from sqlalchemy.exc import ArgumentError
@@ -121,27 +121,27 @@ class Database:
 
     @cached_property
     def address(self) -> str:
-        """What the database is called in messages: without a password."""
+        """A description of the database for messages, without the password."""
         url = self._sqlalchemy_url()
-        where = f"{url.host}:{url.port}/" if url.port else f"{url.host}/" if url.host else ""
-        return f"{self.kind} database {where}{url.database or ''}"
+        host_prefix = f"{url.host}:{url.port}/" if url.port else f"{url.host}/" if url.host else ""
+        return f"{self.kind} database {host_prefix}{url.database or ''}"
 
     # ------------------------------------------------------------------------------ connections
 
     def connect(self) -> Any:
-        """A connection of the driver's (PEP 249), when there is one to be had.
+        """Open a DB-API (PEP 249) connection, retrying transient failures with backoff.
 
         Raises:
-            FlowyarnError: nobody has answered for as long as the program waits.
-            ConfigurationError: it does not let this user in, or has no such database.
+            FlowyarnError: If the database is still unreachable after the connection timeout.
+            ConfigurationError: If the server rejects the user or the database does not exist.
         """
         dialect = self.engine.dialect
         arguments, keywords = dialect.create_connect_args(self._sqlalchemy_url())
         if self.kind in _PACKAGES:
             keywords.setdefault("connect_timeout", _CONNECT_TIMEOUT_S)
         keywords.update(self._learned, **self._url.arguments)
-        outage, pauses = OutageLog(logger), exponential_backoff(self._timeout_s)
-        end = time.monotonic() + self._timeout_s  # the limit holds for attempts and pauses together
+        outage, delays = OutageLog(logger), exponential_backoff(self._timeout_s)
+        deadline = time.monotonic() + self._timeout_s  # the timeout covers both attempts and delays
         while True:
             try:
                 connection = dialect.connect(*arguments, **keywords)
@@ -157,13 +157,13 @@ class Database:
                         f"the {self.address} refuses the connection: {reason_of(error)}",
                         hint="see the user, the password and the name of the database",
                     ) from error
-                pause_s = next(pauses, None)
-                if pause_s is None or time.monotonic() > end:
+                delay_s = next(delays, None)
+                if delay_s is None or time.monotonic() > deadline:
                     raise self._failure(
                         f"the {self.address} does not answer: {reason_of(error)}"
                     ) from error
                 outage.warn("waiting for the %s reason=%s", self.address, reason_of(error))
-            sleep(pause_s)
+            sleep(delay_s)
 
     @property
     def enforces_read_only(self) -> bool:
@@ -172,21 +172,21 @@ class Database:
 
     @property
     def driver(self) -> Any:
-        """The driver's module: it has the classes of errors."""
+        """The DB-API module of the driver, which defines its exception classes."""
         return self.engine.dialect.dbapi
 
     def _may_be_back(self, error: Exception) -> bool:
-        """Whether a connection failed for a reason that may pass."""
+        """Return whether a connection failure may be transient."""
         number = error.args[0] if error.args else None
         if isinstance(number, int):
             return number in _MYSQL_PASSING
         return refusal_may_pass(str(error))
 
     def may_pass(self, error: Exception) -> bool:
-        """Whether a statement failed for a reason that may be gone when it is sent again."""
+        """Return whether a failed statement may succeed on a retry."""
         driver = self.driver
-        lasting = (driver.DataError, driver.IntegrityError, driver.ProgrammingError)
-        if not isinstance(error, driver.Error) or isinstance(error, lasting):
+        permanent_errors = (driver.DataError, driver.IntegrityError, driver.ProgrammingError)
+        if not isinstance(error, driver.Error) or isinstance(error, permanent_errors):
             return False
         return (getattr(error, "sqlstate", None) or "")[:2] not in _LASTING_STATES
 
@@ -196,10 +196,10 @@ def _says_tls(keywords: Mapping[str, Any]) -> bool:
 
 
 def _mysql_tls(connection: Any) -> dict[str, Any]:
-    """How to connect to the same server again: with TLS if it has that, and without checks.
+    """Return arguments for later connections: unverified TLS if the server supports TLS.
 
-    PyMySQL does the same by itself, but reads all of the machine's certificates each time. That
-    takes a hundred times as long as the rest.
+    PyMySQL behaves the same way by default, but loads all system certificates for each connection.
+    That takes about 100 times as long as the rest of the connection setup.
     """
     if not connection.server_capabilities & _MYSQL_CLIENT_SSL:
         return {"ssl_disabled": True}
@@ -210,20 +210,21 @@ def _mysql_tls(connection: Any) -> dict[str, Any]:
 
 
 def reason_of(error: BaseException) -> str:
-    """What a driver's error says in its first line."""
-    said = error.args[-1] if error.args and isinstance(error.args[-1], str) else str(error)
-    lines = said.strip().splitlines() or [type(error).__name__]
+    """Return the first line of a driver's error message, shortened for display."""
+    message = error.args[-1] if error.args and isinstance(error.args[-1], str) else str(error)
+    lines = message.strip().splitlines() or [type(error).__name__]
     return shortened(printable(lines[0]), 400)
 
 
 def closed_quietly(connection: Any) -> None:
     """Roll back and close a connection that may be broken.
 
-    (SQLite would keep the lock of one that is only closed, as long as an error refers to it.)
+    Without the rollback, SQLite would hold the connection's lock for as long as an exception
+    references the connection.
     """
-    for step in (connection.rollback, connection.close):
+    for action in (connection.rollback, connection.close):
         try:
-            step()
+            action()
         except Exception as error:
-            # Classes of errors differ between drivers, and sockets have their own.
+            # Exception classes differ between drivers, and socket errors can occur as well.
             logger.debug("a connection did not end well reason=%s", error)

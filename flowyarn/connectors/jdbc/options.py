@@ -1,10 +1,10 @@
-"""What programs say about a database and about writing to it, with PyFlink's names."""
+"""Connection, execution and exactly-once options for JDBC, named as in PyFlink."""
 
 from __future__ import annotations
 
 from flowyarn.errors import ConfigurationError
 
-#: How long to wait for a database that does not answer (s).
+#: The default time to wait for an unreachable database, in seconds.
 CONNECTION_TIMEOUT_S = 60
 
 
@@ -15,7 +15,19 @@ def _at_least(least: int, value: int, what: str) -> int:
 
 
 class JdbcConnectionOptions:
-    """Where a database is, and who logs in. Make one by `JdbcConnectionOptionsBuilder()`."""
+    """The URL and credentials for connecting to a database.
+
+    Create an instance with `JdbcConnectionOptionsBuilder()`.
+
+    Args:
+        url: A JDBC URL such as `jdbc:mysql://host:3306/name`, or a SQLAlchemy URL.
+        driver_name: The class name of the Java driver. It is ignored, because the URL determines
+            the driver.
+        user_name: The user name, or None if the URL contains it or no login is required.
+        password: The password, or None if the URL contains it or none is required.
+        connection_check_timeout_seconds: The time in seconds to wait for an unreachable database
+            before the job fails.
+    """
 
     def __init__(
         self,
@@ -32,27 +44,30 @@ class JdbcConnectionOptions:
         self._timeout_s = connection_check_timeout_seconds
 
     def get_db_url(self) -> str:
-        """The URL as it was given."""
+        """Return the database URL as it was configured."""
         return self._url
 
     def get_driver_name(self) -> str | None:
-        """The class of Java's driver, if it was given. The URL says which database it is."""
+        """Return the Java driver's class name, or None if it is not set.
+
+        The name has no effect, because the URL determines the driver.
+        """
         return self._driver_name
 
     def get_user_name(self) -> str | None:
-        """Who logs in; None where the URL says it, or nobody has to."""
+        """Return the user name, or None if the URL contains it or no login is required."""
         return self._user_name
 
     def get_password(self) -> str | None:
-        """The password, or None."""
+        """Return the password, or None if it is not set."""
         return self._password
 
     def get_connection_check_timeout_seconds(self) -> int:
-        """How long a database that does not answer is waited for."""
+        """Return the time to wait for an unreachable database, in seconds."""
         return self._timeout_s
 
     class JdbcConnectionOptionsBuilder:
-        """Configures `JdbcConnectionOptions`. Needed: the URL."""
+        """A builder for `JdbcConnectionOptions`. The URL is required."""
 
         def __init__(self) -> None:
             self._url: str | None = None
@@ -62,45 +77,45 @@ class JdbcConnectionOptions:
             self._timeout_s = CONNECTION_TIMEOUT_S
 
         def with_url(self, url: str) -> JdbcConnectionOptions.JdbcConnectionOptionsBuilder:
-            """Where the database is: `jdbc:mysql://host:3306/name`, or a URL of SQLAlchemy's."""
+            """Set a JDBC URL such as `jdbc:mysql://host:3306/name`, or a SQLAlchemy URL."""
             self._url = url
             return self
 
         def with_driver_name(
             self, driver_name: str
         ) -> JdbcConnectionOptions.JdbcConnectionOptionsBuilder:
-            """The class of Java's driver. Not needed: the URL says which database it is."""
+            """Set the Java driver's class name. It is ignored; the URL determines the driver."""
             self._driver_name = driver_name
             return self
 
         def with_user_name(
             self, user_name: str
         ) -> JdbcConnectionOptions.JdbcConnectionOptionsBuilder:
-            """Who logs in."""
+            """Set the user name for authentication."""
             self._user_name = user_name
             return self
 
         def with_password(
             self, password: str
         ) -> JdbcConnectionOptions.JdbcConnectionOptionsBuilder:
-            """That user's password."""
+            """Set the password for authentication."""
             self._password = password
             return self
 
         def with_connection_check_timeout_seconds(
             self, connection_check_timeout_seconds: int
         ) -> JdbcConnectionOptions.JdbcConnectionOptionsBuilder:
-            """How long to wait for a database that does not answer, before the job fails."""
+            """Set the seconds to wait for an unreachable database before the job fails."""
             self._timeout_s = _at_least(
                 1, connection_check_timeout_seconds, "the connection check timeout"
             )
             return self
 
         def build(self) -> JdbcConnectionOptions:
-            """The options.
+            """Create the connection options.
 
             Raises:
-                ConfigurationError: the URL is missing.
+                ConfigurationError: If the URL is missing.
             """
             if not self._url:
                 raise ConfigurationError(
@@ -113,7 +128,16 @@ class JdbcConnectionOptions:
 
 
 class JdbcExecutionOptions:
-    """When records are sent, and how often that is tried. Make one by `builder()`."""
+    """The batching and retry options of a JDBC sink.
+
+    Create an instance with `builder()`.
+
+    Args:
+        batch_interval_ms: The interval in milliseconds at which incomplete batches are flushed. 0
+            disables periodic flushing.
+        batch_size: The number of records per batch.
+        max_retries: The maximum number of retries for a batch after transient errors.
+    """
 
     def __init__(
         self, batch_interval_ms: int = 0, batch_size: int = 5000, max_retries: int = 3
@@ -123,29 +147,29 @@ class JdbcExecutionOptions:
         self._max_retries = max_retries
 
     def get_batch_interval_ms(self) -> int:
-        """How long a record waits for its batch to fill, at most; 0 for as long as it takes."""
+        """Return the flush interval in milliseconds, or 0 if periodic flushing is disabled."""
         return self._batch_interval_ms
 
     def get_batch_size(self) -> int:
-        """How many records are sent together."""
+        """Return the number of records per batch."""
         return self._batch_size
 
     def get_max_retries(self) -> int:
-        """How often a batch is sent again that the database could not take at that moment."""
+        """Return the maximum number of retries for a batch after transient errors."""
         return self._max_retries
 
     @staticmethod
     def defaults() -> JdbcExecutionOptions:
-        """Batches of 5,000 records without a limit of time; 3 retries."""
+        """Return the defaults: 5,000 records per batch, no flush interval and 3 retries."""
         return JdbcExecutionOptions()
 
     @staticmethod
     def builder() -> JdbcExecutionOptions.Builder:
-        """Begin with the defaults."""
+        """Return a builder initialized with the default options."""
         return JdbcExecutionOptions.Builder()
 
     class Builder:
-        """Configures `JdbcExecutionOptions`."""
+        """A builder for `JdbcExecutionOptions`."""
 
         def __init__(self) -> None:
             self._interval_ms = 0
@@ -153,53 +177,65 @@ class JdbcExecutionOptions:
             self._max_retries = 3
 
         def with_batch_size(self, size: int) -> JdbcExecutionOptions.Builder:
-            """How many records are sent together."""
+            """Set the number of records per batch."""
             self._size = _at_least(1, size, "the batch size")
             return self
 
         def with_batch_interval_ms(self, interval_ms: int) -> JdbcExecutionOptions.Builder:
-            """Send a batch that is not full after so long; 0: only when it is, and at checkpoints
-            and the end."""
+            """Set the interval in milliseconds at which incomplete batches are flushed.
+
+            With 0, a batch is sent only when it is full, at a checkpoint or at the end of the
+            input.
+            """
             self._interval_ms = _at_least(0, interval_ms, "the batch interval")
             return self
 
         def with_max_retries(self, max_retries: int) -> JdbcExecutionOptions.Builder:
-            """How often to send a batch again that failed for a reason that may pass."""
+            """Set the maximum number of retries for a batch after transient errors."""
             self._max_retries = _at_least(0, max_retries, "the number of retries")
             return self
 
         def build(self) -> JdbcExecutionOptions:
-            """The options."""
+            """Create the execution options."""
             return JdbcExecutionOptions(self._interval_ms, self._size, self._max_retries)
 
 
 class JdbcExactlyOnceOptions:
-    """How prepared transactions are ended. Make one by `builder()`; Java's class of that name."""
+    """The commit and rollback options of an exactly-once JDBC sink.
+
+    This class corresponds to the Java class of the same name. Create an instance with `builder()`.
+
+    Args:
+        max_commit_attempts: The number of attempts to commit a prepared transaction before the job
+            fails.
+        recovered_and_rollback: Whether to roll back prepared transactions that belong to no
+            checkpoint after a failure.
+    """
 
     def __init__(self, max_commit_attempts: int = 3, recovered_and_rollback: bool = True) -> None:
         self._max_commit_attempts = max_commit_attempts
         self._recovered_and_rollback = recovered_and_rollback
 
     def get_max_commit_attempts(self) -> int:
-        """How often a commit is tried before the job fails."""
+        """Return the number of commit attempts before the job fails."""
         return self._max_commit_attempts
 
     def is_recovered_and_rollback(self) -> bool:
-        """Whether transactions that no checkpoint knows are rolled back after a failure."""
+        """Return whether transactions in no checkpoint are rolled back after a failure."""
         return self._recovered_and_rollback
 
     @staticmethod
     def defaults() -> JdbcExactlyOnceOptions:
-        """3 attempts; what no checkpoint knows is rolled back."""
+        """Return the defaults: 3 commit attempts, and rollback of orphaned transactions."""
         return JdbcExactlyOnceOptions()
 
     @staticmethod
     def builder() -> JdbcExactlyOnceOptions.JDBCExactlyOnceOptionsBuilder:
-        """Begin with the defaults."""
+        """Return a builder initialized with the default options."""
         return JdbcExactlyOnceOptions.JDBCExactlyOnceOptionsBuilder()
 
     class JDBCExactlyOnceOptionsBuilder:
-        """Configures `JdbcExactlyOnceOptions`."""
+        """A builder for `JdbcExactlyOnceOptions`."""
 
         def __init__(self) -> None:
             self._attempts = 3
@@ -208,31 +244,36 @@ class JdbcExactlyOnceOptions:
         def with_max_commit_attempts(
             self, max_commit_attempts: int
         ) -> JdbcExactlyOnceOptions.JDBCExactlyOnceOptionsBuilder:
-            """How often to try a commit, each time until the connection's timeout; then the job
-            fails, and the commit is tried again when it is back."""
+            """Set the number of commit attempts before the job fails.
+
+            Each attempt waits up to the connection timeout. The commit is retried after the job
+            recovers.
+            """
             self._attempts = _at_least(1, max_commit_attempts, "the number of commit attempts")
             return self
 
         def with_recovered_and_rollback(
             self, recovered_and_rollback: bool
         ) -> JdbcExactlyOnceOptions.JDBCExactlyOnceOptionsBuilder:
-            """False: leave transactions alone that a failed job began and no checkpoint knows.
-            They hold their locks until somebody rolls them back."""
+            """Set whether to roll back a failed job's transactions that are in no checkpoint.
+
+            If false, these transactions hold their locks until they are rolled back manually.
+            """
             self._rollback = recovered_and_rollback
             return self
 
         def with_transaction_per_connection(
             self, transaction_per_connection: bool
         ) -> JdbcExactlyOnceOptions.JDBCExactlyOnceOptionsBuilder:
-            """Each transaction has a connection of its own: True is what there is.
+            """Use a separate connection for each transaction. Only true is supported.
 
             Raises:
-                ConfigurationError: it is False.
+                ConfigurationError: If `transaction_per_connection` is false.
             """
             if not transaction_per_connection:
                 raise ConfigurationError("transactions cannot share a connection")
             return self
 
         def build(self) -> JdbcExactlyOnceOptions:
-            """The options."""
+            """Create the exactly-once options."""
             return JdbcExactlyOnceOptions(self._attempts, self._rollback)

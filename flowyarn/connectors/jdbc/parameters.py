@@ -1,4 +1,4 @@
-"""The parts into which a query is cut: values for its placeholders, a row of them for each part."""
+"""Parameter providers, which divide a query into splits by its placeholder values."""
 
 from __future__ import annotations
 
@@ -10,15 +10,23 @@ from flowyarn.errors import ConfigurationError
 
 
 class JdbcParameterValuesProvider(ABC):
-    """Says which parts a `JdbcSource` reads, each by one subtask."""
+    """The base class for providers of the query parameters of a `JdbcSource`.
+
+    Each set of parameter values defines a split, which is read by one subtask.
+    """
 
     @abstractmethod
     def get_parameter_values(self) -> Sequence[Sequence[Any]]:
-        """For each part a value for each `?` of the statement."""
+        """Return one sequence per split, with a value for each `?` in the query."""
 
 
 class JdbcGenericParameterValuesProvider(JdbcParameterValuesProvider):
-    """Parts that are written out, as `[["2026-01"], ["2026-02"]]`."""
+    """A provider that takes an explicit list of parameter values.
+
+    Args:
+        parameters: One sequence per split, with a value for each `?` in the query. For example,
+            `[["2026-01"], ["2026-02"]]` defines two splits.
+    """
 
     def __init__(self, parameters: Sequence[Sequence[Any]]) -> None:
         self._parameters = [tuple(parameter) for parameter in parameters]
@@ -28,11 +36,17 @@ class JdbcGenericParameterValuesProvider(JdbcParameterValuesProvider):
 
 
 class JdbcNumericBetweenParametersProvider(JdbcParameterValuesProvider):
-    """Ranges of numbers, for a statement with `WHERE id BETWEEN ? AND ?`.
+    """A provider of integer ranges for a query with `WHERE id BETWEEN ? AND ?`.
+
+    Call `of_batch_size` or `of_batch_num` to specify how the range is divided. Rows outside the
+    range are not read.
 
     Args:
-        min_val: the least number, and
-        max_val: the greatest: rows outside are not read.
+        min_val: The lower bound of the range (inclusive).
+        max_val: The upper bound of the range (inclusive).
+
+    Raises:
+        ConfigurationError: If `min_val` is greater than `max_val`.
     """
 
     def __init__(self, min_val: int, max_val: int) -> None:
@@ -43,24 +57,44 @@ class JdbcNumericBetweenParametersProvider(JdbcParameterValuesProvider):
         self._parts = 0
 
     def of_batch_size(self, batch_size: int) -> JdbcNumericBetweenParametersProvider:
-        """Parts of so many numbers, at most."""
+        """Divide the range into splits of a maximum size.
+
+        Args:
+            batch_size: The maximum number of values per split.
+
+        Returns:
+            This provider.
+
+        Raises:
+            ConfigurationError: If `batch_size` is less than 1.
+        """
         if batch_size < 1:
             raise ConfigurationError(f"a part cannot have {batch_size} numbers")
         self._parts = -(-self._count // batch_size)
         return self
 
     def of_batch_num(self, batch_num: int) -> JdbcNumericBetweenParametersProvider:
-        """So many parts of about the same size."""
+        """Divide the range into a fixed number of splits of about equal size.
+
+        Args:
+            batch_num: The number of splits. It is capped at the number of values in the range.
+
+        Returns:
+            This provider.
+
+        Raises:
+            ConfigurationError: If `batch_num` is less than 1.
+        """
         if batch_num < 1:
             raise ConfigurationError(f"a table cannot be read in {batch_num} parts")
         self._parts = min(batch_num, self._count)
         return self
 
     def get_parameter_values(self) -> Sequence[Sequence[Any]]:
-        """The first and the last number of each part.
+        """Return the inclusive lower and upper bound of each split.
 
         Raises:
-            ConfigurationError: nobody has said how many there are.
+            ConfigurationError: If neither `of_batch_size` nor `of_batch_num` was called.
         """
         if not self._parts:
             raise ConfigurationError(

@@ -1,4 +1,4 @@
-"""SQL as Java's programs write it, with `?` for values, as a driver of Python's takes it."""
+"""Conversion of JDBC's `?` placeholders to the parameter style of a Python driver."""
 
 from __future__ import annotations
 
@@ -6,8 +6,8 @@ import re
 from collections.abc import Callable
 from typing import Final
 
-#: The parts of a statement in which a `?` is no placeholder: texts, quoted names, comments, and
-#: PostgreSQL's dollar quotes.
+#: The parts of a statement in which `?` is not a placeholder: string literals, quoted identifiers,
+#: comments and PostgreSQL's dollar-quoted strings.
 _LITERAL: Final = r"""
       '[^']*'
     | "[^"]*"
@@ -20,7 +20,7 @@ _TOKEN: Final = re.compile(
     rf"(?P<literal>{_LITERAL})|(?P<escaped>\?\?)|(?P<value>\?)|%", re.VERBOSE | re.DOTALL
 )
 
-#: A driver's `paramstyle` (PEP 249) -> the function that writes its n-th placeholder.
+#: Functions that format the n-th placeholder, by the driver's `paramstyle` (PEP 249).
 _STYLES: Final[dict[str, Callable[[int], str]]] = {
     "qmark": lambda number: "?",
     "format": lambda number: "%s",
@@ -32,14 +32,14 @@ _STYLES: Final[dict[str, Callable[[int], str]]] = {
 
 
 def count_placeholders(sql: str) -> int:
-    """How many values a statement takes."""
+    """Return the number of `?` placeholders in a statement."""
     return sum(1 for token in _TOKEN.finditer(sql) if token["value"])
 
 
 def with_placeholders(sql: str, style: str) -> str:
-    """The statement with placeholders of another style.
+    """Convert a statement's placeholders to a PEP 249 parameter style.
 
-    `??` stands for a question mark, as in PostgreSQL's Java driver.
+    `??` is an escaped question mark, as in PostgreSQL's JDBC driver.
     """
     placeholder = _STYLES[style]
     doubles_percent = style in ("format", "pyformat")

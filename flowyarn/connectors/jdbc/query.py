@@ -1,4 +1,4 @@
-"""Reading the parts of a query: the reader of the JDBC source."""
+"""The splits and readers of the JDBC source."""
 
 from __future__ import annotations
 
@@ -28,19 +28,19 @@ if TYPE_CHECKING:
 
 logger = logging.getLogger(__name__)
 
-#: How often a query is repeated after its connection broke, before the job fails.
+#: The number of retries for a query after a transient error, before the job fails.
 _RETRIES: Final = 3
 
 
 @dataclass(frozen=True)
 class Query:
-    """What is read, and what becomes of it.
+    """A query and the settings for converting its rows to records.
 
     Attributes:
-        type_info: the declared type of the records, or None.
-        extractor: makes a record of a Row; None: the Row is the record.
-        fetch_size: rows in one batch.
-        ordered: the statement says in which order rows come.
+        type_info: The declared type of the records, or None.
+        extractor: A function that converts a `Row` to a record, or None to emit the row.
+        fetch_size: The number of rows per batch.
+        ordered: Whether the statement has an ORDER BY clause.
     """
 
     database: Database
@@ -53,13 +53,13 @@ class Query:
 
 @dataclass(frozen=True)
 class QuerySplit(PositionedSplit):
-    """A part of a query: values for its placeholders. `position` counts the rows that were read."""
+    """One set of parameter values for a query. `position` is the number of rows read."""
 
     parameters: tuple[Any, ...] = ()
 
 
 class JdbcReader(SourceReaderBase[QuerySplit]):
-    """Reads parts one after the other."""
+    """A source reader that reads its splits sequentially."""
 
     def __init__(self, context: SourceReaderContext, query: Query) -> None:
         super().__init__(context)
@@ -74,7 +74,7 @@ class JdbcReader(SourceReaderBase[QuerySplit]):
         return _PartReader(self._query, split)
 
     def snapshot_state(self, checkpoint_id: int) -> list[QuerySplit]:
-        """Positions, where the order of rows gives them a meaning."""
+        """Return the splits, with their positions only if the query is ordered."""
         splits = super().snapshot_state(checkpoint_id)
         if self._query.ordered:
             return splits
@@ -82,7 +82,7 @@ class JdbcReader(SourceReaderBase[QuerySplit]):
 
 
 class _PartReader(SplitReader[QuerySplit]):
-    """Reads a part on the thread that fetches it."""
+    """A blocking reader for one split, which runs on the fetcher thread."""
 
     blocking = True
 
@@ -116,8 +116,8 @@ class _PartReader(SplitReader[QuerySplit]):
             except DBAPIError as wrapped:
                 error = wrapped.orig
                 assert isinstance(error, Exception)
-                knows_place = self._query.ordered or not self._position
-                if retry == _RETRIES or not (knows_place and database.may_pass(error)):
+                can_resume = self._query.ordered or not self._position
+                if retry == _RETRIES or not (can_resume and database.may_pass(error)):
                     raise InputError(
                         f"the {database.address} cannot be read: {reason_of(error)}",
                         detail=f"statement: {self._query.sql}\nparameters: {self._parameters}",
@@ -127,18 +127,18 @@ class _PartReader(SplitReader[QuerySplit]):
         raise AssertionError("unreachable")
 
     def _ask(self) -> None:
-        """Ask the query, and step over what was read before."""
+        """Execute the query and skip the rows that were already read."""
         engine, fetch_size = self._query.database.engine, self._query.fetch_size
-        # With `yield_per` rows are fetched in portions; otherwise some drivers fetch all of them
+        # `yield_per` fetches rows in batches. Without it, some drivers load the entire result
         # first.
         self._connection = engine.connect().execution_options(yield_per=fetch_size)
         sql = with_placeholders(self._query.sql, engine.dialect.paramstyle)
         self._result = self._connection.exec_driver_sql(sql, self._parameters)
         self._records = record_maker(self._query, list(self._result.keys()))
-        left = self._position
-        while left:
-            skipped = len(self._result.fetchmany(min(left, fetch_size)))
-            left -= skipped or left
+        remaining = self._position
+        while remaining:
+            skipped = len(self._result.fetchmany(min(remaining, fetch_size)))
+            remaining -= skipped or remaining
 
     def close(self) -> None:
         connection, self._connection, self._result = self._connection, None, None
@@ -149,7 +149,7 @@ class _PartReader(SplitReader[QuerySplit]):
 
 
 def record_maker(query: Query, names: list[str]) -> Callable[[Sequence[Any]], list[Any]]:
-    """What makes records of rows as the driver gives them."""
+    """Return a function that converts the driver's rows to records."""
     extractor, type_info = query.extractor, query.type_info
     if extractor is not None:
         make = row_maker(names)

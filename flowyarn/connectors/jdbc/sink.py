@@ -1,4 +1,4 @@
-"""The JDBC sink: what users configure, and who commits."""
+"""The JDBC sink and its committer."""
 
 from __future__ import annotations
 
@@ -41,7 +41,21 @@ logger = logging.getLogger(__name__)
 
 
 class JdbcSink(Sink):
-    """Executes a statement for each record; make one by `sink` or `exactly_once_sink`."""
+    """A sink that executes a SQL statement for each record.
+
+    Create it with `sink` or `exactly_once_sink`.
+
+    Args:
+        sql: The statement, with one `?` for each field of a record, in field order.
+        type_info: The row or tuple type of the records.
+        connection: The database URL and credentials.
+        execution: The batching and retry options.
+        exactly_once: The options for two-phase commit, or None for at-least-once delivery.
+
+    Raises:
+        ConfigurationError: If the arguments are invalid or inconsistent, or a required package is
+            missing.
+    """
 
     takes_columns = True
 
@@ -58,10 +72,11 @@ class JdbcSink(Sink):
                 f"a JDBC sink writes records with fields, not {type_info}",
                 hint="type_info=Types.ROW([Types.STRING(), ...]) has a type for each ?",
             )
-        wanted, given = count_placeholders(sql), len(type_info.get_field_types())
-        if wanted != given:
+        placeholder_count, field_count = count_placeholders(sql), len(type_info.get_field_types())
+        if placeholder_count != field_count:
             raise ConfigurationError(
-                f"the statement of a JDBC sink takes {wanted} values, but its records have {given}",
+                f"the statement of a JDBC sink takes {placeholder_count} values, but its records "
+                f"have {field_count}",
                 detail=f"statement: {sql}\ntype_info: {type_info}",
                 hint="write a ? for each field, in their order",
             )
@@ -70,8 +85,8 @@ class JdbcSink(Sink):
         self._database = Database(connection, OutputError)
         self._execution = execution
         self._exactly_once = exactly_once
-        # Values wait until their batch is full. They need no copies if they cannot change, as
-        # numbers and texts.
+        # Values are buffered until their batch is full. Immutable values, such as numbers and
+        # strings, do not need to be copied.
         self.only_reads = not any(
             isinstance(field_type, ListTypeInfo | _ArrayTypeInfo)
             for field_type in type_info.get_field_types()
@@ -93,19 +108,23 @@ class JdbcSink(Sink):
         jdbc_connection_options: JdbcConnectionOptions,
         jdbc_execution_options: JdbcExecutionOptions | None = None,
     ) -> JdbcSink:
-        """A sink that writes at least once.
+        """Create a sink with at-least-once delivery.
 
-        With a statement that updates a row which is there already (`ON DUPLICATE KEY UPDATE`,
-        `ON CONFLICT ... DO UPDATE`) nothing is doubled by a failure.
+        To avoid duplicates after a failure, use an upsert statement (`ON DUPLICATE KEY UPDATE` or
+        `ON CONFLICT ... DO UPDATE`).
 
         Args:
-            sql: with a `?` for each field of a record, in their order.
-            type_info: the type of the records.
-            jdbc_connection_options: where the database is.
-            jdbc_execution_options: when records are sent.
+            sql: The statement, with one `?` for each field of a record, in field order.
+            type_info: The row or tuple type of the records.
+            jdbc_connection_options: The database URL and credentials.
+            jdbc_execution_options: The batching and retry options, or None for the defaults.
+
+        Returns:
+            The sink.
 
         Raises:
-            ConfigurationError: these do not fit together, or a package is missing.
+            ConfigurationError: If the statement does not match the record type, the URL is invalid,
+                or a required package is missing.
         """
         execution = jdbc_execution_options or JdbcExecutionOptions.defaults()
         return JdbcSink(sql, type_info, jdbc_connection_options, execution)
@@ -118,11 +137,26 @@ class JdbcSink(Sink):
         jdbc_execution_options: JdbcExecutionOptions | None = None,
         jdbc_exactly_once_options: JdbcExactlyOnceOptions | None = None,
     ) -> JdbcSink:
-        """A sink that writes each record once, in transactions of PostgreSQL, MySQL or MariaDB.
+        """Create a sink with exactly-once delivery to PostgreSQL, MySQL or MariaDB.
 
-        They are committed when the checkpoint that has them is complete; only then records can be
-        seen. For statements that insert: rows that are updated again and again are locked until
-        then. Arguments as for `sink`.
+        Records are written in transactions that are committed when their checkpoint completes. The
+        records are not visible before that. Use this sink for INSERT statements, because updated
+        rows stay locked until the commit, which blocks repeated updates.
+
+        Args:
+            sql: The statement, with one `?` for each field of a record, in field order.
+            type_info: The row or tuple type of the records.
+            jdbc_connection_options: The database URL and credentials.
+            jdbc_execution_options: The batching options, in which the number of retries must be 0.
+                None uses the default batching without retries.
+            jdbc_exactly_once_options: The commit and rollback options, or None for the defaults.
+
+        Returns:
+            The sink.
+
+        Raises:
+            ConfigurationError: If the statement does not match the record type, the database is not
+                supported, retries are enabled, or a required package is missing.
         """
         execution = jdbc_execution_options or JdbcExecutionOptions(max_retries=0)
         exactly_once = jdbc_exactly_once_options or JdbcExactlyOnceOptions.defaults()
@@ -140,37 +174,45 @@ class JdbcSink(Sink):
         return TransactionWriter(statement, context, self._execution, transactions)
 
     def _statement(self, input_type: TypeInformation | None) -> Statement:
-        """What is executed for records of a type."""
+        """Create the statement to execute for records of `input_type`."""
         from flowyarn.connectors.jdbc.statement import Statement
 
         return Statement(self._database, self._sql, self._type_info, input_type)
 
     def create_committer(self) -> Committer | None:
-        """Who commits prepared transactions; None where there are none."""
+        """Return a committer for prepared transactions, or None in at-least-once mode."""
         if self._exactly_once is None:
             return None
         return JdbcCommitter(self._database, self._exactly_once.get_max_commit_attempts())
 
     def clean_up(self, sink_id: str, known: Sequence[Any], is_later: Callable[[str], bool]) -> None:
-        """Roll back transactions that were prepared for no checkpoint: they would keep their locks.
+        """Roll back prepared transactions that belong to no checkpoint, to release their locks.
 
-        Those that are known are committed by now, so what is prepared is nobody's.
+        Checkpointed transactions are already committed at this point, so the remaining prepared
+        transactions are orphaned. Database errors are logged and not raised. This method does
+        nothing if `recovered_and_rollback` is disabled.
+
+        Args:
+            sink_id: The ID of this sink, from `SinkWriterContext`.
+            known: The committables and writer state in the last checkpoint.
+            is_later: A predicate that returns true for the attempt IDs of writers started after
+                this cleanup was requested. Their transactions are not rolled back.
         """
         assert self._exactly_once is not None
         if not self._exactly_once.is_recovered_and_rollback():
             return
-        # Restored transactions carry the sink's name in the earlier job, by which others of that
-        # job are found.
-        sinks = {one.sink if isinstance(one, Transaction) else one for one in known}
+        # Restored transactions contain the previous job's sink name. Use it to find that job's
+        # other transactions.
+        sinks = {entry.sink if isinstance(entry, Transaction) else entry for entry in known}
         sinks.add(sink_part(sink_id))
         transactions = transactions_of(self._database)
         try:
             connection = self._database.connect()
             cursor = connection.cursor()
-            prepared = [one for one in transactions.prepared(cursor) if one.sink in sinks]
-            left = [one for one in prepared if not is_later(one.branch)]
+            prepared = [entry for entry in transactions.prepared(cursor) if entry.sink in sinks]
+            orphaned = [entry for entry in prepared if not is_later(entry.branch)]
             connection.rollback()
-            for transaction in left:
+            for transaction in orphaned:
                 transactions.end(cursor, transaction, commit=False)
                 logger.info("a transaction was rolled back name=%s", transaction)
             closed_quietly(connection)
@@ -186,11 +228,11 @@ class JdbcSink(Sink):
 
 
 class JdbcCommitter(Committer):
-    """Commits prepared transactions.
+    """A committer for prepared transactions.
 
     Args:
-        database: where they are.
-        max_attempts: how often a commit is tried.
+        database: The database in which the transactions were prepared.
+        max_attempts: The maximum number of attempts per commit.
     """
 
     def __init__(self, database: Database, max_attempts: int) -> None:
@@ -201,15 +243,14 @@ class JdbcCommitter(Committer):
         self._connection: Any = None
 
     def commit(self, committables: Sequence[Transaction]) -> Sequence[Transaction]:
-        """Commit; what the database cannot commit now is for later."""
+        """Commit the transactions and return those that must be retried later."""
         for index, transaction in enumerate(committables):
             try:
                 if self._connection is None:
                     self._connection = self._database.connect()
                 self._transactions.end(self._connection.cursor(), transaction, commit=True)
             except TransactionBusyError:
-                # The transaction is still in use by its writer, which is about to let it go: it is
-                # tried again.
+                # The writer still holds the transaction but is about to release it. Retry later.
                 return committables[index:]
             except LostTransactionError:
                 raise

@@ -1,4 +1,4 @@
-"""Writers of the JDBC sink: one that commits each batch, and one that prepares transactions."""
+"""The at-least-once and exactly-once writers of the JDBC sink."""
 
 from __future__ import annotations
 
@@ -30,15 +30,15 @@ _LOCKED: Final = (
     "before the sink, so that one subtask writes each row, and let nobody else change it"
 )
 
-#: The interval at which a writer asks whether its last transaction is committed, ms.
+#: The interval at which a writer checks whether its last transaction is committed, in ms.
 ASK_INTERVAL_MS: Final = 50
-#: While it waits for that, the writer holds back this many batches of records. With more it writes
-#: on, and may have to wait in the database for rows that the last transaction has locked.
+#: The maximum number of batches that a writer buffers while it waits for that commit. At this limit
+#: it resumes writing, and may block on rows that the last transaction has locked.
 HELD_BATCHES_MAX: Final = 20
 
 
 class BatchWriter(SinkWriter):
-    """Gathers records, and sends as many as were asked for at once."""
+    """A base writer that buffers records and sends them in batches of the configured size."""
 
     def __init__(
         self, statement: Statement, context: SinkWriterContext, options: JdbcExecutionOptions
@@ -59,13 +59,13 @@ class BatchWriter(SinkWriter):
         self._context.call_later(self._interval_ms, self._send_regularly)
 
     def write_batch(self, batch: RecordBatch, watermark: int) -> None:
-        """Take the records; send those that fill batches."""
+        """Buffer the records and send any full batches."""
         self._waiting += self._statement.values_of(batch)
         while len(self._waiting) >= self._size and self._may_send():
             self._send_first(self._size)
 
     def _may_send(self) -> bool:
-        """Whether the database can take records now."""
+        """Return whether records can be sent to the database now."""
         return True
 
     def _send_all(self) -> None:
@@ -78,16 +78,16 @@ class BatchWriter(SinkWriter):
 
     @abstractmethod
     def _send(self, batch: list[Values]) -> None:
-        """Have the database take these records."""
+        """Write a batch of records to the database."""
 
     def _disconnect(self) -> None:
-        """Close the connection, if there is one: what is open is rolled back."""
+        """Close the connection, if any, and roll back its open transaction."""
         connection, self._connection = self._connection, None
         if connection is not None:
             closed_quietly(connection)
 
     def _explained(self, error: Exception, batch: list[Values]) -> FlowyarnError:
-        """What a person is told of it; the transaction is rolled back."""
+        """Roll back and return a user-facing error, with the offending record if it is found."""
         self._disconnect()
         culprit = None
         if not self._database.may_pass(error):
@@ -99,10 +99,10 @@ class BatchWriter(SinkWriter):
 
 
 class JdbcWriter(BatchWriter):
-    """Writes each batch in a transaction of its own, and again if that failed for the moment.
+    """A writer that commits each batch in its own transaction and retries transient errors.
 
-    If the connection breaks while a transaction is committed nobody knows whether it was: it is
-    written again. So records can be there twice, unless the statement updates what is there.
+    If the connection breaks during a commit, the outcome is unknown and the batch is written again.
+    This can duplicate records unless the statement is an upsert.
     """
 
     def __init__(
@@ -122,7 +122,7 @@ class JdbcWriter(BatchWriter):
             try:
                 self._write(batch)
                 return
-            except Exception as error:  # errors of the driver, or of a value that cannot be written
+            except Exception as error:  # a driver error or an unwritable value
                 if isinstance(error, FlowyarnError):
                     raise
                 if retry == self._retries or not self._database.may_pass(error):
@@ -141,7 +141,10 @@ class JdbcWriter(BatchWriter):
         self._send_all()
 
     def close(self) -> None:
-        """Write what is left of a stream that nobody will repeat, if that is done at once."""
+        """Try once to write the buffered records of an unbounded stream without checkpoints.
+
+        These records would not be replayed. The connection is closed in any case.
+        """
         if self._context.at_once and self._waiting and self._connection is not None:
             try:
                 self._write(self._waiting)
@@ -153,13 +156,13 @@ class JdbcWriter(BatchWriter):
 
 
 class TransactionWriter(BatchWriter):
-    """Writes all records between two barriers in one transaction, which it leaves prepared.
+    """A writer that prepares one transaction for all records between two barriers.
 
-    Rows that a prepared transaction has changed are locked until its checkpoint is complete. The
-    checkpoint may need this thread, for the state of other operators: so nothing is sent before the
-    last transaction is committed. Meanwhile records wait here.
+    Rows changed by a prepared transaction stay locked until its checkpoint completes. The
+    checkpoint may need this thread to snapshot other operators, so the thread must not block on
+    these locks. The writer therefore buffers records until the last transaction is committed.
 
-    A failure takes the job back to its last checkpoint: nothing is sent again.
+    Batches are never retried. After a failure, the job restarts from its last checkpoint.
     """
 
     def __init__(
@@ -171,12 +174,12 @@ class TransactionWriter(BatchWriter):
     ) -> None:
         super().__init__(statement, context, options)
         self._transactions = transactions
-        self._connect()  # reports a wrong configuration when the job starts
-        self._disconnect()  # the connection is not kept, since the first record may come much later
+        self._connect()  # detect configuration errors when the job starts
+        self._disconnect()  # the first record may arrive much later
         self._open: Transaction | None = None
         self._count = 0
         self._records = 0
-        #: The last prepared transaction, until it may be committed.
+        #: The last prepared transaction, while the writer waits for its commit.
         self._last: Transaction | None = None
         self._ask_at_ms = 0.0
 
@@ -187,7 +190,7 @@ class TransactionWriter(BatchWriter):
 
     @contextmanager
     def _telling(self, what: str) -> Iterator[None]:
-        """Say what the database did not do, where its driver raises an error."""
+        """Convert driver errors to an `OutputError` that names the failed action."""
         try:
             yield
         except self._database.driver.Error as error:
@@ -221,11 +224,11 @@ class TransactionWriter(BatchWriter):
             self._begin()
         try:
             self._statement.execute(self._connection.cursor(), batch)
-        except Exception as error:  # errors of the driver, or of a value that cannot be written
-            explained = self._explained(error, batch)
+        except Exception as error:  # a driver error or an unwritable value
+            output_error = self._explained(error, batch)
             if is_lock_timeout(error):
-                explained.hint = _LOCKED
-            raise explained from error
+                output_error.hint = _LOCKED
+            raise output_error from error
         self._records += len(batch)
 
     def _begin(self) -> None:
@@ -241,9 +244,10 @@ class TransactionWriter(BatchWriter):
         self._records = 0
 
     def prepare_commit(self) -> list[Any]:
-        """Send all that there is, and end the transaction as far as a writer can.
+        """Send all buffered records and prepare the open transaction.
 
-        Not in `flush`: that is also called when the input ends, while a checkpoint is under way.
+        This cannot be done in `flush`, which is also called at the end of the input, when a
+        checkpoint may be in progress.
         """
         self._send_all()
         if self._open is None:
@@ -256,9 +260,9 @@ class TransactionWriter(BatchWriter):
         return [prepared]
 
     def snapshot_state(self, checkpoint_id: int) -> list[Any]:
-        """The name of the sink: whoever restores it, under another id, has to find what it left."""
+        """Return the sink's name, so that a job restored under a new ID finds its transactions."""
         return [sink_part(self._context.sink_id)]
 
     def close(self) -> None:
-        """Leave: a transaction that is not prepared is rolled back by that."""
+        """Disconnect, which rolls back a transaction that is not yet prepared."""
         self._disconnect()

@@ -1,4 +1,4 @@
-"""The JDBC source: the rows of a query, read in parallel where it has parts."""
+"""The JDBC source, which reads the result of a query, optionally in parallel splits."""
 
 from __future__ import annotations
 
@@ -22,31 +22,42 @@ from flowyarn.io.base import (
 )
 from flowyarn.io.split_assigner import FixedSplitEnumerator
 
-#: Makes a record from a row of the result.
+#: A function that converts a result row to a record.
 ResultExtractor = Callable[[Row], Any]
 
 _ORDERED: Final = re.compile(r"\bORDER\s+BY\b", re.IGNORECASE)
 
 
 class JdbcSource(Source):
-    """Reads the rows that a query finds, and ends; make one by `builder()`.
+    """A bounded source that reads the result of a SQL query.
 
-        source = (
-            JdbcSource.builder()
-            .set_db_url("jdbc:postgresql://localhost:5432/shop")
-            .set_sql("SELECT id, amount FROM orders WHERE id BETWEEN ? AND ? ORDER BY id")
-            .set_type_information(Types.ROW_NAMED(["id", "amount"], [Types.LONG(), Types.DOUBLE()]))
-            .set_jdbc_parameter_values_provider(
-                JdbcNumericBetweenParametersProvider(1, 1_000_000).of_batch_num(20)
-            )
-            .build()
-        )
+    Create it with `builder()`. To read in parallel, use a query such as `SELECT id, amount FROM
+    orders WHERE id BETWEEN ? AND ? ORDER BY id` with a provider such as
+    `JdbcNumericBetweenParametersProvider(1, 1_000_000).of_batch_num(20)`.
 
-    After a failure a part goes on after its last record if the statement has an ORDER BY that
-    leaves nothing open; else it is read again from its beginning, for nobody knows in which order.
+    If the query has an ORDER BY clause, a split resumes after its last checkpointed record on
+    recovery. The clause must define a total order. Without ORDER BY, the row order is undefined, so
+    the split is read again from the beginning.
 
-    Raises (when the job runs):
-        InputError: the database does not answer, or refuses the statement.
+    The running job fails with an `InputError` if the database is unreachable or rejects the query.
+
+    Args:
+        query: The query, its database and the settings for converting rows to records.
+        parameters: The provider of each split's parameter values, or None for a single split.
+
+    Example:
+        >>> from flowyarn.common import Types, WatermarkStrategy
+        >>> from flowyarn.datastream.connectors.jdbc import JdbcSource
+        >>> source = (
+        ...     JdbcSource.builder()
+        ...     .set_db_url("jdbc:sqlite::memory:")
+        ...     .set_sql("SELECT 1 AS id UNION SELECT 2 ORDER BY id")
+        ...     .set_type_information(Types.ROW_NAMED(["id"], [Types.LONG()]))
+        ...     .build()
+        ... )
+        >>> rows = env.from_source(source, WatermarkStrategy.no_watermarks(), "ids")
+        >>> [row.id for row in rows.execute_and_collect()]
+        [1, 2]
     """
 
     def __init__(self, query: Query, parameters: JdbcParameterValuesProvider | None) -> None:
@@ -55,17 +66,33 @@ class JdbcSource(Source):
 
     @staticmethod
     def builder() -> JdbcSourceBuilder:
-        """Begin a source."""
+        """Return a new builder for a JDBC source."""
         return JdbcSourceBuilder()
 
     def create_enumerator(
         self, context: SplitEnumeratorContext, restored: Any = None
     ) -> FixedSplitEnumerator:
-        """A split for each part."""
+        """Return an enumerator with one split for each set of parameter values.
+
+        Args:
+            context: The context of the enumerator.
+            restored: The enumerator state from a checkpoint, or None for a fresh start.
+        """
         return FixedSplitEnumerator(context, self._splits, restored)
 
     def bounded_replay(self, ends: dict[str, Any]) -> Source:
-        """Return this source if the database can enforce that the query only reads."""
+        """Return this source for a rehearsal if the database can enforce read-only access.
+
+        For other databases, the checks of `Source.bounded_replay` apply.
+
+        Args:
+            ends: The end positions used by earlier runs of the rehearsal. This source does not use
+                them.
+
+        Raises:
+            ReadOnlyError: If the database cannot enforce read-only access and the source is not
+                explicitly allowed.
+        """
         return self if self._query.database.enforces_read_only else super().bounded_replay(ends)
 
     def _splits(self) -> list[QuerySplit]:
@@ -73,7 +100,11 @@ class JdbcSource(Source):
         return [QuerySplit(str(index), parameters=tuple(part)) for index, part in enumerate(parts)]
 
     def create_reader(self, context: SourceReaderContext) -> SourceReader[Any]:
-        """Asks one part after the other."""
+        """Return a reader that executes the query for each of its splits in turn.
+
+        Args:
+            context: The context of the reader.
+        """
         return JdbcReader(context, self._query)
 
     def get_produced_type(self) -> TypeInformation | None:
@@ -84,7 +115,10 @@ class JdbcSource(Source):
 
 
 class JdbcSourceBuilder:
-    """Configures a `JdbcSource`. Needed: the URL and a query. The names are those of Java's."""
+    """A builder for `JdbcSource`. The URL and the query are required.
+
+    The method names follow Flink's Java builder.
+    """
 
     def __init__(self) -> None:
         self._connection = JdbcConnectionOptions.JdbcConnectionOptionsBuilder()
@@ -95,78 +129,129 @@ class JdbcSourceBuilder:
         self._fetch_size = 1024
 
     def set_db_url(self, db_url: str) -> JdbcSourceBuilder:
-        """Where the database is: `jdbc:mysql://host:3306/name`, or a URL of SQLAlchemy's."""
+        """Set the database URL.
+
+        Args:
+            db_url: A JDBC URL such as `jdbc:mysql://host:3306/name`, or a SQLAlchemy URL.
+        """
         self._connection.with_url(db_url)
         return self
 
     def set_driver_name(self, driver_name: str) -> JdbcSourceBuilder:
-        """The class of Java's driver. Not needed: the URL says which database it is."""
+        """Set the Java driver's class name, for compatibility with Flink.
+
+        Args:
+            driver_name: The class name. It is ignored, because the URL determines the driver.
+        """
         self._connection.with_driver_name(driver_name)
         return self
 
     def set_username(self, username: str) -> JdbcSourceBuilder:
-        """Who logs in."""
+        """Set the user name for authentication.
+
+        Args:
+            username: The name of the database user.
+        """
         self._connection.with_user_name(username)
         return self
 
     def set_password(self, password: str) -> JdbcSourceBuilder:
-        """That user's password."""
+        """Set the password for authentication.
+
+        Args:
+            password: The password of the database user.
+        """
         self._connection.with_password(password)
         return self
 
     def set_connection_check_timeout_seconds(
         self, connection_check_timeout_seconds: int
     ) -> JdbcSourceBuilder:
-        """How long to wait for a database that does not answer, before the job fails."""
+        """Set the time to wait for an unreachable database before the job fails.
+
+        Args:
+            connection_check_timeout_seconds: The timeout in seconds. The default is 60.
+
+        Raises:
+            ConfigurationError: If the timeout is not a positive integer.
+        """
         self._connection.with_connection_check_timeout_seconds(connection_check_timeout_seconds)
         return self
 
     def set_sql(self, sql: str) -> JdbcSourceBuilder:
-        """The query; with a `?` for each value that tells a part from the others."""
+        """Set the query to execute.
+
+        Args:
+            sql: The query, with a `?` for each value that the parameter provider supplies per
+                split.
+        """
         self._sql = sql
         return self
 
     def set_type_information(self, type_information: TypeInformation) -> JdbcSourceBuilder:
-        """The type of the records. Without an extractor: a row type, a field for each column."""
+        """Set the type of the emitted records.
+
+        Args:
+            type_information: The record type. Without a result extractor, it must be a row or tuple
+                type with one field per column.
+        """
         self._type_info = type_information
         return self
 
     def set_result_extractor(self, result_extractor: ResultExtractor) -> JdbcSourceBuilder:
-        """Make something else of each Row, whose fields are named as the columns are."""
+        """Set a function that converts each result row to a record.
+
+        Args:
+            result_extractor: A callable that takes a `Row` and returns the record. The row's fields
+                are named after the columns.
+        """
         self._extractor = result_extractor
         return self
 
     def set_jdbc_parameter_values_provider(
         self, parameter_values_provider: JdbcParameterValuesProvider
     ) -> JdbcSourceBuilder:
-        """Cut the query into parts, which are read in parallel."""
+        """Divide the query into splits that are read in parallel.
+
+        Args:
+            parameter_values_provider: The provider of the `?` values for each split.
+        """
         self._parameters = parameter_values_provider
         return self
 
     def set_result_set_fetch_size(self, result_set_fetch_size: int) -> JdbcSourceBuilder:
-        """How many rows are fetched at once."""
+        """Set the number of rows to fetch at a time.
+
+        Args:
+            result_set_fetch_size: The number of rows. The default is 1024.
+
+        Raises:
+            ConfigurationError: If the fetch size is less than 1.
+        """
         if result_set_fetch_size < 1:
             raise ConfigurationError(f"{result_set_fetch_size} rows cannot be fetched at once")
         self._fetch_size = result_set_fetch_size
         return self
 
     def build(self) -> JdbcSource:
-        """The source.
+        """Return the configured source.
 
         Raises:
-            ConfigurationError: something is missing or does not fit, or a package is missing.
+            ConfigurationError: If the URL or the query is missing, the URL is invalid, the
+                parameter values do not match the placeholders, or a required package is missing.
         """
         connection = self._connection.build()
         if not self._sql:
             raise ConfigurationError(
                 "a JDBC source has no query", hint="call set_sql('SELECT ...')"
             )
-        wanted = count_placeholders(self._sql)
+        placeholder_count = count_placeholders(self._sql)
         parts = [()] if self._parameters is None else self._parameters.get_parameter_values()
         for part in parts:
-            if len(part) != wanted:
+            if len(part) != placeholder_count:
                 raise ConfigurationError(
-                    f"the query of a JDBC source takes {wanted} values, but a part has {len(part)}",
+                    f"the query of a JDBC source takes {placeholder_count} values, but a part has "
+                    f"{len(part)}",
                     detail=f"statement: {self._sql}\npart: {tuple(part)}",
                     hint="call set_jdbc_parameter_values_provider()" if not part else None,
                 )

@@ -1,4 +1,4 @@
-"""The statement of a JDBC sink, the values that records give it, and what its errors mean."""
+"""The SQL statement of a JDBC sink: parameter binding, execution and error reporting."""
 
 from __future__ import annotations
 
@@ -21,16 +21,16 @@ from flowyarn.system.text import short, shortened
 
 _LATER_VALUES: Final = re.compile(r"\bON\s+DUPLICATE\s.*%s", re.IGNORECASE | re.DOTALL)
 
-#: The values for the placeholders of a statement, for one record.
+#: The statement parameters for one record.
 Values = Sequence[Any]
 
 
 class Statement:
-    """A statement as a driver takes it, and the values of records for it.
+    """A SQL statement in the driver's parameter style, with record-to-parameter conversion.
 
     Args:
-        type_info: the type that records have to have.
-        input_type: the one that they have, where it is known.
+        type_info: The record type that the sink requires.
+        input_type: The actual type of the input records, if known.
     """
 
     def __init__(
@@ -46,8 +46,8 @@ class Statement:
         if database.kind == "postgresql":
             # psycopg logs warnings about consequences of errors that it raises anyway.
             logging.getLogger("psycopg").setLevel(logging.ERROR)
-        # PyMySQL joins many INSERTs into one, and loses placeholders that stand behind `VALUES
-        # (...)`.
+        # PyMySQL merges INSERTs into a multi-row statement, which loses any placeholders after
+        # `VALUES (...)`.
         in_mysql = database.kind in ("mysql", "mariadb")
         self._one_by_one = in_mysql and _LATER_VALUES.search(self.sql) is not None
         self._type_info = type_info
@@ -60,10 +60,11 @@ class Statement:
         ]
 
     def values_of(self, batch: RecordBatch) -> list[Values]:
-        """The values of records, by position; nobody else has, or changes, these sequences.
+        """Return the positional parameters of each record, as sequences that no other code
+        modifies.
 
         Raises:
-            TypeMismatchError: a record is not of the sink's type.
+            TypeMismatchError: If a record does not match the sink's type.
         """
         if batch.has_columns and not batch.has_rows and batch.type_info == self._type_info:
             from flowyarn.records.arrow import rows_from_columns
@@ -87,7 +88,7 @@ class Statement:
         return changed
 
     def execute(self, cursor: Any, batch: Sequence[Values]) -> None:
-        """Execute the statement for each record, in as few round trips as the driver can."""
+        """Execute the statement for each record, in as few round trips as the driver allows."""
         if self._one_by_one:
             for values in batch:
                 cursor.execute(self.sql, values)
@@ -95,25 +96,27 @@ class Statement:
             cursor.executemany(self.sql, batch)
 
     def error(self, error: Exception, record: Values | None) -> FlowyarnError:
-        """What a person is told when the database does not take records."""
+        """Build the user-facing error for a failed write."""
         driver = self.database.driver
-        of_record = isinstance(error, driver.DataError | driver.IntegrityError)
-        what = "a record" if of_record or not isinstance(error, driver.Error) else "a statement"
+        is_record_error = isinstance(error, driver.DataError | driver.IntegrityError)
+        subject = (
+            "a record" if is_record_error or not isinstance(error, driver.Error) else "a statement"
+        )
         detail = f"statement: {shortened(self._given, 1000)}"
         if record is not None:
             detail += f"\nrecord: {short(tuple(record))}"
         return OutputError(
-            f"the {self.database.address} did not take {what}: {reason_of(error)}",
+            f"the {self.database.address} did not take {subject}: {reason_of(error)}",
             detail=detail,
         )
 
     def culprit(self, connection: Any, batch: Sequence[Values]) -> tuple[Values, Exception] | None:
-        """The first record that is refused by itself, and why. Nothing of this is kept."""
+        """Return the first record that fails individually, and its error. Does not commit."""
         cursor = connection.cursor()
         for values in batch:
             try:
                 self.execute(cursor, [values])
-            except Exception as error:  # errors of the driver, or of a value that cannot be written
+            except Exception as error:  # a driver error, or a value that cannot be written
                 return values, error
         return None
 

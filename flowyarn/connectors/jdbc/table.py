@@ -1,4 +1,4 @@
-"""The connector `jdbc`: tables of databases."""
+"""The `jdbc` table connector."""
 
 from __future__ import annotations
 
@@ -34,7 +34,7 @@ _CACHE_OPTIONS: Final = (
     f"{_CACHE}expire-after-access",
     f"{_CACHE}cache-missing-key",
 )
-#: Options of the lookup cache -> their names in Flink 1.15 and earlier.
+#: Maps the lookup cache option names of Flink 1.15 and earlier to the current names.
 _OLD_CACHE_OPTIONS: Final = {
     "lookup.cache.max-rows": _CACHE_OPTIONS[0],
     "lookup.cache.ttl": _CACHE_OPTIONS[1],
@@ -42,12 +42,12 @@ _OLD_CACHE_OPTIONS: Final = {
 }
 _PARTITION: Final = "scan.partition."
 _TIMEOUT: Final = "connection.max-retry-timeout"
-#: One query looks up at most this many keys.
+#: The maximum number of keys per lookup query.
 _KEYS_MAX: Final = 200
 
 
 class JdbcTable(Connector):
-    """Rows that are there when the job reads them; with a primary key, rows that are replaced."""
+    """A database table: a bounded source, a lookup source, and an append or upsert sink."""
 
     name = "jdbc"
     side_effect_free = True
@@ -63,7 +63,7 @@ class JdbcTable(Connector):
         "scan.partition.lower-bound",
         "scan.partition.upper-bound",
         "scan.fetch-size",
-        # Only Java's driver needs it, which would fetch all rows at once otherwise.
+        # Only the Java driver needs this option, to avoid fetching all rows at once.
         "scan.auto-commit",
         "lookup.cache",
         "lookup.max-retries",
@@ -76,7 +76,7 @@ class JdbcTable(Connector):
     required = ("url", "table-name")
 
     def check(self, table: TableDescriptor) -> None:
-        """Say what is wrong with the options."""
+        """Validate the table options."""
         super().check(table)
         parts = [key for key in table.options if key.startswith(_PARTITION)]
         if parts and len(parts) < 4:
@@ -86,7 +86,7 @@ class JdbcTable(Connector):
         self._cache(table)
 
     def accepts(self, table: TableDescriptor) -> SinkChangelogMode:
-        """The latest row of each key, if there is a key."""
+        """Return upsert mode if the table has a primary key, and insert-only mode otherwise."""
         return SinkChangelogMode.UPSERTS if table.schema.primary_key else SinkChangelogMode.INSERTS
 
     def _connection(self, table: TableDescriptor) -> JdbcConnectionOptions:
@@ -103,7 +103,7 @@ class JdbcTable(Connector):
         return builder.build()
 
     def _cache(self, table: TableDescriptor) -> LookupCache:
-        """What lookups remember. Older tables only say how much, and for how long."""
+        """Build the lookup cache settings. The legacy options imply a `PARTIAL` cache."""
         options = dict(table.options)
         for old, new in _OLD_CACHE_OPTIONS.items():
             if old in options:
@@ -112,13 +112,15 @@ class JdbcTable(Connector):
         cache_kind = options.get("lookup.cache", "NONE").upper()
         if cache_kind not in ("NONE", "PARTIAL"):
             raise SqlError(f"lookup.cache is NONE or PARTIAL, not {cache_kind!r}")
-        given = [key for key in _CACHE_OPTIONS if key in options]
+        configured_keys = [key for key in _CACHE_OPTIONS if key in options]
         if cache_kind == "NONE":
-            if given:
-                raise SqlError(f"{given[0]} has no effect without 'lookup.cache' = 'PARTIAL'")
+            if configured_keys:
+                raise SqlError(
+                    f"{configured_keys[0]} has no effect without 'lookup.cache' = 'PARTIAL'"
+                )
             return LookupCache()
         written_s, read_s = (
-            milliseconds(table, key) / 1000 if key in given else math.inf
+            milliseconds(table, key) / 1000 if key in configured_keys else math.inf
             for key in _CACHE_OPTIONS[1:3]
         )
         missing = formats.is_true({_CACHE_OPTIONS[3]: "true", **options}, _CACHE_OPTIONS[3])
@@ -151,8 +153,8 @@ class JdbcTable(Connector):
         if column is not None:
             sql += f" WHERE {quote(column)} BETWEEN ? AND ?"
             lower, upper, count = (
-                number(table, f"{_PARTITION}{one}", 0)
-                for one in ("lower-bound", "upper-bound", "num")
+                number(table, f"{_PARTITION}{suffix}", 0)
+                for suffix in ("lower-bound", "upper-bound", "num")
             )
             provider = JdbcNumericBetweenParametersProvider(lower, upper).of_batch_num(count)
             builder.set_jdbc_parameter_values_provider(provider)
@@ -167,7 +169,7 @@ class JdbcTable(Connector):
     # --------------------------------------------------------------------------------- writing
 
     def write(self, rows: DataStream, table: TableDescriptor, name: str) -> DataStreamSink:
-        """Insert rows, or replace those with the same key."""
+        """Insert rows, or upsert and delete them if the table has a primary key."""
         type_info = rows.get_type()
         assert isinstance(type_info, RowTypeInfo)
         execution = (
@@ -181,14 +183,14 @@ class JdbcTable(Connector):
         if not table.schema.primary_key:
             return rows.sink_to(JdbcSink.sink(*arguments))
         quote, names = _quoting(table), type_info.get_field_names()
-        keys = [quote(one) for one in table.schema.primary_key]
+        keys = [quote(key_name) for key_name in table.schema.primary_key]
         delete = f"DELETE FROM {_named(table)} WHERE {' AND '.join([f'{key} = ?' for key in keys])}"
-        positions = [names.index(one) for one in table.schema.primary_key]
+        positions = [names.index(key_name) for key_name in table.schema.primary_key]
         return rows.sink_to(_ChangesSink(delete, positions, *arguments))
 
 
 class _Lookup:
-    """Finds rows by the values of some columns."""
+    """A lookup source that queries rows by their key columns."""
 
     def __init__(
         self,
@@ -209,10 +211,10 @@ class _Lookup:
         self._type = record_type([field.data_type for field in fields])
 
     def rows(self, keys: Sequence[tuple[Any, ...]]) -> dict[tuple[Any, ...], list[tuple[Any, ...]]]:
-        """The rows of each key.
+        """Return the matching rows for each key.
 
         Raises:
-            InputError: the database does not give them.
+            InputError: If the query fails with a permanent error or the retries are exhausted.
         """
         from sqlalchemy.exc import DBAPIError
 
@@ -232,29 +234,29 @@ class _Lookup:
     def _found(
         self, keys: Sequence[tuple[Any, ...]]
     ) -> dict[tuple[Any, ...], list[tuple[Any, ...]]]:
-        rows_of: dict[tuple[Any, ...], list[tuple[Any, ...]]] = {}
+        rows_by_key: dict[tuple[Any, ...], list[tuple[Any, ...]]] = {}
         engine = self._database.engine
         with engine.connect() as connection:
             for start in range(0, len(keys), _KEYS_MAX):
-                some = keys[start : start + _KEYS_MAX]
-                sql = self._sql + " OR ".join([self._one] * len(some))
-                parameters = tuple([value for key in some for value in key])
+                key_chunk = keys[start : start + _KEYS_MAX]
+                sql = self._sql + " OR ".join([self._one] * len(key_chunk))
+                parameters = tuple([value for key in key_chunk for value in key])
                 result = connection.exec_driver_sql(
                     with_placeholders(sql, engine.dialect.paramstyle), parameters
                 )
                 query = Query(self._database, sql, self._type, None, 0, False)
                 for row in record_maker(query, list(result.keys()))(result.fetchall()):
-                    key = tuple([row[place] for place in self._places])
-                    rows_of.setdefault(key, []).append(row)
-        return rows_of
+                    key = tuple([row[position] for position in self._places])
+                    rows_by_key.setdefault(key, []).append(row)
+        return rows_by_key
 
 
 class _ChangesSink(JdbcSink):
-    """Also deletes rows.
+    """A JDBC sink that applies deletions in addition to upserts.
 
     Args:
-        delete: the statement that deletes one, by its key.
-        keys: the positions of its values in rows.
+        delete: The statement that deletes a row by its key.
+        keys: The positions of the key fields in a row.
     """
 
     def __init__(self, delete: str, keys: Sequence[int], *more: Any) -> None:
@@ -269,11 +271,11 @@ class _ChangesSink(JdbcSink):
 
 
 class _Key(tuple[Any, ...]):
-    """The values of a row's key that is to be deleted."""
+    """The key values of a row to delete."""
 
 
 class _Changes(Statement):
-    """Two statements: one writes rows, and one deletes them."""
+    """An upsert statement paired with a delete statement."""
 
     def __init__(self, delete: str, keys: Sequence[int], *more: Any) -> None:
         super().__init__(*more)
@@ -281,13 +283,13 @@ class _Changes(Statement):
         self._keys = keys
 
     def values_of(self, batch: RecordBatch) -> list[Values]:
-        """Rows' values, and the keys of those that go."""
+        """Return the parameters of each row, or only its key if the row is a retraction."""
         values = super().values_of(batch)
         if not batch.has_rows:
             return values
-        gone = (RowKind.DELETE, RowKind.UPDATE_BEFORE)
+        retraction_kinds = (RowKind.DELETE, RowKind.UPDATE_BEFORE)
         return [
-            _Key(self._key(value)) if row.get_row_kind() in gone else value
+            _Key(self._key(value)) if row.get_row_kind() in retraction_kinds else value
             for value, row in zip(values, batch.rows(), strict=True)
         ]
 
@@ -295,10 +297,12 @@ class _Changes(Statement):
         return tuple([values[key] for key in self._keys])
 
     def execute(self, cursor: Any, batch: Sequence[Values]) -> None:
-        """Write what is the latest of each key, and delete what went."""
-        latest = {one if isinstance(one, _Key) else self._key(one): one for one in batch}
-        deleted = [one for one in latest.values() if isinstance(one, _Key)]
-        written = [one for one in latest.values() if not isinstance(one, _Key)]
+        """Apply the last change of each key as an upsert or a delete."""
+        latest = {
+            change if isinstance(change, _Key) else self._key(change): change for change in batch
+        }
+        deleted = [change for change in latest.values() if isinstance(change, _Key)]
+        written = [change for change in latest.values() if not isinstance(change, _Key)]
         if deleted:
             cursor.executemany(self._delete, deleted)
         if written:
@@ -311,19 +315,19 @@ def _dialect(table: TableDescriptor) -> str:
 
 
 def _quoting(table: TableDescriptor) -> Callable[[str], str]:
-    """What writes names as the database has them."""
-    mark = "`" if _dialect(table) in ("mysql", "mariadb") else '"'
-    return lambda name: f"{mark}{name.replace(mark, mark * 2)}{mark}"
+    """Return a function that quotes identifiers in the database's dialect."""
+    quote_char = "`" if _dialect(table) in ("mysql", "mariadb") else '"'
+    return lambda name: f"{quote_char}{name.replace(quote_char, quote_char * 2)}{quote_char}"
 
 
 def _named(table: TableDescriptor) -> str:
-    """The table's name, which may have its schema in front."""
+    """Return the quoted table name, which may be schema-qualified."""
     quote = _quoting(table)
     return ".".join([quote(part) for part in table.options["table-name"].split(".")])
 
 
 def _statement(table: TableDescriptor, kind: RowTypeInfo) -> str:
-    """INSERT; with a primary key it replaces the row of the same key."""
+    """Build the INSERT statement, as an upsert if the table has a primary key."""
     quote = _quoting(table)
     names, keys = kind.get_field_names(), table.schema.primary_key
     columns = ", ".join(map(quote, names))
@@ -337,5 +341,5 @@ def _statement(table: TableDescriptor, kind: RowTypeInfo) -> str:
     key_columns = ", ".join(map(quote, keys))
     if not changed:
         return f"{sql} ON CONFLICT ({key_columns}) DO NOTHING"
-    sets = ", ".join([f"{one} = EXCLUDED.{one}" for one in changed])
+    sets = ", ".join([f"{column} = EXCLUDED.{column}" for column in changed])
     return f"{sql} ON CONFLICT ({key_columns}) DO UPDATE SET {sets}"

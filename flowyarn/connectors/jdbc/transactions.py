@@ -1,12 +1,13 @@
-"""Transactions that one process prepares and another one commits, in the words of each database.
+"""Database-specific two-phase commit: one process prepares a transaction, another commits it.
 
-A prepared transaction outlives its connection, and the database's own crash. The writer prepares
-one for each checkpoint; when that is complete the committer, in the job's coordinator process,
-commits it by its name. A name that the database does not know any more was committed before: only
-a commit, or somebody's rollback, ends a prepared transaction.
+A prepared transaction survives the loss of its connection and a database crash. The writer prepares
+one transaction per checkpoint. When the checkpoint completes, the committer in the job's
+coordinator process commits the transaction by name. Only a commit or an external rollback ends a
+prepared transaction, so an unknown name is treated as already committed.
 
-**Names** are `flowyarn-<sink id>` and `<attempt>-<subtask>-<number>`: two parts, as XA has them.
-So each attempt of a subtask has names of its own, and those of a sink can be found.
+As in XA, a name has two parts: `flowyarn-<sink id>` and `<attempt>-<subtask>-<number>`. Names are
+therefore unique to each attempt of a subtask, and a sink's transactions can be found by the first
+part.
 """
 
 from __future__ import annotations
@@ -21,21 +22,21 @@ from flowyarn.errors import ConfigurationError, OutputError
 
 logger = logging.getLogger(__name__)
 
-#: How long a statement waits for a row that an earlier transaction has changed, s. The row is free
-#: when the checkpoint of that transaction is complete; if none completes, the job must restart from
-#: an earlier one.
+#: The time in seconds that a statement waits for a row locked by an earlier transaction. The lock
+#: is released when that transaction's checkpoint completes. If no checkpoint completes, the job
+#: must restart from an earlier checkpoint.
 LOCK_TIMEOUT_S: Final = 60
 
 
 @dataclass(frozen=True)
 class Transaction:
-    """A prepared transaction, as checkpoints keep it.
+    """A prepared transaction, as stored in checkpoints.
 
     Attributes:
-        sink: the first part of its name.
-        branch: the second one.
-        number: the database's own number for it, where it has one that lasts.
-        records: how many there are in it: for messages.
+        sink: The first part of the transaction name.
+        branch: The second part of the transaction name.
+        number: The database's own transaction ID, if it has a durable one.
+        records: The number of records in the transaction, for use in messages.
     """
 
     sink: str
@@ -48,52 +49,52 @@ class Transaction:
 
 
 class TransactionBusyError(Exception):
-    """Another connection is at the transaction at this moment."""
+    """The transaction is currently in use by another connection."""
 
 
 class PreparedTransactions(Protocol):
-    """What a database has for them. Connections are the driver's, new, and with autocommit off."""
+    """A database's two-phase commit operations, on new driver connections with autocommit off."""
 
     def open(self, cursor: Any) -> None:
-        """Set a writer's connection up, for one transaction.
+        """Set up a writer's connection for one transaction.
 
         Raises:
-            ConfigurationError: it cannot.
+            ConfigurationError: If the server does not allow prepared transactions.
         """
         ...
 
     def begin(self, cursor: Any, transaction: Transaction) -> None:
-        """Begin."""
+        """Begin the transaction."""
         ...
 
     def prepare(self, cursor: Any, transaction: Transaction) -> Transaction:
-        """End it as far as a writer can; what is to be kept of it."""
+        """Prepare the transaction and return the handle to store in the checkpoint."""
         ...
 
     def end(self, cursor: Any, transaction: Transaction, *, commit: bool) -> None:
-        """Commit a prepared transaction, or roll it back; if that was done before, all is well.
+        """Commit or roll back a prepared transaction. The operation is idempotent.
 
         Raises:
-            Busy: not now.
-            LostTransactionError: it is to be committed, and was rolled back.
+            TransactionBusyError: If another connection is using the transaction.
+            LostTransactionError: If the transaction to commit was rolled back.
         """
         ...
 
     def prepared(self, cursor: Any) -> Iterable[Transaction]:
-        """Those of ours that are neither committed nor rolled back."""
+        """Return flowyarn's prepared transactions that are neither committed nor rolled back."""
         ...
 
 
 def sink_part(sink_id: str) -> str:
-    """The first part of the names of a sink's transactions."""
+    """Return the first part of a sink's transaction names."""
     return f"flowyarn-{sink_id}"
 
 
 def transactions_of(database: Database) -> PreparedTransactions:
-    """What the database has.
+    """Return the two-phase commit implementation for a database.
 
     Raises:
-        ConfigurationError: it has no prepared transactions, or it is not known how they are used.
+        ConfigurationError: If prepared transactions are not supported for this database.
     """
     if database.kind == "postgresql":
         return PostgresTransactions()
@@ -107,10 +108,10 @@ def transactions_of(database: Database) -> PreparedTransactions:
 
 
 class PostgresTransactions:
-    """PREPARE TRANSACTION."""
+    """Two-phase commit with PostgreSQL's PREPARE TRANSACTION."""
 
     def open(self, cursor: Any) -> None:
-        """`max_prepared_transactions` is 0 unless somebody has changed it."""
+        """Check `max_prepared_transactions`, which is 0 by default, and set the lock timeout."""
         cursor.execute("SHOW max_prepared_transactions")
         if cursor.fetchone()[0] == "0":
             raise ConfigurationError(
@@ -122,24 +123,24 @@ class PostgresTransactions:
         cursor.connection.commit()
 
     def begin(self, cursor: Any, transaction: Transaction) -> None:
-        """The first statement does."""
+        """Do nothing, because the first statement begins the transaction implicitly."""
 
     def prepare(self, cursor: Any, transaction: Transaction) -> Transaction:
-        """Keep the number too: PostgreSQL can say for long what became of it."""
+        """Prepare the transaction and record its ID, so that its outcome can be queried later."""
         cursor.execute("SELECT txid_current()")
         number = cursor.fetchone()[0]
         cursor.execute(f"PREPARE TRANSACTION '{transaction}'")
         return Transaction(transaction.sink, transaction.branch, number, transaction.records)
 
     def end(self, cursor: Any, transaction: Transaction, *, commit: bool) -> None:
-        """Outside of a transaction, as PostgreSQL demands."""
+        """Commit or roll back in autocommit mode, as PostgreSQL requires."""
         cursor.connection.autocommit = True
         try:
             cursor.execute(f"{'COMMIT' if commit else 'ROLLBACK'} PREPARED '{transaction}'")
         except Exception as error:
-            # The classes of a driver's errors are not known here, but all have a code.
+            # The driver's exception classes are not known here, but they all have a SQLSTATE.
             state = getattr(error, "sqlstate", None)
-            if state == "55006":  # object_in_use: the writer's connection still has the transaction
+            if state == "55006":  # object_in_use: still in use by the writer's connection
                 raise TransactionBusyError from error
             if state != "42704":  # undefined_object: there is no such transaction
                 raise
@@ -150,7 +151,7 @@ class PostgresTransactions:
                 logger.info("a transaction was committed before name=%s", transaction)
 
     def prepared(self, cursor: Any) -> Iterable[Transaction]:
-        """Those of this database."""
+        """Return flowyarn's prepared transactions in the current database."""
         cursor.execute(
             "SELECT gid FROM pg_prepared_xacts WHERE database = current_database() "
             "AND gid LIKE 'flowyarn-%/%'"
@@ -159,38 +160,37 @@ class PostgresTransactions:
 
 
 class XaTransactions:
-    """XA of MySQL (from 5.7.7 on) and MariaDB (from 10.5 on).
+    """Two-phase commit with XA, for MySQL 5.7.7 or later and MariaDB 10.5 or later.
 
-    A transaction can be committed from elsewhere when its own connection is closed, and no sooner.
+    Another connection can commit a transaction only after the original connection has closed.
     """
 
     #: XAER_NOTA: there is no such transaction, or its connection is still open.
     _UNKNOWN: Final = 1397
-    #: Errors that say that the transaction was rolled back: XA_RBROLLBACK, XA_RBTIMEOUT,
-    #: XA_RBDEADLOCK.
+    #: Error codes for a rolled-back transaction: XA_RBROLLBACK, XA_RBTIMEOUT, XA_RBDEADLOCK.
     _ROLLED_BACK: Final = (1402, 1613, 1614)
 
     def open(self, cursor: Any) -> None:
-        """All servers can."""
+        """Set the lock timeout. XA needs no check because all servers support it."""
         cursor.execute(f"SET SESSION innodb_lock_wait_timeout = {LOCK_TIMEOUT_S}")
 
     def begin(self, cursor: Any, transaction: Transaction) -> None:
-        """XA START."""
+        """Execute XA START."""
         cursor.execute(f"XA START {self._name(transaction)}")
 
     def prepare(self, cursor: Any, transaction: Transaction) -> Transaction:
-        """XA END and XA PREPARE."""
+        """Execute XA END and XA PREPARE."""
         cursor.execute(f"XA END {self._name(transaction)}")
         cursor.execute(f"XA PREPARE {self._name(transaction)}")
         return transaction
 
     def end(self, cursor: Any, transaction: Transaction, *, commit: bool) -> None:
-        """XA COMMIT or XA ROLLBACK, outside of a transaction."""
+        """Execute XA COMMIT or XA ROLLBACK in autocommit mode."""
         cursor.execute("SET autocommit = 1")
         try:
             cursor.execute(f"XA {'COMMIT' if commit else 'ROLLBACK'} {self._name(transaction)}")
         except Exception as error:
-            # The classes of a driver's errors are not known here, but all have a number.
+            # The driver's exception classes are not known here, but they all have an error number.
             number = error.args[0] if error.args else None
             if number in self._ROLLED_BACK and commit:
                 raise _lost(transaction) from error
@@ -202,7 +202,7 @@ class XaTransactions:
                 logger.info("a transaction was committed before name=%s", transaction)
 
     def prepared(self, cursor: Any) -> Iterable[Transaction]:
-        """Those of all databases of the server."""
+        """Return flowyarn's prepared transactions in all databases of the server."""
         cursor.execute("XA RECOVER")
         transactions = []
         for _, first, _, data in cursor.fetchall():
@@ -217,13 +217,13 @@ class XaTransactions:
 
 
 def is_lock_timeout(error: Exception) -> bool:
-    """Whether a statement has waited for a row of another transaction for too long."""
+    """Return whether a statement timed out waiting for another transaction's row lock."""
     number = error.args[0] if error.args else None
     return number == 1205 or getattr(error, "sqlstate", None) == "55P03"
 
 
 class LostTransactionError(OutputError):
-    """A transaction that is part of a complete checkpoint was rolled back."""
+    """A transaction that belongs to a completed checkpoint was rolled back."""
 
 
 def _lost(transaction: Transaction) -> LostTransactionError:

@@ -1,4 +1,4 @@
-"""JDBC's URLs as SQLAlchemy's, with the driver's arguments that Java's properties stand for."""
+"""Translation of JDBC URLs and properties to SQLAlchemy URLs and driver arguments."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ from urllib.parse import parse_qsl, unquote
 
 from flowyarn.errors import ConfigurationError
 
-#: Name of a database in a URL -> the driver for it that `flowyarn[jdbc]` installs.
+#: Maps the database type in a URL to the driver that `flowyarn[jdbc]` installs.
 DRIVERS: Final = {
     "mysql": "mysql+pymysql",
     "mariadb": "mariadb+pymysql",
@@ -19,12 +19,12 @@ DRIVERS: Final = {
 
 
 class DatabaseUrl(NamedTuple):
-    """Where a database is, in the words of SQLAlchemy and its driver.
+    """The connection settings of a database, for SQLAlchemy and its driver.
 
     Attributes:
-        drivername: `mysql+pymysql`.
-        parts: arguments of `sqlalchemy.URL.create`, or the whole URL as it was given.
-        arguments: of the driver's `connect`.
+        drivername: The SQLAlchemy driver name, such as `mysql+pymysql`.
+        parts: The arguments for `sqlalchemy.URL.create`, or the complete URL as a string.
+        arguments: The arguments for the driver's `connect`.
     """
 
     drivername: str
@@ -32,12 +32,12 @@ class DatabaseUrl(NamedTuple):
     arguments: dict[str, Any]
 
 
-#: Turns the value of a property of Java's driver into arguments of Python's.
+#: Converts the value of a Java driver property to arguments for the Python driver.
 Translation = Callable[[str], dict[str, Any]]
 
 
 def _nothing(value: str) -> dict[str, Any]:
-    """For what only matters to Java's driver, or is so here anyway."""
+    """Ignore a property that is specific to the Java driver or already in effect."""
     return {}
 
 
@@ -51,14 +51,14 @@ def _seconds(milliseconds: str) -> int:
 
 def _mysql_ssl(value: str) -> dict[str, Any]:
     mode = {"true": "REQUIRED", "false": "DISABLED"}.get(value.lower(), value.upper())
-    known: dict[str, dict[str, Any]] = {
+    arguments_by_mode: dict[str, dict[str, Any]] = {
         "DISABLED": {"ssl_disabled": True},
         "PREFERRED": {},
         "REQUIRED": {"ssl": {"check_hostname": False, "verify_mode": "none"}},
         "VERIFY_CA": {"ssl_verify_cert": True},
         "VERIFY_IDENTITY": {"ssl_verify_cert": True, "ssl_verify_identity": True},
     }
-    return known[mode]
+    return arguments_by_mode[mode]
 
 
 def _utf8(value: str) -> dict[str, Any]:
@@ -67,8 +67,8 @@ def _utf8(value: str) -> dict[str, Any]:
     return {}
 
 
-#: Properties of Java's drivers for MySQL and MariaDB. (Those about time zones have no effect: times
-#: are written as they are.)
+#: Properties of the Java drivers for MySQL and MariaDB. The time zone properties have no effect,
+#: because times are written without conversion.
 _MYSQL: Final[dict[str, Translation]] = {
     "user": _named("user"),
     "password": _named("password"),
@@ -103,7 +103,7 @@ _MYSQL: Final[dict[str, Translation]] = {
     ),
 }
 
-#: Properties of Java's driver for PostgreSQL.
+#: Properties of the Java driver for PostgreSQL.
 _POSTGRESQL: Final[dict[str, Translation]] = {
     "user": _named("user"),
     "password": _named("password"),
@@ -140,14 +140,14 @@ _SERVER: Final = re.compile(
 
 
 def parse_url(url: str) -> DatabaseUrl:
-    """Where a URL leads: one of JDBC's, or of SQLAlchemy's.
+    """Parse a JDBC or SQLAlchemy URL.
 
     Raises:
-        ConfigurationError: it is neither, or has a property without a counterpart here.
+        ConfigurationError: If the URL is in neither format or has an unsupported property.
     """
     if not url.startswith("jdbc:"):
-        drivername, mark, _ = url.partition("://")
-        if not mark:
+        drivername, separator, _ = url.partition("://")
+        if not separator:
             raise ConfigurationError(
                 f"{url!r} is not the URL of a database",
                 hint="write it as jdbc:mysql://host:3306/name, jdbc:postgresql://host:5432/name, "
@@ -180,7 +180,7 @@ def parse_url(url: str) -> DatabaseUrl:
 
 
 def _arguments(kind: str, properties: str) -> dict[str, Any]:
-    """The driver's arguments for Java's properties."""
+    """Translate JDBC URL properties to arguments for the Python driver."""
     arguments: dict[str, Any] = {}
     for name, value in parse_qsl(properties, keep_blank_values=True):
         translate = _PROPERTIES[kind].get(name)

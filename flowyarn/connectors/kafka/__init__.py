@@ -1,1 +1,1 @@
-"""Kafka, over confluent-kafka and kafka-python."""
+"""The Kafka connector, built on confluent-kafka and kafka-python."""

@@ -1,4 +1,4 @@
-"""Messages on their way to Kafka, over confluent-kafka (librdkafka)."""
+"""A Kafka producer with a bounded send buffer, built on confluent-kafka (librdkafka)."""
 
 from __future__ import annotations
 
@@ -16,31 +16,30 @@ from flowyarn.errors import InputError, OutputError
 
 T = TypeVar("T")
 
-#: The limits of messages that wait for brokers, after which the writer waits, too: the size is
-#: Java's `buffer.memory`. Equivalent settings of the user's have precedence.
+#: The limits on unacknowledged messages, above which the writer blocks. The size matches the Java
+#: client's `buffer.memory`. The user's equivalent settings take precedence.
 BUFFER_BYTES: Final = 32 << 20
 BUFFER_MESSAGES: Final = 100_000
-#: Messages are passed to the client in portions of this many.
+#: The maximum number of messages passed to the client per chunk.
 _CHUNK: Final = 1_000
-#: The defaults of `Producer.produce` behind the topic, by position: value, key, partition,
-#: callback, on_delivery (`_Reports` gets all reports), timestamp, headers.
+#: The defaults of the positional arguments of `Producer.produce` after the topic: value, key,
+#: partition, callback, on_delivery (`_Reports` receives all reports), timestamp, headers.
 _NOTHING: Final = (None, None, -1, None, None, 0, None)
-#: The longest wait within one call of the client, s: cancellation cannot interrupt it.
+#: The maximum wait per client call, in seconds. Cancellation cannot interrupt such a call.
 _WAIT_S: Final = 0.05
-#: How long brokers may take to answer when a writer starts, s.
+#: The timeout for broker responses when a writer starts, in seconds.
 START_TIMEOUT_S: Final = 60.0
 
 _DEFAULTS: Final = {
-    # The default of Java's clients: the same key goes to the same partition.
+    # The Java client's default, so that a key maps to the same partition in both clients.
     "partitioner": "murmur2_random",
-    # Messages that come one by one wait this long for others. With less, a busy job spends its time
-    # on small requests.
+    # The batching delay. With a lower value, a busy job spends its time on small requests.
     "linger.ms": 2,
 }
-#: Java's `delivery.timeout.ms`; the client does not accept more than the transaction's timeout.
+#: The Java client's `delivery.timeout.ms`. librdkafka rejects values above the transaction timeout.
 _TIMEOUT_MS: Final = 120_000
-#: Settings that contradict idempotence. A user who sets one may not want it, though it is on by
-#: default, as in Java.
+#: Settings that can conflict with idempotence. As in the Java client, idempotence is enabled by
+#: default, but not if the user sets any of these.
 _AGAINST_IDEMPOTENCE: Final = {
     "acks",
     "enable.idempotence",
@@ -49,37 +48,37 @@ _AGAINST_IDEMPOTENCE: Final = {
     "request.required.acks",
     "retries",
 }
-#: The client's limits are set out of reach, since it would refuse single messages in the middle of
-#: a batch. `BufferedProducer` keeps the limits instead.
+#: The client's queue limits are effectively disabled, because it would reject individual messages
+#: in the middle of a batch. `BufferedProducer` enforces the limits instead.
 _LIMITS: Final = {"queue.buffering.max.kbytes": 1 << 30, "queue.buffering.max.messages": 10_000_000}
 
 
 class _Reports:
-    """What the client tells, on the thread that calls it."""
+    """The client's callbacks, which run on the thread that calls the client."""
 
     def __init__(self, connection: Connection) -> None:
         self._connection = connection
         self.failure: tuple[KafkaError, str] | None = None
 
     def delivered(self, error: KafkaError | None, message: Message) -> None:
-        """A message is written, or cannot be."""
+        """Handle a delivery report and record the first failure."""
         if error is not None and self.failure is None:
             self.failure = error, message.topic() or ""
 
     def broken(self, error: KafkaError) -> None:
-        """Something is wrong with a connection, or with the whole producer."""
+        """Handle a connection error or a fatal producer error."""
         self._connection.on_error(error)
         if error.fatal() and self.failure is None:
             self.failure = error, ""
 
 
 class BufferedProducer:
-    """A producer that makes its caller wait when brokers are slow, and raises errors soon.
+    """A producer that blocks its caller when brokers are slow and raises errors early.
 
     Args:
-        settings: librdkafka's.
-        waiting: entered while `send` and `flush` wait, so that cancellation can interrupt them.
-            (Other methods may be called on any thread.)
+        settings: The librdkafka settings.
+        waiting: Returns a context manager that is entered while `send` and `flush` block, so that
+            cancellation can interrupt them. Other methods may be called from any thread.
     """
 
     def __init__(
@@ -106,10 +105,10 @@ class BufferedProducer:
         self._producer = make_client(Producer, config)
 
     def connect(self, topic: str | None) -> None:
-        """See that there are brokers, and the topic if there is one for all records.
+        """Check that the brokers are reachable and that `topic` exists, unless it is `None`.
 
         Raises:
-            OutputError: there are none, or not for us.
+            OutputError: If the brokers or the topic are unavailable, or access is denied.
         """
         if topic is None:
             self.with_retry(lambda: self._producer.cluster_id(5.0))
@@ -117,10 +116,10 @@ class BufferedProducer:
             self.partitions(topic)
 
     def partitions(self, topic: str) -> list[int]:
-        """The partitions of a topic.
+        """Return the sorted partition IDs of a topic.
 
         Raises:
-            OutputError: there is no such topic, or not for us.
+            OutputError: If the topic does not exist or access is denied.
         """
         metadata = self.with_retry(lambda: self._producer.list_topics(topic, 5.0)).topics[topic]
         if metadata.error is not None:
@@ -128,10 +127,10 @@ class BufferedProducer:
         return sorted(metadata.partitions)
 
     def with_retry(self, ask: Callable[[], T]) -> T:
-        """Ask something of brokers until they answer.
+        """Send a request to the brokers, retrying until they respond.
 
         Raises:
-            OutputError: they do not, for a minute, or refuse.
+            OutputError: If the brokers reject the request or do not respond within a minute.
         """
         try:
             return request(self._producer, self._connection, ask, START_TIMEOUT_S)
@@ -141,45 +140,45 @@ class BufferedProducer:
             raise explained(error.args[0], "") from error
 
     def init_transactions(self) -> None:
-        """Take the transactional id of the settings for this producer.
+        """Register this producer under the configured transactional ID.
 
         Raises:
-            OutputError: brokers refuse, or do not answer.
+            OutputError: If the brokers reject the request or do not respond.
         """
         self.with_retry(lambda: self._producer.init_transactions(5.0))
 
     def begin_transaction(self) -> None:
-        """All messages that are sent from now on belong to one transaction."""
+        """Begin a transaction that includes all subsequently sent messages."""
         self._producer.begin_transaction()
 
     def send(self, messages: Messages, partitions: Sequence[int] | None = None) -> int:
-        """Hand messages over, in order; wait while too many are on their way. Gives their size.
+        """Enqueue messages in order, blocking while the buffer is full, and return their size.
 
         Args:
-            messages: for one topic.
-            partitions: where each goes; None leaves it to the client.
+            messages: The messages for one topic.
+            partitions: The partition of each message, or `None` to let the client choose.
 
         Raises:
-            OutputError: one of them, or an earlier one, cannot be written.
+            OutputError: If one of these messages or an earlier message cannot be written.
         """
         topic, values = messages.topic, messages.values
         self.topics.add(topic)
         self.sent += len(values)
-        # Arguments are passed by position, which takes a third of the time of names.
-        # (`produce_batch` is no faster, and supports neither timestamps nor headers.)
+        # Positional arguments take a third of the time of keyword arguments. `produce_batch` is no
+        # faster, and supports neither timestamps nor headers.
         timestamps, headers = messages.timestamps, messages.headers
         parts: list[Any] = [values, messages.keys, partitions, None, None, timestamps, headers]
-        while parts[-1] is None:  # each argument takes time, so defaults at the end are left out
+        while parts[-1] is None:  # omit trailing defaults, since each argument costs time
             parts.pop()
         columns = [
-            repeat(nothing) if part is None else part
-            for part, nothing in zip(parts, _NOTHING, strict=False)
+            repeat(default) if part is None else part
+            for part, default in zip(parts, _NOTHING, strict=False)
         ]
         calls = map(self._producer.produce, repeat(topic), *columns)
         total = 0
         for start in range(0, len(values), _CHUNK):
             chunk = values[start : start + _CHUNK]
-            # The size of a text is estimated by its characters.
+            # The size of a string is estimated by its character count.
             size = sum(map(len, filter(None, chunk)))
             self._wait_for_room(len(chunk), size)
             total += size
@@ -188,13 +187,13 @@ class BufferedProducer:
             except KafkaException as error:
                 raise explained(error.args[0], topic) from error
         self._unheard += len(values)
-        # A `poll` takes as long as many messages, so it is not called for each batch.
+        # One `poll` costs as much as sending many messages, so do not poll for every batch.
         if self._unheard >= _CHUNK:
             self.poll()
         return total
 
     def _wait_for_room(self, count: int, size: int) -> None:
-        """Wait until so many messages fit in; count them."""
+        """Wait for and reserve buffer space for `count` messages totaling `size` bytes."""
         while self._is_full(count, size):
             with self._waiting():
                 self._producer.poll(_WAIT_S)
@@ -204,35 +203,35 @@ class BufferedProducer:
         self._size += size
 
     def _is_full(self, count: int, size: int) -> bool:
-        waiting = len(self._producer)
-        while self._sizes and self._count - self._sizes[0][0] >= waiting:
-            gone = self._sizes.popleft()
-            self._count -= gone[0]
-            self._size -= gone[1]
-        if not waiting:
+        pending_count = len(self._producer)
+        while self._sizes and self._count - self._sizes[0][0] >= pending_count:
+            completed_chunk = self._sizes.popleft()
+            self._count -= completed_chunk[0]
+            self._size -= completed_chunk[1]
+        if not pending_count:
             return False
-        return waiting + count > self._messages_max or self._size + size > self._bytes_max
+        return pending_count + count > self._messages_max or self._size + size > self._bytes_max
 
     def poll(self) -> None:
-        """Hear what has become of messages.
+        """Process pending delivery reports.
 
         Raises:
-            OutputError: one was not written.
+            OutputError: If a message could not be written.
         """
         self._unheard = 0
         self._producer.poll(0)
         self.check()
 
     def check(self) -> None:
-        """Raise the first error that was heard of."""
+        """Raise the first reported error, if any."""
         if self._reports.failure is not None:
             raise explained(*self._reports.failure)
 
     def flush(self) -> None:
-        """Wait until brokers have all messages.
+        """Block until the brokers have acknowledged all messages.
 
         Raises:
-            OutputError: one of them was not written.
+            OutputError: If a message could not be written.
         """
         with self._waiting():
             while self._producer.flush(_WAIT_S):
@@ -240,28 +239,32 @@ class BufferedProducer:
         self.check()
 
     def close(self, flush_s: float = 0.0) -> None:
-        """Give up what is on its way after so many seconds. An open transaction stays open."""
+        """Discard pending messages after up to `flush_s` seconds. An open transaction stays
+        open.
+        """
         if flush_s:
             self._producer.flush(flush_s)
         self._producer.purge()
 
 
 def explained(error: KafkaError, topic: str) -> OutputError:
-    """What an error of the client's means to the user."""
-    what = f"Kafka did not take a record for topic {topic}" if topic else "Kafka refuses to write"
+    """Convert a client error to a user-facing error."""
+    message = (
+        f"Kafka did not take a record for topic {topic}" if topic else "Kafka refuses to write"
+    )
     name = error.name()
     is_missing = name in ("UNKNOWN_TOPIC_OR_PART", "_UNKNOWN_TOPIC")
     if is_missing:
-        what = f"there is no topic {topic} in Kafka"
-    refused = OutputError(what, detail=error.str(), hint=_HINTS.get(name))
-    refused.persists = is_missing  # brokers that have just started may not know the topic yet
-    return refused
+        message = f"there is no topic {topic} in Kafka"
+    output_error = OutputError(message, detail=error.str(), hint=_HINTS.get(name))
+    output_error.persists = is_missing  # brokers that have just started may not know the topic yet
+    return output_error
 
 
 _FENCED: Final = "does another job use the same transactional id prefix?"
 _WRITE_TOPIC: Final = "the user needs the ACL WRITE on the topic"
 
-#: Name of an error of librdkafka -> the hint for it.
+#: Maps librdkafka error names to hints.
 _HINTS: Final = {
     "CLUSTER_AUTHORIZATION_FAILED": _WRITE_TOPIC,
     "INVALID_PRODUCER_EPOCH": _FENCED,

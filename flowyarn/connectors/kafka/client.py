@@ -1,4 +1,4 @@
-"""The client library: where it is loaded, and what its errors mean to a person."""
+"""Loading of confluent-kafka, client creation, and translation of client errors."""
 
 from __future__ import annotations
 
@@ -16,23 +16,24 @@ if TYPE_CHECKING:
 
 logger = logging.getLogger(__name__)
 
-#: How long a request may wait for a broker (s) before it is tried again.
+#: The timeout of a broker request in seconds, after which the request is retried.
 REQUEST_TIMEOUT_S: Final = 5.0
 
-#: The least time between two logged connection errors (s); the client reports one a second.
+#: The minimum interval between logged connection errors, in seconds. The client reports one error
+#: per second.
 LOG_INTERVAL_S: Final = 30.0
 
-#: librdkafka's default would wait up to 10 s between two attempts to connect.
+#: By default, librdkafka waits up to 10 s between connection attempts.
 CONNECTING: Final = {"reconnect.backoff.max.ms": "1000"}
 
 T = TypeVar("T")
 
 
 def require_client() -> None:
-    """Say what to install where the library is missing. Does not load it.
+    """Check that confluent-kafka is installed, without importing it.
 
     Raises:
-        ConfigurationError: it is not installed.
+        ConfigurationError: If the package is not installed.
     """
     if importlib.util.find_spec("confluent_kafka") is None:
         raise ConfigurationError(
@@ -42,10 +43,10 @@ def require_client() -> None:
 
 
 def make_client(kind: Callable[[dict[str, Any]], T], properties: Mapping[str, Any]) -> T:
-    """A consumer, producer or admin client of librdkafka's.
+    """Create a librdkafka consumer, producer or admin client.
 
     Raises:
-        ConfigurationError: a property is unknown or has a value that makes no sense.
+        ConfigurationError: If a property is unknown or has an invalid value.
     """
     from confluent_kafka import KafkaException
 
@@ -53,7 +54,7 @@ def make_client(kind: Callable[[dict[str, Any]], T], properties: Mapping[str, An
     if "debug" in properties:
         settings["logger"] = logger
     else:
-        # Librdkafka's log goes to standard error, and is off: what matters is raised as an error.
+        # Disable librdkafka's logging to stderr. Relevant problems are raised as errors.
         settings["log_level"] = "0"
     try:
         return kind(settings)
@@ -71,13 +72,13 @@ def make_client(kind: Callable[[dict[str, Any]], T], properties: Mapping[str, An
 
 
 class Connection:
-    """What is known about the connection: the causes that exceptions of librdkafka's leave out.
+    """A tracker of connection errors, whose causes are missing from librdkafka's exceptions.
 
-    Give `on_error` to a client as `error_cb`.
+    Pass `on_error` to a client as `error_cb`.
 
     Attributes:
-        address: the bootstrap servers.
-        last: the last error that says something.
+        address: The bootstrap servers.
+        last: The most recent error that has a specific cause.
     """
 
     def __init__(self, properties: Mapping[str, str]) -> None:
@@ -87,7 +88,7 @@ class Connection:
         self._log_at = 0.0
 
     def on_error(self, error: KafkaError) -> None:
-        """Remember it, unless it only sums up others ("all brokers are down")."""
+        """Record the error, unless it only summarizes other errors ("all brokers are down")."""
         if error.name() != "_ALL_BROKERS_DOWN":
             self.last = error
             if time.monotonic() < self._log_at:
@@ -96,17 +97,17 @@ class Connection:
             logger.warning("Kafka at %s: %s", self.address, _text(error))
 
     def refused(self) -> bool:
-        """Whether it is of no use to try again."""
+        """Return whether authentication or TLS failed, so that a retry cannot succeed."""
         return self.last is not None and self.last.name() in _REFUSALS
 
     def failure(self, error: KafkaError) -> FlowyarnError:
-        """What to tell the user when there is no way to the cluster."""
+        """Build the user-facing error for a failed connection to the cluster."""
         cause = self.last or error
         name, text = cause.name(), _text(cause)
         if name in ("_AUTHENTICATION", "SASL_AUTHENTICATION_FAILED"):
-            who = f"the user {self._user}" if self._user else "the login"
+            identity = f"the user {self._user}" if self._user else "the login"
             return InputError(
-                f"Kafka at {self.address} refuses {who}",
+                f"Kafka at {self.address} refuses {identity}",
                 detail=text,
                 hint="check sasl.mechanism, sasl.username and sasl.password",
             )
@@ -125,7 +126,7 @@ class Connection:
 
 _REFUSALS: Final = ("_AUTHENTICATION", "SASL_AUTHENTICATION_FAILED", "_SSL")
 
-#: Errors after which the same request may succeed a moment later.
+#: Transient errors, after which a retry may succeed.
 _PASSING: Final = frozenset(
     {
         "_TRANSPORT",
@@ -151,42 +152,42 @@ _PASSING: Final = frozenset(
 
 
 def is_passing(error: KafkaError) -> bool:
-    """Whether the same may work in a moment."""
+    """Return whether an error is transient, so that a retry may succeed."""
     return bool(error.name() in _PASSING or error.retriable())
 
 
 def request(
     admin: AdminClient, connection: Connection, ask: Callable[[], T], retry_timeout_s: float
 ) -> T:
-    """What the cluster answers, asked again while it cannot be reached.
+    """Send a request and return the response, retrying while the cluster is unreachable.
 
     Args:
-        admin: the client that `ask` uses.
-        connection: what its `error_cb` tells.
-        ask: sends the request and waits for the answer.
-        retry_timeout_s: for how long to try, in seconds.
+        admin: The client that `ask` uses.
+        connection: The tracker that receives the client's `error_cb` calls.
+        ask: Sends the request and waits for the response.
+        retry_timeout_s: The time limit for retries, in seconds.
 
     Raises:
-        InputError: there was no way to the cluster in that time, or it refuses the login.
-        KafkaException: what the cluster says about the request itself.
+        InputError: If the cluster stays unreachable or authentication fails.
+        KafkaException: If the cluster returns an error for the request itself.
     """
     from confluent_kafka import KafkaException
 
-    until = time.monotonic() + retry_timeout_s
+    deadline = time.monotonic() + retry_timeout_s
     while True:
         try:
             return ask()
         except KafkaException as raised:
             error = raised.args[0]
-            admin.poll(0)  # runs callbacks, so that `on_error` learns of connection errors
+            admin.poll(0)  # runs callbacks, which pass connection errors to `on_error`
             if not is_passing(error):
                 raise
-            if connection.refused() or time.monotonic() > until:
+            if connection.refused() or time.monotonic() > deadline:
                 raise connection.failure(error) from raised
             time.sleep(0.2)
 
 
 def _text(error: KafkaError) -> str:
-    """Its words, without librdkafka's marks."""
+    """Return the error message without librdkafka's prefix."""
     text = str(error.str() or error)
     return text.partition("]: ")[2] or text

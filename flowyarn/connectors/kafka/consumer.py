@@ -1,4 +1,4 @@
-"""The Kafka source as programs for old versions of Flink write it (`env.add_source`)."""
+"""The legacy Kafka source, for programs that use `env.add_source`."""
 
 from __future__ import annotations
 
@@ -29,7 +29,17 @@ _RESET = {
 
 
 class FlinkKafkaConsumerBase(SourceFunction):
-    """What the old consumers have in common."""
+    """The base class of the legacy Kafka consumers.
+
+    Args:
+        topics: A topic name or a sequence of topic names.
+        deserialization_schema: The schema that deserializes message values.
+        properties: Kafka consumer properties, such as `bootstrap.servers` and `group.id`.
+
+    Raises:
+        ConfigurationError: If confluent-kafka is not installed, or `auto.offset.reset` is not
+            `earliest`, `latest` or `none`.
+    """
 
     def __init__(
         self,
@@ -53,36 +63,51 @@ class FlinkKafkaConsumerBase(SourceFunction):
     def set_commit_offsets_on_checkpoints(
         self, commit_on_checkpoints: bool
     ) -> FlinkKafkaConsumerBase:
-        """Whether the group's offsets follow the checkpoints; by default they do."""
+        """Set whether offsets are committed to the consumer group on checkpoints.
+
+        Args:
+            commit_on_checkpoints: Whether to commit offsets when a checkpoint completes. Enabled by
+                default.
+        """
         self._properties["commit.offsets.on.checkpoint"] = text_of(commit_on_checkpoints)
         return self
 
     def set_start_from_earliest(self) -> FlinkKafkaConsumerBase:
-        """Begin with the first record that is there."""
+        """Start reading each partition at its earliest available offset."""
         self._starting = KafkaOffsetsInitializer.earliest()
         return self
 
     def set_start_from_latest(self) -> FlinkKafkaConsumerBase:
-        """Begin with what comes from now on."""
+        """Start reading at the end of each partition, so that only new records are read."""
         self._starting = KafkaOffsetsInitializer.latest()
         return self
 
     def set_start_from_timestamp(self, startup_offsets_timestamp: int) -> FlinkKafkaConsumerBase:
-        """Begin with the first record of that time or later, ms."""
+        """Start reading each partition at the first record at or after a timestamp.
+
+        Args:
+            startup_offsets_timestamp: The timestamp in milliseconds since the epoch.
+        """
         self._starting = KafkaOffsetsInitializer.timestamp(startup_offsets_timestamp)
         return self
 
     def set_start_from_group_offsets(self) -> FlinkKafkaConsumerBase:
-        """Begin where the group stands, else as `auto.offset.reset` says. The default."""
+        """Start reading at the consumer group's committed offsets. This is the default.
+
+        For a partition without a committed offset, `auto.offset.reset` applies.
+        """
         self._starting = None
         return self
 
     def disable_filter_restored_partitions_with_subscribed_topics(self) -> FlinkKafkaConsumerBase:
-        """Go on with restored partitions whatever the topics are now; it is always so here."""
+        """Keep reading restored partitions even if their topics are no longer subscribed.
+
+        This method has no effect, because flowyarn always behaves this way.
+        """
         return self
 
     def get_produced_type(self) -> TypeInformation:
-        """What the schema says."""
+        """Return the record type that the deserialization schema produces."""
         return self._schema.get_produced_type()
 
     def replaced_by(self) -> KafkaSource:
@@ -103,15 +128,26 @@ class FlinkKafkaConsumerBase(SourceFunction):
         )
 
     def run(self, ctx: SourceFunction.SourceContext) -> None:
-        """Never called: see `replaced_by`."""
+        """Raise an error. The runtime never calls this method, and runs `replaced_by` instead.
+
+        Args:
+            ctx: Unused.
+
+        Raises:
+            AssertionError: Always.
+        """
         raise AssertionError("a FlinkKafkaConsumer runs as a KafkaSource")
 
 
 class FlinkKafkaConsumer(FlinkKafkaConsumerBase):
-    """Reads topics of Kafka. `KafkaSource` is what it is called now, and what does the work here.
+    """The legacy source for reading Kafka topics. It runs as a `KafkaSource`, its successor.
 
     Args:
-        topics: one name or several.
-        deserialization_schema: reads the values of messages.
-        properties: of the consumer: `bootstrap.servers`, `group.id`.
+        topics: A topic name or a sequence of topic names.
+        deserialization_schema: The schema that deserializes message values.
+        properties: Kafka consumer properties, such as `bootstrap.servers` and `group.id`.
+
+    Raises:
+        ConfigurationError: If confluent-kafka is not installed, or `auto.offset.reset` is not
+            `earliest`, `latest` or `none`.
     """

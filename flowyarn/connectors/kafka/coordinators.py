@@ -1,7 +1,8 @@
-"""Requests about transactions, sent to brokers through kafka-python.
+"""Requests to Kafka's transaction coordinators, sent through kafka-python.
 
-confluent-kafka can end only transactions of its own process. kafka-python has the protocol, and TLS
-and SASL; its producer is not used. Two of its names that stand here are not public.
+confluent-kafka can end only transactions that its own process started. kafka-python provides the
+wire protocol, TLS and SASL. Its producer is not used. This module relies on two private
+kafka-python attributes.
 """
 
 from __future__ import annotations
@@ -33,10 +34,10 @@ T = TypeVar("T")
 
 
 def require_kafka_python(settings: Mapping[str, Any]) -> None:
-    """Say what to install where the library is missing, or cannot log in. Does not load it.
+    """Check that kafka-python (and gssapi, for Kerberos) is installed, without importing it.
 
     Raises:
-        ConfigurationError: it is not installed.
+        ConfigurationError: If a required package is not installed.
     """
     if importlib.util.find_spec("kafka") is None:
         raise ConfigurationError(
@@ -49,7 +50,7 @@ def require_kafka_python(settings: Mapping[str, Any]) -> None:
 
 @cache
 def _kafka() -> Any:
-    """The library; loading it takes some 0.3 s."""
+    """Import and return kafka-python. The import takes about 0.3 s."""
     with warnings.catch_warnings():
         # On Python 3.11 kafka-python causes a DeprecationWarning, which a program may have turned
         # into an error.
@@ -61,15 +62,14 @@ def _kafka() -> Any:
     return kafka
 
 
-#: Timeouts for kafka-python. With its own (30 s) it would not notice for long that a broker has
-#: restarted.
+#: Timeouts for kafka-python. With its defaults (30 s), it is slow to detect a broker restart.
 _TIMES: Final = {
     "request_timeout_ms": 5_000,
     "bootstrap_timeout_ms": 3_000,
     "reconnect_backoff_max_ms": 500,
 }
 
-#: librdkafka's settings about connections -> kafka-python's names for them.
+#: Maps librdkafka connection settings to their names in kafka-python.
 _NAMES: Final = {
     "bootstrap.servers": "bootstrap_servers",
     "client.id": "client_id",
@@ -86,15 +86,15 @@ _NAMES: Final = {
     "ssl.key.password": "ssl_password",
 }
 _CHECK_NAMES: Final = "ssl.endpoint.identification.algorithm"
-#: Settings that kafka-python does not get: `log_in` reads them, or only librdkafka needs them.
+#: Settings not passed to kafka-python, because only `log_in` or librdkafka uses them.
 _NOT_PASSED: Final = (KEYTAB, PRINCIPAL, KINIT, "sasl.kerberos.min.time.before.relogin")
 
 
 def client_options(settings: Mapping[str, Any]) -> dict[str, Any]:
-    """What kafka-python needs to connect as librdkafka does with these settings.
+    """Translate librdkafka connection settings to kafka-python options.
 
     Raises:
-        ConfigurationError: one of them is about security, and kafka-python has nothing like it.
+        ConfigurationError: If a security setting has no equivalent in kafka-python.
     """
     options: dict[str, Any] = dict(_TIMES)
     for key, value in settings.items():
@@ -119,10 +119,10 @@ def client_options(settings: Mapping[str, Any]) -> dict[str, Any]:
 
 
 class KafkaCoordinators:
-    """`Coordinators` over a connection that is made when it is needed. From any thread.
+    """A thread-safe implementation of `Coordinators` that connects lazily.
 
     Args:
-        settings: librdkafka's.
+        settings: The librdkafka settings.
     """
 
     def __init__(self, settings: Mapping[str, Any]) -> None:
@@ -132,7 +132,7 @@ class KafkaCoordinators:
         self._admin: Any = None
 
     def end(self, transaction: Transaction) -> int:
-        """Ask to commit; Kafka's answer."""
+        """Request a commit of the transaction and return Kafka's error code."""
         request = _kafka().protocol.producer.EndTxnRequest(
             transactional_id=transaction.id,
             producer_id=transaction.producer_id,
@@ -142,7 +142,7 @@ class KafkaCoordinators:
         return self._answer(transaction.id, request)
 
     def take(self, transactional_id: str, timeout_ms: int) -> int:
-        """Become the id's producer: what is open is aborted, and who writes there is locked out."""
+        """Take over a transactional ID, aborting its open transaction and fencing its producer."""
         request = _kafka().protocol.producer.InitProducerIdRequest(
             transactional_id=transactional_id,
             transaction_timeout_ms=timeout_ms,
@@ -161,23 +161,30 @@ class KafkaCoordinators:
         return int(self._call(lambda admin: admin._manager.run(send, admin)).error_code)
 
     def describe(self, transactional_id: str) -> TransactionState | None:
-        """What is known of an id; None for nothing."""
+        """Return the state of a transactional ID, or `None` if the ID is unknown."""
         try:
             descriptions = self._call(lambda admin: admin.describe_transactions([transactional_id]))
         except _kafka().errors.TransactionalIdNotFoundError:
             return None
-        one = descriptions[transactional_id]
+        description = descriptions[transactional_id]
         return TransactionState(
-            one.state.value, one.producer_id, one.producer_epoch, one.transaction_timeout_ms
+            description.state.value,
+            description.producer_id,
+            description.producer_epoch,
+            description.transaction_timeout_ms,
         )
 
     def names(self) -> Iterable[tuple[str, str]]:
-        """All ids with their states."""
-        listed = self._call(lambda admin: admin.list_transactions())
-        return [(one.transactional_id, one.state.value) for ones in listed.values() for one in ones]
+        """Return all transactional IDs with their states."""
+        listings_by_broker = self._call(lambda admin: admin.list_transactions())
+        return [
+            (listing.transactional_id, listing.state.value)
+            for listings in listings_by_broker.values()
+            for listing in listings
+        ]
 
     def close(self) -> None:
-        """Give up the connections; the next call makes new ones."""
+        """Close the connections. The next call reconnects."""
         with self._lock:
             admin, self._admin = self._admin, None
         if admin is not None:
@@ -188,7 +195,7 @@ class KafkaCoordinators:
         try:
             return call(self._connected())
         except (errors.RetriableError, OSError) as error:
-            self.close()  # the next try asks which broker is in charge now
+            self.close()  # the next attempt looks up the coordinator again
             raise Unavailable(f"{type(error).__name__}: {error}") from error
 
     def _connected(self) -> Any:

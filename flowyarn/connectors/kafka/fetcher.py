@@ -1,11 +1,11 @@
-"""The consumer of a Kafka reader, and the thread that waits for messages when there are none.
+"""The consumer of a Kafka reader, and the thread that waits for messages while it is idle.
 
-While messages come the task's own thread takes them out of the client, which fetches ahead: a
-thread between the two would take turns with it at the GIL for every fetch. When there are none the
-task has other things to do, and the waiting is left to a thread. So the consumer belongs to one of
-the two at a time.
+While messages are available, the task thread takes them directly from the client, which prefetches.
+An intermediate thread would contend with the task thread for the GIL on every fetch. When no
+messages are available, a background thread waits so that the task can do other work. Only one of
+the two threads owns the consumer at a time.
 
-No group is joined. Offsets are committed for those who watch the lag of a group.
+The consumer does not join a group. Offsets are committed for consumer lag monitoring.
 """
 
 from __future__ import annotations
@@ -28,21 +28,21 @@ if TYPE_CHECKING:
 
 logger = logging.getLogger(__name__)
 
-#: Messages are fetched in portions of this many: small enough for the processor's cache.
+#: The maximum number of messages per fetch, small enough to fit in the CPU cache.
 FETCHED_MESSAGES: Final = 1000
 
-#: How long the thread waits for a message before it handles other requests (s).
+#: The time in seconds that the thread waits for a message before it handles other requests.
 FETCH_TIMEOUT_S: Final = 0.1
 
-#: How long `close` waits for the thread (s).
+#: The time in seconds that `Fetcher.stop` waits for the thread.
 CLOSE_TIMEOUT_S: Final = 0.5
 
-#: How long an error may be delayed by the question which offsets the partition has (s).
+#: The timeout in seconds for looking up a partition's offset range for an error message.
 BOUNDS_TIMEOUT_S: Final = 5.0
 
 #: Settings in which a source differs from librdkafka's defaults.
 _DEFAULTS: Final = {
-    # A missing offset is an error: the source never jumps to another one silently.
+    # A missing offset is an error, so that the source never silently skips to another offset.
     "auto.offset.reset": "error",
     "enable.auto.commit": "false",
     "enable.auto.offset.store": "false",
@@ -58,15 +58,16 @@ _NO_GROUP: Final = "flowyarn-without-group"
 
 @dataclass(frozen=True)
 class ReaderSettings:
-    """How a reader reads.
+    """The settings of a Kafka reader.
 
     Attributes:
-        properties: of the client, in librdkafka's spelling.
-        commit_on_checkpoints: commit offsets to the group when a checkpoint is complete.
-        commit_interval_ms: commit them at this interval; None: do not.
-        fetched_messages: how many are taken from the client at one go, at most.
-        skips_unreadable: records that cannot be read do not fail the job.
-        unreadable_tag: the side output that gets them.
+        properties: The client properties, with librdkafka's names.
+        commit_on_checkpoints: Whether to commit offsets to the group when a checkpoint completes.
+        commit_interval_ms: The interval of periodic offset commits, or `None` to disable them.
+        fetched_messages: The maximum number of messages taken from the client per call.
+        skips_unreadable: Whether to skip records that cannot be deserialized instead of failing the
+            job.
+        unreadable_tag: The side output that receives the skipped records.
     """
 
     properties: Mapping[str, str]
@@ -78,12 +79,12 @@ class ReaderSettings:
 
 
 class Fetcher(threading.Thread):
-    """Has the consumer. Its methods are for the task's thread; what they ask is done in order.
+    """The owner of the consumer. The task thread calls its methods, which take effect in order.
 
     Attributes:
-        committed: the offsets that the group has by now, by topic and partition.
-        commits_succeeded, commits_failed: how often they were sent.
-        ends: the offsets that the next records to be written will have; see `look_at_ends`.
+        committed: The offsets committed to the group so far, by topic and partition.
+        commits_succeeded, commits_failed: The numbers of successful and failed offset commits.
+        ends: The end offset of each partition, updated by `look_at_ends`.
     """
 
     def __init__(self, settings: ReaderSettings, wake: Callable[[], None]) -> None:
@@ -103,8 +104,8 @@ class Fetcher(threading.Thread):
                 **settings.properties,
                 "error_cb": self._connection.on_error,
                 "on_commit": self._on_commit,
-                # A partition may end with marks of transactions, which are no messages. Only this
-                # event tells that its end was reached.
+                # A partition may end with transaction markers, which are not delivered as messages.
+                # Only this event reports that the end was reached.
                 "enable.partition.eof": True,
             },
         )
@@ -121,7 +122,7 @@ class Fetcher(threading.Thread):
         self._stopped = False
 
     def run(self) -> None:
-        """Wait for messages whenever the task has none, until `stop`."""
+        """Wait for messages whenever the task has none, until `stop` is called."""
         try:
             while True:
                 self._begin_to_wait.acquire()
@@ -136,7 +137,7 @@ class Fetcher(threading.Thread):
             self._consumer.close()  # also sends offsets that are still to be committed
 
     def _wait(self) -> None:
-        """Wait for one message, and do meanwhile what is asked for."""
+        """Wait for one message, running queued commands in the meantime."""
         while not self._stopped:
             message = self._consumer.poll(FETCH_TIMEOUT_S)
             self._obey()
@@ -147,9 +148,9 @@ class Fetcher(threading.Thread):
                 return
 
     def poll(self, most: int) -> list[Message] | None:
-        """Up to so many messages of any partitions, if there are some.
+        """Return up to `most` messages from any partitions, or `None` if none are available.
 
-        Raises what ended the thread.
+        If the fetcher thread failed, raise its error.
         """
         if self._error is not None:
             raise self._error
@@ -168,7 +169,9 @@ class Fetcher(threading.Thread):
         return messages
 
     def _take(self, most: int) -> list[Message]:
-        """What has been fetched already. (With a timeout the client would wait for all of them.)"""
+        """Return prefetched messages only. With a timeout, the client would wait for a full
+        batch.
+        """
         return self._consumer.consume(most, 0) if most else []
 
     def _order(self, order: Callable[[], Any]) -> None:
@@ -177,31 +180,31 @@ class Fetcher(threading.Thread):
             self._obey()
 
     def _obey(self) -> None:
-        """Do what was asked for. Only whoever has the consumer may call it."""
+        """Run the queued commands. Only the thread that owns the consumer may call this method."""
         while self._orders:
             self._orders.popleft()()
 
     def assign(self, partitions: Sequence[tuple[str, int, int]]) -> None:
-        """Fetch these too: topic, partition and first offset."""
-        wanted = _native(partitions)
-        self._order(lambda: self._consumer.incremental_assign(wanted))
+        """Start fetching additional partitions, each specified as (topic, partition, offset)."""
+        native_partitions = _native(partitions)
+        self._order(lambda: self._consumer.incremental_assign(native_partitions))
 
     def unassign(self, partition: tuple[str, int]) -> None:
-        """Fetch no more of a partition."""
-        wanted = _native([partition])
-        self._order(lambda: self._consumer.incremental_unassign(wanted))
+        """Stop fetching a partition."""
+        native_partitions = _native([partition])
+        self._order(lambda: self._consumer.incremental_unassign(native_partitions))
 
     def pause(self, partitions: Sequence[tuple[str, int]], paused: bool) -> None:
-        """Stop fetching from partitions, or go on where it was stopped."""
-        wanted = _native(partitions)
+        """Pause or resume fetching from partitions."""
+        native_partitions = _native(partitions)
         change = self._consumer.pause if paused else self._consumer.resume
-        self._order(lambda: change(wanted))
+        self._order(lambda: change(native_partitions))
 
     def commit(self, offsets: Mapping[tuple[str, int], int]) -> None:
         """Commit offsets to the group, if there is one."""
         if self._has_group and offsets:
-            wanted = _native([(*key, offset) for key, offset in offsets.items()])
-            self._order(lambda: self._commit(wanted))
+            native_offsets = _native([(*key, offset) for key, offset in offsets.items()])
+            self._order(lambda: self._commit(native_offsets))
 
     def _commit(self, offsets: list[TopicPartition]) -> None:
         from confluent_kafka import KafkaException
@@ -212,7 +215,9 @@ class Fetcher(threading.Thread):
             self._on_commit(error.args[0], offsets)
 
     def _on_commit(self, error: KafkaError | None, partitions: list[TopicPartition]) -> None:
-        """Nothing depends on these offsets: the job goes on."""
+        """Record a commit result. A failure is not fatal, as the job does not rely on these
+        offsets.
+        """
         if error is not None:
             self.commits_failed += 1
             logger.warning("offsets were not committed to the group: %s", error.str())
@@ -223,9 +228,9 @@ class Fetcher(threading.Thread):
         )
 
     def look_at_ends(self, partitions: Sequence[tuple[str, int]]) -> None:
-        """Bring `ends` up to date, in a moment."""
-        wanted = _native(partitions)
-        self._order(lambda: self._look(wanted))
+        """Request an update of `ends`, which may happen asynchronously."""
+        native_partitions = _native(partitions)
+        self._order(lambda: self._look(native_partitions))
 
     def _look(self, partitions: list[TopicPartition]) -> None:
         from confluent_kafka import KafkaException
@@ -237,19 +242,22 @@ class Fetcher(threading.Thread):
                 self.ends[partition.topic, partition.partition] = end
 
     def bounds(self, topic: str, partition: int) -> tuple[int, int]:
-        """The first offset of a partition and the next one to be written; blocks for a moment.
+        """Return a partition's earliest and end offsets, or (-1, -1) on failure. Blocks briefly.
 
-        (Asked by a client of its own: the consumer's `get_watermark_offsets` may wait for ever.)
+        A separate client is used because the consumer's `get_watermark_offsets` may block
+        indefinitely.
         """
-        wanted = KafkaTopicPartition(topic, partition)
+        topic_partition = KafkaTopicPartition(topic, partition)
         try:
             cluster = Cluster(self._properties, BOUNDS_TIMEOUT_S)
-            return cluster.earliest([wanted])[wanted], cluster.latest([wanted])[wanted]
+            return cluster.earliest([topic_partition])[topic_partition], cluster.latest(
+                [topic_partition]
+            )[topic_partition]
         except FlowyarnError:
             return -1, -1
 
     def stop(self) -> None:
-        """End the thread; it is not waited for longer than a moment."""
+        """Stop the thread, waiting at most `CLOSE_TIMEOUT_S` for it to exit."""
         self._stopped = True
         self._begin_to_wait.release()
         if self.is_alive():

@@ -1,7 +1,7 @@
-"""Kerberos, for both clients.
+"""Kerberos authentication for both Kafka clients.
 
-librdkafka runs `kinit` itself, now and then; for kafka-python it is run here. Both find the ticket
-in the usual cache (`KRB5CCNAME`).
+librdkafka runs `kinit` periodically by itself. This module runs it for kafka-python. Both clients
+read the ticket from the default credential cache (`KRB5CCNAME`).
 """
 
 from __future__ import annotations
@@ -21,7 +21,7 @@ _TIMEOUT_S: Final = 60
 
 
 def uses_kerberos(settings: Mapping[str, Any]) -> bool:
-    """Whether these settings of librdkafka's mean Kerberos: SASL does, if nothing else is said."""
+    """Return whether librdkafka settings select Kerberos, the default SASL mechanism."""
     if not str(settings.get("security.protocol", "")).upper().startswith("SASL_"):
         return False
     mechanism: str = settings.get("sasl.mechanism", settings.get("sasl.mechanisms", "GSSAPI"))
@@ -29,10 +29,10 @@ def uses_kerberos(settings: Mapping[str, Any]) -> bool:
 
 
 def require_gssapi() -> None:
-    """Say what to install where kafka-python could not use Kerberos.
+    """Check that gssapi is installed, which kafka-python needs for Kerberos.
 
     Raises:
-        ConfigurationError: the package gssapi is not installed.
+        ConfigurationError: If the package is not installed.
     """
     if importlib.util.find_spec("gssapi") is None:
         raise ConfigurationError(
@@ -43,10 +43,10 @@ def require_gssapi() -> None:
 
 
 def log_in(settings: Mapping[str, Any]) -> None:
-    """Get a ticket with the keytab of the settings, if they have one.
+    """Obtain a Kerberos ticket with the configured keytab, if any.
 
     Raises:
-        InputError: there is none to be had.
+        InputError: If no ticket can be obtained.
     """
     if not uses_kerberos(settings) or KEYTAB not in settings:
         return
@@ -54,7 +54,7 @@ def log_in(settings: Mapping[str, Any]) -> None:
     if PRINCIPAL in settings:
         command.append(settings[PRINCIPAL])
     try:
-        done = subprocess.run(command, capture_output=True, text=True, timeout=_TIMEOUT_S)
+        result = subprocess.run(command, capture_output=True, text=True, timeout=_TIMEOUT_S)
     except FileNotFoundError as error:
         raise InputError(
             "Kafka with a keytab needs the command kinit",
@@ -62,10 +62,10 @@ def log_in(settings: Mapping[str, Any]) -> None:
         ) from error
     except subprocess.TimeoutExpired as error:
         raise InputError(f"the KDC gives no ticket for Kafka within {_TIMEOUT_S} s") from error
-    if done.returncode:
+    if result.returncode:
         raise InputError(
             f"there is no Kerberos ticket for Kafka with the keytab {settings[KEYTAB]}",
-            detail=done.stderr.strip(),
+            detail=result.stderr.strip(),
             hint="check keyTab and principal in sasl.jaas.config; the keytab has to be at that "
             "path on all machines of the cluster",
         )

@@ -1,4 +1,4 @@
-"""The sink that programs used before Flink 1.14, for `add_sink`."""
+"""The legacy Kafka sink from before Flink 1.14, for programs that use `add_sink`."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ from flowyarn.io.base import DeliveryGuarantee
 
 
 class Semantic(Enum):
-    """What holds for records if the job fails: see `DeliveryGuarantee`."""
+    """The delivery guarantee of a `FlinkKafkaProducer`. See `DeliveryGuarantee`."""
 
     EXACTLY_ONCE = "EXACTLY_ONCE"
     AT_LEAST_ONCE = "AT_LEAST_ONCE"
@@ -23,13 +23,17 @@ class Semantic(Enum):
 
 
 class FlinkKafkaProducerBase(KafkaSink):
-    """What may be changed of a FlinkKafkaProducer."""
+    """The base class of `FlinkKafkaProducer`, which provides its setters."""
 
     def set_log_failures_only(self, log_failures_only: bool) -> Self:
-        """Refused, unless it is False.
+        """Set whether write failures are only logged. Only `False` is supported.
+
+        Args:
+            log_failures_only: Must be `False`. A record that cannot be written always fails the
+                job.
 
         Raises:
-            ConfigurationError: records that cannot be written fail the job.
+            ConfigurationError: If `log_failures_only` is true.
         """
         if log_failures_only:
             raise ConfigurationError(
@@ -38,29 +42,43 @@ class FlinkKafkaProducerBase(KafkaSink):
         return self
 
     def set_flush_on_checkpoint(self, flush_on_checkpoint: bool) -> Self:
-        """False: checkpoints do not wait for records on their way, so a failure may lose them."""
+        """Set whether checkpoints wait for in-flight records to be acknowledged.
+
+        This setting has no effect with `Semantic.EXACTLY_ONCE`.
+
+        Args:
+            flush_on_checkpoint: If true, delivery is at-least-once. If false, checkpoints do not
+                wait, so a failure may lose records.
+        """
         if not self.two_phase:
             at_least = DeliveryGuarantee.AT_LEAST_ONCE
             self._guarantee = at_least if flush_on_checkpoint else DeliveryGuarantee.NONE
         return self
 
     def set_write_timestamp_to_kafka(self, write_timestamp_to_kafka: bool) -> Self:
-        """Records keep their event time as Kafka's timestamp; without this they get the time of
-        writing."""
+        """Set whether a record's event time is written as its Kafka timestamp.
+
+        Args:
+            write_timestamp_to_kafka: If true, use the event time. By default, the timestamp is the
+                time of writing.
+        """
         self._schema.with_timestamps = write_timestamp_to_kafka
         return self
 
 
 class FlinkKafkaProducer(FlinkKafkaProducerBase):
-    """Writes records to one topic.
+    """The legacy sink for writing records to one Kafka topic.
 
     Args:
-        topic: where they go.
-        serialization_schema: makes their values.
-        producer_config: properties of Kafka's producers; `bootstrap.servers` at least.
-        kafka_producer_pool_size: without effect: there are as many producers as are needed.
-        semantic: what holds if the job fails. For EXACTLY_ONCE the ids of transactions begin with
-            `flowyarn-<topic>`; a KafkaSink lets you choose.
+        topic: The name of the target topic.
+        serialization_schema: The schema that serializes records to message values.
+        producer_config: Kafka producer properties. `bootstrap.servers` is required.
+        kafka_producer_pool_size: Ignored. Producers are created as needed.
+        semantic: The delivery guarantee. With `EXACTLY_ONCE`, transactional IDs start with
+            `flowyarn-<topic>`. Use `KafkaSink` to choose a different prefix.
+
+    Raises:
+        ConfigurationError: If `producer_config` does not contain `bootstrap.servers`.
     """
 
     def __init__(
@@ -78,7 +96,9 @@ class FlinkKafkaProducer(FlinkKafkaProducerBase):
         super().__init__(client_properties(producer_config), schema, guarantee, f"flowyarn-{topic}")
 
     def ignore_failures_after_transaction_timeout(self) -> Self:
-        """Go on, with an error in the log, when Kafka has aborted a transaction of a complete
-        checkpoint: its records are lost."""
+        """Log an error and continue if Kafka has aborted a completed checkpoint's transaction.
+
+        The records of that transaction are lost.
+        """
         self._ignore_lost = True
         return self

@@ -1,4 +1,4 @@
-"""Where reading begins and ends: in a partition, at an offset."""
+"""Starting and stopping offsets of the Kafka source."""
 
 from __future__ import annotations
 
@@ -12,7 +12,12 @@ from flowyarn.errors import ConfigurationError, InputError
 
 @dataclass(frozen=True, order=True)
 class KafkaTopicPartition:
-    """A partition of a topic."""
+    """A partition of a Kafka topic.
+
+    Args:
+        topic: The topic name.
+        partition: The partition ID.
+    """
 
     topic: str
     partition: int
@@ -22,9 +27,12 @@ class KafkaTopicPartition:
 
 
 class KafkaOffsetResetStrategy(Enum):
-    """Where to read from where there is no offset to begin with.
+    """The strategy for a partition that has no starting offset.
 
-    LATEST: only what comes from now on. EARLIEST: from the first record that is there. NONE: fail.
+    Attributes:
+        LATEST: Read only new records.
+        EARLIEST: Start at the earliest available record.
+        NONE: Fail with an error.
     """
 
     LATEST = 0
@@ -36,22 +44,22 @@ Offsets = dict[KafkaTopicPartition, int]
 
 
 class OffsetRetriever(Protocol):
-    """What a cluster knows of the offsets of partitions."""
+    """An interface for looking up partition offsets in a cluster."""
 
     def earliest(self, partitions: Collection[KafkaTopicPartition]) -> Offsets:
-        """The first offset that is there."""
+        """Return the earliest available offset of each partition."""
         ...
 
     def latest(self, partitions: Collection[KafkaTopicPartition]) -> Offsets:
-        """The offset that the next record will get."""
+        """Return the end offset of each partition, which is the offset of its next record."""
         ...
 
     def at_time(self, partitions: Collection[KafkaTopicPartition], timestamp_ms: int) -> Offsets:
-        """The first record of that time or later; the latest offset where there is none."""
+        """Return each partition's first offset at or after a timestamp, or else its end offset."""
         ...
 
     def committed(self, partitions: Collection[KafkaTopicPartition]) -> Offsets:
-        """What the group has committed; partitions without such an offset are left out."""
+        """Return the group's committed offsets, omitting partitions that have none."""
         ...
 
 
@@ -65,9 +73,10 @@ class _Kind(Enum):
 
 @dataclass(frozen=True)
 class KafkaOffsetsInitializer:
-    """Where a source begins to read each partition, or stops. Made by its static methods.
+    """The offsets at which a source starts or stops reading each partition.
 
-    It is looked up once, when the job starts for the first time; after that checkpoints know.
+    Create instances with the static methods. The offsets are resolved once, when the job first
+    starts. After that, they are restored from checkpoints.
     """
 
     _kind: _Kind
@@ -79,22 +88,33 @@ class KafkaOffsetsInitializer:
     def committed_offsets(
         offset_reset_strategy: KafkaOffsetResetStrategy = KafkaOffsetResetStrategy.NONE,
     ) -> KafkaOffsetsInitializer:
-        """Where the group stands. A partition without an offset goes by the strategy."""
+        """Return an initializer for the consumer group's committed offsets.
+
+        Args:
+            offset_reset_strategy: The strategy for partitions without a committed offset. By
+                default, such a partition causes an error.
+        """
         return KafkaOffsetsInitializer(_Kind.COMMITTED, offset_reset_strategy)
 
     @staticmethod
     def timestamp(timestamp: int) -> KafkaOffsetsInitializer:
-        """At the first record written at that time or later, ms; where there is none, the end."""
+        """Return an initializer for the first record at or after a timestamp.
+
+        For a partition without such a record, the end offset is used.
+
+        Args:
+            timestamp: The timestamp in milliseconds since the epoch.
+        """
         return KafkaOffsetsInitializer(_Kind.TIMESTAMP, _timestamp_ms=timestamp)
 
     @staticmethod
     def earliest() -> KafkaOffsetsInitializer:
-        """At the first record that is there."""
+        """Return an initializer for the earliest available offset of each partition."""
         return KafkaOffsetsInitializer(_Kind.EARLIEST)
 
     @staticmethod
     def latest() -> KafkaOffsetsInitializer:
-        """Behind the last record that is there when the job starts."""
+        """Return an initializer for the end offset of each partition when the job starts."""
         return KafkaOffsetsInitializer(_Kind.LATEST)
 
     @staticmethod
@@ -102,21 +122,33 @@ class KafkaOffsetsInitializer:
         offsets: Mapping[KafkaTopicPartition, int],
         offset_reset_strategy: KafkaOffsetResetStrategy = KafkaOffsetResetStrategy.EARLIEST,
     ) -> KafkaOffsetsInitializer:
-        """At these. Other partitions begin where the group stands, else as the strategy says."""
+        """Return an initializer for specific offsets.
+
+        Args:
+            offsets: The offset of each partition. Other partitions use the consumer group's
+                committed offsets.
+            offset_reset_strategy: The strategy for partitions that have neither a specified nor a
+                committed offset.
+        """
         return KafkaOffsetsInitializer(_Kind.GIVEN, offset_reset_strategy, _offsets=dict(offsets))
 
     @property
     def needs_group(self) -> bool:
-        """Whether it makes no sense without a group id."""
+        """Whether this initializer requires a consumer group ID."""
         return self._kind is _Kind.COMMITTED
 
     def resolve(
         self, partitions: Collection[KafkaTopicPartition], retriever: OffsetRetriever
     ) -> Offsets:
-        """The offset of each partition.
+        """Return the offset of each partition.
+
+        Args:
+            partitions: The partitions to resolve.
+            retriever: The object that looks up offsets in the cluster.
 
         Raises:
-            InputError: a partition has none, and nothing else was asked for.
+            InputError: If a partition has no specified or committed offset and the reset strategy
+                is `NONE`.
         """
         if self._kind is _Kind.EARLIEST:
             return retriever.earliest(partitions)
@@ -153,10 +185,10 @@ class KafkaOffsetsInitializer:
 
 
 def check_initializer(value: object, where: str) -> KafkaOffsetsInitializer:
-    """The value, if it is an initializer.
+    """Return `value` after checking that it is a `KafkaOffsetsInitializer`.
 
     Raises:
-        ConfigurationError: it is something else.
+        ConfigurationError: If `value` has another type.
     """
     if isinstance(value, KafkaOffsetsInitializer):
         return value

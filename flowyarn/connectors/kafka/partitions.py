@@ -1,4 +1,4 @@
-"""Finding partitions and giving them to readers: the enumerator of the Kafka source."""
+"""The split enumerator of the Kafka source: partition discovery and assignment."""
 
 from __future__ import annotations
 
@@ -35,11 +35,11 @@ T = TypeVar("T")
 
 @dataclass(frozen=True)
 class KafkaPartitionSplit:
-    """A partition that is read.
+    """A split that covers one Kafka partition.
 
     Attributes:
-        offset: of the next record to emit.
-        stop: the first offset that does not belong to the source any more; None: no end.
+        offset: The offset of the next record to emit.
+        stop: The stopping offset (exclusive), or `None` if the split is unbounded.
     """
 
     topic: str
@@ -49,7 +49,7 @@ class KafkaPartitionSplit:
 
     @property
     def split_id(self) -> str:
-        """Topic and partition."""
+        """The split ID, in the form `<topic>-<partition>`."""
         return f"{self.topic}-{self.partition}"
 
 
@@ -59,14 +59,14 @@ _INTERNAL: Final = ("__consumer_offsets", "__transaction_state", "__share_group_
 
 @dataclass(frozen=True)
 class Subscription:
-    """What is to be read: one of topics, a pattern of topics' names, or partitions."""
+    """The subscription of a source: a list of topics, a topic pattern or a set of partitions."""
 
     topics: tuple[str, ...] = ()
     pattern: str | None = None
     partitions: frozenset[KafkaTopicPartition] = frozenset()
 
     def has(self, topic: str) -> bool:
-        """Whether a topic is read, or a part of it."""
+        """Return whether the subscription includes the topic or any of its partitions."""
         if self.pattern is not None:
             return topic not in _INTERNAL and re.fullmatch(self.pattern, topic) is not None
         return topic in self.topics or any(
@@ -80,11 +80,11 @@ class Subscription:
 
 
 class Cluster:
-    """What a source asks a cluster, over the admin protocol. May block: for threads only.
+    """A source's admin client for metadata queries. Calls block, so use a background thread.
 
     Args:
-        properties: in librdkafka's spelling.
-        retry_timeout_s: for how long it is tried to reach the cluster, in seconds.
+        properties: The client properties, with librdkafka's names.
+        retry_timeout_s: The time limit for retries while the cluster is unreachable, in seconds.
     """
 
     def __init__(self, properties: Mapping[str, str], retry_timeout_s: float) -> None:
@@ -103,10 +103,10 @@ class Cluster:
         )
 
     def partitions(self, wanted: Subscription) -> set[KafkaTopicPartition]:
-        """The partitions that there are now.
+        """Return the current partitions of a subscription.
 
         Raises:
-            InputError: a topic or partition that was named does not exist, or may not be read.
+            InputError: If a named topic or partition does not exist, or access is denied.
         """
         if wanted.pattern is not None:
             ask = partial(self._admin.list_topics, timeout=REQUEST_TIMEOUT_S)
@@ -118,7 +118,7 @@ class Cluster:
                 for number in topic.partitions
             }
         names = wanted.topics or sorted({partition.topic for partition in wanted.partitions})
-        partitions = {one for name in names for one in self._partitions_of(name)}
+        partitions = {partition for name in names for partition in self._partitions_of(name)}
         if wanted.topics:
             return partitions
         if missing := wanted.partitions - partitions:
@@ -142,44 +142,44 @@ class Cluster:
     # ----------------------------------------------------------------- the offset retriever
 
     def earliest(self, partitions: Collection[KafkaTopicPartition]) -> Offsets:
-        """The first offset that is there."""
+        """Return the earliest available offset of each partition."""
         from confluent_kafka.admin import OffsetSpec
 
         return self._offsets(partitions, OffsetSpec.earliest())
 
     def latest(self, partitions: Collection[KafkaTopicPartition]) -> Offsets:
-        """The offset that the next record will get (of an open transaction: its first)."""
+        """Return the end offsets, or the last stable offsets with `read_committed`."""
         from confluent_kafka.admin import OffsetSpec
 
         return self._offsets(partitions, OffsetSpec.latest())
 
     def at_time(self, partitions: Collection[KafkaTopicPartition], timestamp_ms: int) -> Offsets:
-        """The first record of that time or later; the latest offset where there is none."""
+        """Return each partition's first offset at or after a timestamp, or else its end offset."""
         from confluent_kafka.admin import OffsetSpec
 
         offsets = self._offsets(partitions, OffsetSpec.for_timestamp(timestamp_ms))
-        none = [one for one, offset in offsets.items() if offset < 0]
-        return offsets | (self.latest(none) if none else {})
+        unmatched = [partition for partition, offset in offsets.items() if offset < 0]
+        return offsets | (self.latest(unmatched) if unmatched else {})
 
     def committed(self, partitions: Collection[KafkaTopicPartition]) -> Offsets:
-        """What the group has committed; nothing where there is no group."""
+        """Return the group's committed offsets, or an empty dict if no group is configured."""
         if not self._group:
             return {}
         from confluent_kafka import ConsumerGroupTopicPartitions
 
-        asked = [ConsumerGroupTopicPartitions(self._group, _native(partitions))]
+        group_partitions = [ConsumerGroupTopicPartitions(self._group, _native(partitions))]
 
         def ask() -> list[TopicPartition]:
             futures = self._admin.list_consumer_group_offsets(
-                asked, request_timeout=REQUEST_TIMEOUT_S
+                group_partitions, request_timeout=REQUEST_TIMEOUT_S
             )
             return list(futures[self._group].result().topic_partitions)
 
-        answers = self._ask(f"group {self._group}", ask)
+        results = self._ask(f"group {self._group}", ask)
         return {
-            KafkaTopicPartition(answer.topic, answer.partition): answer.offset
-            for answer in answers
-            if answer.offset >= 0
+            KafkaTopicPartition(result.topic, result.partition): result.offset
+            for result in results
+            if result.offset >= 0
         }
 
     def _offsets(self, partitions: Collection[KafkaTopicPartition], spec: OffsetSpec) -> Offsets:
@@ -198,17 +198,18 @@ class Cluster:
                 request_timeout=REQUEST_TIMEOUT_S,
             )
             return {
-                KafkaTopicPartition(one.topic, one.partition): future.result().offset
-                for one, future in futures.items()
+                KafkaTopicPartition(partition.topic, partition.partition): future.result().offset
+                for partition, future in futures.items()
             }
 
         return self._ask(f"offsets of {', '.join(map(str, sorted(partitions)))}", ask)
 
     def _ask(self, what: str, ask: Callable[[], T]) -> T:
-        """What the cluster answers.
+        """Send a request with retries and return the response.
 
         Raises:
-            InputError: there is no way to it, or it does not tell; says `what`.
+            InputError: If the cluster is unreachable or returns an error. `what` names the
+                requested object in the message.
         """
         from confluent_kafka import KafkaException
 
@@ -247,12 +248,12 @@ def _native(partitions: Iterable[KafkaTopicPartition]) -> list[TopicPartition]:
 
 
 class EnumeratorState(NamedTuple):
-    """What a checkpoint keeps.
+    """The checkpointed state of the enumerator.
 
     Attributes:
-        known: every partition that was ever found. Readers have them, or `waiting`.
-        waiting: found, but their reader was not there yet.
-        begun: the first look is done: partitions found later are new ones.
+        known: All partitions discovered so far, whether assigned to readers or in `waiting`.
+        waiting: The splits whose reader has not registered yet.
+        begun: Whether the initial discovery is complete. Partitions discovered later count as new.
     """
 
     known: frozenset[KafkaTopicPartition]
@@ -261,15 +262,15 @@ class EnumeratorState(NamedTuple):
 
 
 class KafkaEnumerator(SplitEnumerator[KafkaPartitionSplit]):
-    """Looks for partitions, once or again and again, and gives each to one reader for ever.
+    """An enumerator that discovers partitions and permanently assigns each to one reader.
 
     Args:
-        connect: makes the connection; called on a thread.
-        wanted: what is read.
-        starting: where partitions begin that are there at the start; later ones begin at their
-            first record.
-        stopping: where they end.
-        interval_ms: how long after a look comes the next; None for one look only.
+        connect: Creates the cluster connection. Called on a background thread.
+        wanted: The topics or partitions to read.
+        starting: The starting offsets of the initial partitions. Partitions discovered later start
+            at their earliest offset.
+        stopping: The stopping offsets.
+        interval_ms: The partition discovery interval, or `None` to discover only once.
     """
 
     def __init__(
@@ -289,17 +290,19 @@ class KafkaEnumerator(SplitEnumerator[KafkaPartitionSplit]):
         self._starting = starting
         self._stopping = stopping
         self._interval_ms = interval_ms
-        known, waiting, begun = restored or EnumeratorState(frozenset(), (), False)
-        self._known = known  # replaced, never changed in place, since another thread reads it
+        discovered, waiting, initial_discovery_done = restored or EnumeratorState(
+            frozenset(), (), False
+        )
+        self._known = discovered  # replaced, never changed in place, since another thread reads it
         self._waiting = list(waiting)
-        self._begun = begun
+        self._begun = initial_discovery_done
 
     def start(self) -> None:
         if not self._begun or self._interval_ms is not None:
             self._context.call_async(self._look, self._on_found, period_ms=self._interval_ms)
 
     def _look(self) -> list[KafkaPartitionSplit]:
-        """The partitions that are new, with their offsets. Runs on a thread."""
+        """Return splits for newly discovered partitions. Runs on a background thread."""
         if self._cluster is None:
             self._cluster = self._connect()
         cluster = self._cluster
@@ -310,8 +313,10 @@ class KafkaEnumerator(SplitEnumerator[KafkaPartitionSplit]):
         stops = {} if self._stopping is None else self._stopping.resolve(new, cluster)
         starts = starting.resolve(new, cluster)
         return [
-            KafkaPartitionSplit(one.topic, one.partition, starts[one], stops.get(one))
-            for one in new
+            KafkaPartitionSplit(
+                partition.topic, partition.partition, starts[partition], stops.get(partition)
+            )
+            for partition in new
         ]
 
     def _on_found(self, found: list[KafkaPartitionSplit], error: BaseException | None) -> None:
@@ -319,22 +324,24 @@ class KafkaEnumerator(SplitEnumerator[KafkaPartitionSplit]):
             if not self._begun:
                 raise error
             # Readers continue with their partitions meanwhile, and wait if the whole cluster is
-            # away.
+            # unavailable.
             logger.warning("cannot look for new partitions of %s: %s", self._wanted, error)
             return
         if not self._begun and not found:
             logger.warning("there is no partition of %s yet", self._wanted)
         self._begun = True
-        self._known |= {KafkaTopicPartition(one.topic, one.partition) for one in found}
+        self._known |= {KafkaTopicPartition(split.topic, split.partition) for split in found}
         for split in found:
             logger.info("reading %s from offset %d on", split.split_id, split.offset)
-        # A partition whose end is not after its beginning has nothing to read.
-        self._waiting += [one for one in found if one.stop is None or one.offset < one.stop]
+        # Skip partitions whose stopping offset is not after their starting offset.
+        self._waiting += [
+            split for split in found if split.stop is None or split.offset < split.stop
+        ]
         for subtask_index in self._context.registered_readers():
             self._serve(subtask_index)
 
     def _serve(self, subtask_index: int) -> None:
-        """Give a reader its partitions, and the end where nothing can follow."""
+        """Assign a reader its pending splits, and notify it if no more splits can follow."""
         rest = []
         for split in self._waiting:
             if owner(split, self._context.parallelism) == subtask_index:
@@ -349,14 +356,14 @@ class KafkaEnumerator(SplitEnumerator[KafkaPartitionSplit]):
         self._serve(subtask_index)
 
     def handle_split_request(self, subtask_index: int) -> None:
-        """Readers do not ask: they get what is theirs."""
+        """Raise an error, because Kafka readers receive their splits without requesting them."""
         raise AssertionError("readers of Kafka do not ask for splits")
 
     def snapshot_state(self, checkpoint_id: int) -> EnumeratorState:
-        """What was found, and what nobody has yet."""
+        """Return the discovered partitions and the unassigned splits."""
         return EnumeratorState(self._known, tuple(self._waiting), self._begun)
 
 
 def owner(split: KafkaPartitionSplit, parallelism: int) -> int:
-    """The subtask that reads a partition: those of one topic are dealt out in turn."""
+    """Return the subtask that reads a split. A topic's partitions are assigned round-robin."""
     return (zlib.crc32(split.topic.encode()) + split.partition) % parallelism

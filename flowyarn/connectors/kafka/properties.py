@@ -1,9 +1,9 @@
-"""Properties of Kafka clients: written as Java's programs have them, understood by librdkafka.
+"""Translation of Java Kafka client properties to librdkafka properties.
 
-The one table for source and sink. A name of Java's client is translated, or refused with what to
-write instead; it is never dropped where it would have changed something. Names of librdkafka's own
-(`ssl.ca.location`, `sasl.username`, `debug`) may be used too: they pass, and librdkafka refuses
-those that it does not know when the client is made.
+The source and the sink share this translation. A Java property is either translated or rejected
+with a hint about the alternative. It is never dropped if it would have had an effect. Native
+librdkafka properties (`ssl.ca.location`, `sasl.username`, `debug`) are passed through, and
+librdkafka rejects unknown names when the client is created.
 """
 
 from __future__ import annotations
@@ -15,7 +15,7 @@ from typing import Any, Final
 from flowyarn.connectors.kafka.kerberos import KEYTAB, KINIT, PRINCIPAL, uses_kerberos
 from flowyarn.errors import ConfigurationError
 
-#: Java's name of a property -> librdkafka's. Properties with the same name in both are not listed.
+#: Java property name -> librdkafka property name. Identical names are not listed.
 _RENAMED: Final = {
     "fetch.max.wait.ms": "fetch.wait.max.ms",
     "receive.buffer.bytes": "socket.receive.buffer.bytes",
@@ -26,7 +26,7 @@ _RENAMED: Final = {
     "ssl.keystore.key": "ssl.key.pem",
 }
 
-#: Properties that are ignored, since flowyarn (as Flink) sets them itself.
+#: Properties that are ignored because flowyarn, like Flink, sets them itself.
 _WITHOUT_EFFECT: Final = frozenset(
     {
         "key.deserializer",
@@ -40,7 +40,7 @@ _WITHOUT_EFFECT: Final = frozenset(
 
 _NO_JAVA: Final = "it names a Java class, and there is no JVM: leave it out"
 
-#: Java's properties without an equivalent -> what to do instead.
+#: Java properties without a librdkafka equivalent -> hint for the user.
 _REFUSED: Final = {
     "config.providers": _NO_JAVA,
     "interceptor.classes": _NO_JAVA,
@@ -60,11 +60,11 @@ _REFUSED: Final = {
     "ssl.trustmanager.algorithm": "there is no JVM: leave it out",
 }
 
-#: Java's properties about stores of keys, which `_stores` translates together.
+#: Java truststore and keystore properties, which `_stores` translates together.
 _STORES: Final = tuple(
-    f"ssl.{store}.{what}"
+    f"ssl.{store}.{attribute}"
     for store in ("truststore", "keystore")
-    for what in ("type", "location", "password")
+    for attribute in ("type", "location", "password")
 )
 
 _TO_PEM: Final = (
@@ -78,35 +78,36 @@ _TO_PKCS12: Final = (
 
 
 def client_properties(properties: Mapping[str, Any], *, drop: Iterable[str] = ()) -> dict[str, str]:
-    """The properties in librdkafka's spelling.
+    """Translate Kafka client properties to librdkafka properties.
 
     Args:
-        properties: as the program gives them; values may be texts, numbers or bools.
-        drop: names that the connector itself has read.
+        properties: The user's properties. Values may be strings, numbers or booleans.
+        drop: Names to exclude because the connector handles them itself.
 
     Raises:
-        ConfigurationError: a property has no equivalent, or a value makes no sense.
+        ConfigurationError: If a property has no equivalent or has an invalid value.
     """
-    given = {name: text_of(value) for name, value in properties.items() if name not in {*drop}}
+    user_properties = {
+        name: text_of(value) for name, value in properties.items() if name not in {*drop}
+    }
     settings: dict[str, str] = {}
-    for name, value in given.items():
+    for name, value in user_properties.items():
         if name in _REFUSED:
             raise _refused(name, _REFUSED[name])
         if name in _STORES or name == "sasl.jaas.config" or name in _WITHOUT_EFFECT:
             continue
         settings[_RENAMED.get(name, name)] = value
-    settings.update(_stores(given))
-    if "sasl.jaas.config" in given:
-        settings.update(_login(given["sasl.jaas.config"]))
+    settings.update(_stores(user_properties))
+    if "sasl.jaas.config" in user_properties:
+        settings.update(_login(user_properties["sasl.jaas.config"]))
     for name in (KEYTAB, "sasl.kerberos.principal", "sasl.kerberos.service.name"):
-        # librdkafka pastes these values into a shell command.
+        # librdkafka interpolates these values into a shell command.
         if re.search(r"""[;&|<>`(){}\\"'\n]|\$[^@]""", settings.get(name, "")):
             raise ConfigurationError(
                 f"the Kafka property {name} contains a shell metacharacter: {settings[name]!r}"
             )
     if uses_kerberos(settings) and KEYTAB not in settings:
-        # The command by which librdkafka would get a Kerberos ticket does nothing: the task's user
-        # has one.
+        # The task's user already has a Kerberos ticket, so make librdkafka's kinit command a no-op.
         settings.setdefault(KINIT, "true")
     if settings.get("ssl.endpoint.identification.algorithm") == "":
         settings["ssl.endpoint.identification.algorithm"] = "none"
@@ -118,7 +119,7 @@ def client_properties(properties: Mapping[str, Any], *, drop: Iterable[str] = ()
 
 
 def text_of(value: Any) -> str:
-    """A value as Kafka's clients write it: `true`, not `True`."""
+    """Format a property value for Kafka clients, for example `True` as `true`."""
     return str(value).lower() if isinstance(value, bool) else str(value)
 
 
@@ -127,40 +128,43 @@ def _refused(name: str, hint: str) -> ConfigurationError:
 
 
 def _stores(given: Mapping[str, str]) -> dict[str, str]:
-    """Trust store and key store: PEM as it is, PKCS12 for keys; Java's own format is refused."""
+    """Translate truststore (PEM) and keystore (PEM or PKCS12) properties, rejecting JKS."""
     settings = {}
-    trusted = given.get("ssl.truststore.location")
-    if trusted is not None:
+    truststore_path = given.get("ssl.truststore.location")
+    if truststore_path is not None:
         if _kind(given, "truststore") != "PEM":
             raise _refused(
-                "ssl.truststore.location with a Java key store", _TO_PEM.format(path=trusted)
+                "ssl.truststore.location with a Java key store",
+                _TO_PEM.format(path=truststore_path),
             )
-        settings["ssl.ca.location"] = trusted
-    keys = given.get("ssl.keystore.location")
-    if keys is None:
+        settings["ssl.ca.location"] = truststore_path
+    keystore_path = given.get("ssl.keystore.location")
+    if keystore_path is None:
         return settings
-    kind = _kind(given, "keystore")
-    if kind == "PEM":
-        settings["ssl.certificate.location"] = settings["ssl.key.location"] = keys
-    elif kind == "PKCS12":
-        settings["ssl.keystore.location"] = keys
+    store_type = _kind(given, "keystore")
+    if store_type == "PEM":
+        settings["ssl.certificate.location"] = settings["ssl.key.location"] = keystore_path
+    elif store_type == "PKCS12":
+        settings["ssl.keystore.location"] = keystore_path
         settings["ssl.keystore.password"] = given.get("ssl.keystore.password", "")
     else:
-        raise _refused("ssl.keystore.location with a Java key store", _TO_PKCS12.format(path=keys))
+        raise _refused(
+            "ssl.keystore.location with a Java key store", _TO_PKCS12.format(path=keystore_path)
+        )
     return settings
 
 
 def _kind(given: Mapping[str, str], store: str) -> str:
-    """PEM, PKCS12 or JKS: what is said, else what the file's name says."""
-    said = given.get(f"ssl.{store}.type")
-    if said is not None:
-        return said.upper()
-    ending = given[f"ssl.{store}.location"].rpartition(".")[2].lower()
-    return {"pem": "PEM", "crt": "PEM", "p12": "PKCS12", "pfx": "PKCS12"}.get(ending, "JKS")
+    """Return the configured store type, or infer PEM, PKCS12 or JKS from the file extension."""
+    store_type = given.get(f"ssl.{store}.type")
+    if store_type is not None:
+        return store_type.upper()
+    extension = given[f"ssl.{store}.location"].rpartition(".")[2].lower()
+    return {"pem": "PEM", "crt": "PEM", "p12": "PKCS12", "pfx": "PKCS12"}.get(extension, "JKS")
 
 
 def _login(text: str) -> dict[str, str]:
-    """What a JAAS line says: `...PlainLoginModule required username="u" password="p";`."""
+    """Translate a JAAS line such as `...PlainLoginModule required username="u" password="p";`."""
     module = text.split(None, 1)[0].rpartition(".")[2] if text.strip() else ""
     options = {
         name: quoted.replace('\\"', '"').replace("\\\\", "\\") if quoted else bare
@@ -179,7 +183,7 @@ def _login(text: str) -> dict[str, str]:
 
 
 def _ticket(options: Mapping[str, str]) -> dict[str, str]:
-    """What a JAAS line says of Kerberos."""
+    """Translate the JAAS options of `Krb5LoginModule` to librdkafka properties."""
     if "ticketCache" in options:
         raise _refused(
             "sasl.jaas.config with ticketCache",
@@ -188,4 +192,8 @@ def _ticket(options: Mapping[str, str]) -> dict[str, str]:
     if "keyTab" in options and "principal" not in options:
         raise ConfigurationError("sasl.jaas.config has a keyTab and no principal")
     names = {"keyTab": KEYTAB, "principal": PRINCIPAL, "serviceName": "sasl.kerberos.service.name"}
-    return {ours: options[theirs] for theirs, ours in names.items() if theirs in options}
+    return {
+        property_name: options[jaas_name]
+        for jaas_name, property_name in names.items()
+        if jaas_name in options
+    }

@@ -1,11 +1,11 @@
-"""The reader of the Kafka source: one consumer a subtask, for all of its partitions.
+"""Kafka source reader, with one consumer for all partitions of a subtask.
 
-Messages are taken out of the client (`fetcher.py`) and become records on the task's thread, as many
-at a time as it asks for. So a partition's position, the offset after its last emitted record, is
-always known.
+Messages are polled from the client (`fetcher.py`) and deserialized on the task thread, in batches
+of the size that the task requests. The position of a partition, which is the offset after its last
+emitted record, is therefore always known.
 
-No group is joined: flowyarn assigns the partitions. Offsets are committed for those who watch the
-lag of the group; the job itself goes by its checkpoints.
+The consumer does not join a consumer group because flowyarn assigns the partitions. Offsets are
+committed only so that consumer lag can be monitored. Recovery uses the offsets in checkpoints.
 """
 
 from __future__ import annotations
@@ -44,13 +44,16 @@ logger = logging.getLogger(__name__)
 
 
 class _Partition:
-    """A partition being read.
+    """The read state of one partition.
 
-    `messages` are those of the fetch at hand, `next` the index of the first not yet emitted.
-    `columns` holds all of them, one row each, where the schema can read them so.
-    `offset`: that of the next one to emit. `fetched`: the offset behind them, and behind marks of
-    transactions that follow them.
-    `ended`: nothing follows them.
+    Attributes:
+        messages: The messages of the current fetch.
+        next: The index of the first message that has not been emitted.
+        columns: The same messages as a columnar batch with one row each, if the schema supports
+            that.
+        offset: The offset of the next message to emit.
+        fetched: The offset after `messages` and any transaction markers that follow them.
+        ended: Whether the split ends after `messages`.
     """
 
     def __init__(self, split: KafkaPartitionSplit) -> None:
@@ -67,11 +70,11 @@ class _Partition:
 
     @property
     def split(self) -> KafkaPartitionSplit:
-        """The split as it stands now."""
+        """The split at the current offset."""
         return replace(self._split, offset=self.offset)
 
     def add(self, messages: list[Message]) -> None:
-        """More messages, cut where the split stops."""
+        """Append fetched messages, dropping any at or beyond the stopping offset."""
         if self.ended:
             return
         stop = self.stop
@@ -84,7 +87,7 @@ class _Partition:
         self.next = 0
 
     def end_at(self, offset: int) -> None:
-        """There is nothing more in the partition now; the next record will have this offset."""
+        """Handle a partition EOF event. `offset` is the offset of the next record to be written."""
         stop = self.stop
         if stop is not None and offset >= stop:
             offset = stop
@@ -94,19 +97,19 @@ class _Partition:
             self.settle()
 
     def settle(self) -> None:
-        """All messages are emitted: go on behind them."""
+        """Clear the fully emitted buffer and advance to the fetched offset."""
         self.messages, self.next = [], 0
         self.offset = self.fetched
 
 
 class KafkaReader(SourceReader[KafkaPartitionSplit]):
-    """Reads the partitions of one subtask.
+    """Source reader for the Kafka partitions of one subtask.
 
     Args:
-        context: the engine.
-        schema: makes records of messages.
-        settings: how to read.
-        make_fetcher: what stands in for the thread and its client in tests.
+        context: The reader's runtime context.
+        schema: The schema that deserializes messages into records.
+        settings: The consumer properties and reader options.
+        make_fetcher: A factory with which tests replace the fetcher thread and its client.
     """
 
     def __init__(
@@ -120,14 +123,14 @@ class KafkaReader(SourceReader[KafkaPartitionSplit]):
         self._settings = settings
         self._decoder = Decoder(schema, settings.skips_unreadable, context.columns_wanted)
         self._partitions: dict[tuple[str, int], _Partition] = {}
-        # The partition of all messages, while the reader has only one.
+        # Set while the reader has a single partition, so that messages need no grouping.
         self._only: tuple[str, int] | None = None
-        #: Partitions that have messages to emit or have ended; they take turns.
+        #: Queue of the partitions that have messages to emit or have ended.
         self._ready: deque[_Partition] = deque()
         self._no_more_splits = False
-        # Checkpoint id -> the offsets to commit when it is complete.
+        # Checkpoint ID -> offsets to commit when the checkpoint completes.
         self._positions: dict[int, dict[tuple[str, int], int]] = {}
-        # Ended partitions whose offsets are not committed to the group yet.
+        # Final offsets of finished partitions, to be committed to the consumer group.
         self._finished: dict[tuple[str, int], int] = {}
         self._fetcher = (make_fetcher or Fetcher)(settings, context.wake)
         self._commit_at_ms = 0
@@ -147,53 +150,54 @@ class KafkaReader(SourceReader[KafkaPartitionSplit]):
             self._only = None if self._partitions or self._finished else key
             self._partitions[key] = _Partition(split)
             self._report(self._partitions[key])
-        self._fetcher.assign([(one.topic, one.partition, one.offset) for one in splits])
+        self._fetcher.assign([(split.topic, split.partition, split.offset) for split in splits])
 
     def _report(self, one: _Partition) -> None:
-        """Show how far a partition is read, as Flink does."""
+        """Register Flink's offset gauges for a partition."""
         topic, partition = one.key
         group = self._metrics.add_group("topic", topic).add_group("partition", str(partition))
         group.gauge("currentOffset", lambda: one.offset - 1)
         group.gauge("committedOffset", lambda: self._fetcher.committed.get(one.key, -1))
 
     def _pending(self) -> int:
-        """How many records are in Kafka that were not emitted yet: as of the last time."""
+        """Return the number of records not yet emitted, based on the last known end offsets."""
         self._fetcher.look_at_ends(list(self._partitions))
         count = 0
-        for key, one in self._partitions.items():
-            ahead = self._fetcher.ends.get(key, 0) - one.fetched
-            count += len(one.messages) - one.next + max(ahead, 0)
+        for key, partition in self._partitions.items():
+            unfetched = self._fetcher.ends.get(key, 0) - partition.fetched
+            count += len(partition.messages) - partition.next + max(unfetched, 0)
         return count
 
     def notify_no_more_splits(self) -> None:
-        """End after the partitions at hand."""
+        """Finish reading once the assigned partitions have ended."""
         self._no_more_splits = True
 
     def pause_or_resume_splits(self, pause: Sequence[str], resume: Sequence[str]) -> None:
-        """Leave partitions alone for now, or take them up again."""
-        for names, paused in ((pause, True), (resume, False)):
-            chosen = [
-                (key, one) for key, one in self._partitions.items() if one.split.split_id in names
+        """Pause or resume the partitions with the specified split IDs."""
+        for split_ids, paused in ((pause, True), (resume, False)):
+            selected = [
+                (key, partition)
+                for key, partition in self._partitions.items()
+                if partition.split.split_id in split_ids
             ]
-            for _, one in chosen:
-                one.paused = paused
-            if chosen:
-                self._fetcher.pause([key for key, _ in chosen], paused)
+            for _, partition in selected:
+                partition.paused = paused
+            if selected:
+                self._fetcher.pause([key for key, _ in selected], paused)
 
     def poll_next(self, max_rows: int) -> SplitBatch | InputStatus:
         if self._settings.commit_interval_ms is not None:
             self._commit_by_time(self._settings.commit_interval_ms)
-        # A schema that reads columns gets many messages at once, even if rows are needed of them
-        # later.
-        most = self._settings.fetched_messages if self._decoder.has_columns else max_rows
+        # Poll a large batch for a columnar schema, even if it is later converted to rows.
+        max_messages = self._settings.fetched_messages if self._decoder.has_columns else max_rows
         while True:
             for _ in range(len(self._ready)):
-                one = self._ready[0]
-                if one.paused:
+                partition = self._ready[0]
+                if partition.paused:
                     self._ready.rotate(-1)
                     continue
-                return self._take(one, max_rows)
-            fetched = self._fetcher.poll(most)
+                return self._take(partition, max_rows)
+            fetched = self._fetcher.poll(max_messages)
             if fetched is None:
                 break
             self._distribute(fetched)
@@ -202,44 +206,44 @@ class KafkaReader(SourceReader[KafkaPartitionSplit]):
         return InputStatus.NOTHING_AVAILABLE
 
     def _distribute(self, messages: list[Message]) -> None:
-        """Give fetched messages to their partitions."""
+        """Append fetched messages to the buffers of their partitions."""
         # Unbound methods in `map` take a quarter of the time of `methodcaller`.
         message_class = type(messages[0])
         errors: list[Message] = []
         if any(map(message_class.error, messages)):
-            errors = [one for one in messages if one.error() is not None]
-            messages = [one for one in messages if one.error() is None]
+            errors = [entry for entry in messages if entry.error() is not None]
+            messages = [entry for entry in messages if entry.error() is None]
         groups: dict[tuple[str, int], list[Message]] = {}
         if self._only is not None:
             groups = {self._only: messages} if messages else {}
         else:
-            # Messages of a partition stand together. `groupby` finds these runs without Python code
-            # for each message.
-            for topic, of_topic in groupby(messages, message_class.topic):
-                for partition, run in groupby(of_topic, message_class.partition):
+            # Messages of a partition are contiguous. `groupby` finds these runs without executing
+            # Python code per message.
+            for topic, topic_messages in groupby(messages, message_class.topic):
+                for partition, run in groupby(topic_messages, message_class.partition):
                     groups.setdefault((topic, partition), []).extend(run)
         for key, group in groups.items():
-            one = self._partitions.get(key)
-            if one is not None:  # messages of a partition that has ended meanwhile are dropped
-                one.add(group)
-                self._make_ready(one)
+            entry = self._partitions.get(key)
+            if entry is not None:  # drop messages of a partition that has already ended
+                entry.add(group)
+                self._make_ready(entry)
         for message in errors:
             self._on_error(message)
 
     def _on_error(self, message: Message) -> None:
-        """What the client says of a partition: that its end is reached, or what is wrong."""
+        """Handle a partition EOF event or an error reported by the client."""
         error = message.error()
-        one = self._partitions.get((message.topic(), message.partition()))
+        partition = self._partitions.get((message.topic(), message.partition()))
         if error.name() == "_PARTITION_EOF":
-            if one is not None:
-                one.end_at(message.offset())
-                self._make_ready(one)
+            if partition is not None:
+                partition.end_at(message.offset())
+                self._make_ready(partition)
             return
         if is_passing(error) or error.name() == "GROUP_AUTHORIZATION_FAILED":
-            # Reading needs no rights on the group: only its offsets cannot be committed then.
+            # Reading requires no permissions on the group. Only offset commits fail without them.
             logger.warning("Kafka: %s", error.str())
             return
-        raise self._failure(error, one, message)
+        raise self._failure(error, partition, message)
 
     def _failure(self, error: KafkaError, one: _Partition | None, message: Message) -> InputError:
         if error.name() == "_AUTO_OFFSET_RESET" and one is not None:
@@ -269,7 +273,9 @@ class KafkaReader(SourceReader[KafkaPartitionSplit]):
             self._ready.append(one)
 
     def _take(self, one: _Partition, max_rows: int) -> SplitBatch | InputStatus:
-        """Emit some messages of a partition; tell its end behind the last."""
+        """Emit the next batch of a partition, marking the split as finished after its last
+        message.
+        """
         if one.next == 0 and one.messages:
             one.columns = self._decoder.columns(one.messages)
         if one.columns is not None and not self._context.rows_wanted:
@@ -302,7 +308,7 @@ class KafkaReader(SourceReader[KafkaPartitionSplit]):
     def _leave_out(
         self, unreadable: list[DeserializationFailure]
     ) -> tuple[str, RecordBatch] | None:
-        """Count records that cannot be read, and give them to the side output, if there is one."""
+        """Count deserialization failures and return their side output batch, if configured."""
         if not self._errors.get_count():
             first = unreadable[0]
             logger.warning(
@@ -317,18 +323,24 @@ class KafkaReader(SourceReader[KafkaPartitionSplit]):
     # ------------------------------------------------------------------------------- offsets
 
     def snapshot_state(self, checkpoint_id: int) -> list[KafkaPartitionSplit]:
-        """Every partition at hand, at the offset after its last emitted record."""
+        """Return the split of each assigned partition, at the offset after its last emitted
+        record.
+        """
         if self._settings.commit_on_checkpoints:
             self._positions[checkpoint_id] = self._offsets()
         return [partition.split for partition in self._partitions.values()]
 
     def _offsets(self) -> dict[tuple[str, int], int]:
-        at_hand = {key: one.offset for key, one in self._partitions.items()}
-        return {**self._finished, **at_hand}
+        active_offsets = {key: partition.offset for key, partition in self._partitions.items()}
+        return {**self._finished, **active_offsets}
 
     def notify_checkpoint_complete(self, checkpoint_id: int) -> None:
         offsets = self._positions.get(checkpoint_id)
-        self._positions = {n: one for n, one in self._positions.items() if n > checkpoint_id}
+        self._positions = {
+            pending_id: pending_offsets
+            for pending_id, pending_offsets in self._positions.items()
+            if pending_id > checkpoint_id
+        }
         if offsets:
             self._fetcher.commit(offsets)
 

@@ -1,4 +1,7 @@
-"""What a record becomes in Kafka: topic, key, value, headers, partition, timestamp."""
+"""Serialization of records to Kafka messages.
+
+Determines the topic, key, value, headers, partition and timestamp of each message.
+"""
 
 from __future__ import annotations
 
@@ -10,18 +13,20 @@ from typing import Any, NamedTuple
 from flowyarn.common.serialization import SerializationSchema, SimpleStringSchema
 from flowyarn.errors import ConfigurationError
 
-#: The encoded values of records; None is a tombstone, which deletes the key in a compacted topic.
+#: Serialized record values. None is a tombstone, which deletes the key in a compacted topic.
 Bytes = Sequence[bytes | str | None]
 
 Headers = Mapping[str, bytes] | Iterable[tuple[str, bytes]]
 
 
 class Messages(NamedTuple):
-    """Messages for one topic, part by part; None for a part that they have not.
+    """A batch of messages for one topic, with one sequence per field.
+
+    A field that the messages do not have is None.
 
     Attributes:
-        rows: the records that they were made of.
-        timestamps: ms; 0: when it is sent.
+        rows: The records from which the messages were created.
+        timestamps: The timestamps in milliseconds. 0 means the send time.
     """
 
     topic: str
@@ -33,37 +38,58 @@ class Messages(NamedTuple):
 
 
 class KafkaTopicSelector(ABC):
-    """Says where each record goes."""
+    """Selects the target topic of each record."""
 
     @abstractmethod
     def apply(self, data: Any) -> str:
-        """The record's topic."""
+        """Return the name of the topic for a record.
+
+        Args:
+            data: The record to write.
+        """
 
 
 class KafkaPartitioner(ABC):
-    """Says into which partition each record goes (Flink's FlinkKafkaPartitioner).
+    """Selects the target partition of each record, like Flink's `FlinkKafkaPartitioner`.
 
-    Without one, records with the same key are in the same partition, the one that Java's clients
-    would choose, too; records without a key go anywhere.
+    Without a partitioner, records with the same key are written to the same partition that the Java
+    client would choose. Records without a key may be written to any partition.
     """
 
     def open(self, parallel_instance_id: int, parallel_instances: int) -> None:  # noqa: B027
-        """Called once in the task, before the first record."""
+        """Initialize the partitioner. Called once per subtask, before the first record.
+
+        Args:
+            parallel_instance_id: The zero-based index of the sink subtask.
+            parallel_instances: The parallelism of the sink.
+        """
 
     @abstractmethod
     def partition(
         self, record: Any, key: bytes | None, value: bytes, target_topic: str, partitions: list[int]
     ) -> int:
-        """One of `partitions`, which are all that the topic has."""
+        """Return the partition for a record, which must be an element of `partitions`.
+
+        Args:
+            record: The record to write.
+            key: The serialized key, or None if the message has no key.
+            value: The serialized value. It is empty for a tombstone.
+            target_topic: The topic to which the record is written.
+            partitions: The IDs of all partitions of the topic.
+        """
 
 
 class KafkaRecordSerializationSchema(SerializationSchema):
-    """Makes Kafka's messages of records; see `builder()`.
+    """Serializes records to Kafka messages. Use `builder()` to create a schema.
 
-    Attributes:
-        topic: where all records go; None if `select_topic` says it.
-        partitioner: chooses partitions; None leaves it to the client.
-        with_timestamps: event times become Kafka's timestamps.
+    Args:
+        value_schema: The schema that serializes a record to the message value.
+        topic: The topic for all records, or None to use `select_topic`.
+        select_topic: A callable that returns the topic of a record. Required if `topic` is None.
+        key_schema: The schema that serializes a record to the message key, or None for no keys.
+        headers: A callable that returns the headers of a record, or None for no headers.
+        partitioner: The partitioner, or None to let the Kafka client choose partitions.
+        with_timestamps: Whether to write event timestamps as Kafka message timestamps.
     """
 
     def __init__(
@@ -86,11 +112,11 @@ class KafkaRecordSerializationSchema(SerializationSchema):
 
     @staticmethod
     def builder() -> KafkaRecordSerializationSchemaBuilder:
-        """Begin a schema."""
+        """Return a new builder for a `KafkaRecordSerializationSchema`."""
         return KafkaRecordSerializationSchemaBuilder()
 
     def open(self) -> None:
-        """Called once in the task, before the first record."""
+        """Open the key and value schemas. Called once per subtask, before the first record."""
         self._value_schema.open()
         if self._key_schema is not None:
             self._key_schema.open()
@@ -99,11 +125,15 @@ class KafkaRecordSerializationSchema(SerializationSchema):
         return self._value_schema.serialize(element)
 
     def messages(self, rows: Sequence[Any], timestamps: Sequence[int] | None) -> list[Messages]:
-        """The messages of some records, topic by topic.
+        """Serialize records to Kafka messages, grouped by topic.
 
         Args:
-            rows: the records.
-            timestamps: their event times, ms; `NO_TIMESTAMP` for none.
+            rows: The records to serialize.
+            timestamps: The event timestamps in milliseconds, with `NO_TIMESTAMP` for a record that
+                has none. None if no record has a timestamp.
+
+        Returns:
+            One batch of messages per target topic.
         """
         if self.topic is not None:
             return [self._messages(self.topic, rows, timestamps)]
@@ -114,10 +144,10 @@ class KafkaRecordSerializationSchema(SerializationSchema):
         return [
             self._messages(
                 topic,
-                [rows[index] for index in chosen],
-                None if timestamps is None else [timestamps[index] for index in chosen],
+                [rows[index] for index in indices],
+                None if timestamps is None else [timestamps[index] for index in indices],
             )
-            for topic, chosen in by_topic.items()
+            for topic, indices in by_topic.items()
         ]
 
     def _messages(
@@ -127,10 +157,10 @@ class KafkaRecordSerializationSchema(SerializationSchema):
         if self._key_schema is not None:
             keys = _bytes(self._key_schema, rows)
         if self._headers is not None:
-            headers = [_pairs(one) for one in map(self._headers, rows)]
+            headers = [_pairs(record_headers) for record_headers in map(self._headers, rows)]
         if timestamps is not None and self.with_timestamps:
             times = timestamps
-            if min(times, default=0) < 0:  # Kafka has no times before 1970
+            if min(times, default=0) < 0:  # Kafka does not support timestamps before 1970
                 times = [max(time, 0) for time in times]
         return Messages(topic, rows, _bytes(self._value_schema, rows), keys, times, headers)
 
@@ -142,12 +172,15 @@ def _pairs(headers: Headers) -> list[tuple[str, bytes]]:
 def _bytes(schema: SerializationSchema, rows: Sequence[Any]) -> Bytes:
     is_text = type(schema) is SimpleStringSchema and codecs.lookup(schema._charset).name == "utf-8"
     if is_text and set(map(type, rows)) <= {str}:
-        return rows  # the client encodes texts itself, and faster
+        return rows  # the client encodes strings itself, which is faster
     return schema.serialize_all(rows)
 
 
 class KafkaRecordSerializationSchemaBuilder:
-    """Configures a KafkaRecordSerializationSchema: a topic and a schema for values, at least."""
+    """Builder for a `KafkaRecordSerializationSchema`.
+
+    A value schema and either a topic or a topic selector are required.
+    """
 
     def __init__(self) -> None:
         self._topic: str | None = None
@@ -158,54 +191,90 @@ class KafkaRecordSerializationSchemaBuilder:
         self._partitioner: KafkaPartitioner | None = None
 
     def set_topic(self, topic: str) -> KafkaRecordSerializationSchemaBuilder:
-        """All records go there."""
+        """Write all records to one topic, replacing any topic selector.
+
+        Args:
+            topic: The name of the topic.
+        """
         self._topic, self._select_topic = topic, None
         return self
 
     def set_topic_selector(
         self, topic_selector: Callable[[Any], str] | KafkaTopicSelector
     ) -> KafkaRecordSerializationSchemaBuilder:
-        """Ask this for each record's topic."""
-        selects = isinstance(topic_selector, KafkaTopicSelector)
+        """Select the topic per record, replacing any fixed topic.
+
+        Args:
+            topic_selector: A callable or `KafkaTopicSelector` that returns the topic of a record.
+        """
+        is_selector = isinstance(topic_selector, KafkaTopicSelector)
         self._topic = None
-        self._select_topic = topic_selector.apply if selects else topic_selector  # type: ignore[union-attr,assignment]
+        self._select_topic = topic_selector.apply if is_selector else topic_selector  # type: ignore[union-attr,assignment]
         return self
 
     def set_key_serialization_schema(
         self, key_serialization_schema: SerializationSchema
     ) -> KafkaRecordSerializationSchemaBuilder:
-        """Records get keys: what this makes of the record."""
+        """Set the schema for message keys. By default, messages have no key.
+
+        Args:
+            key_serialization_schema: A schema that receives the whole record and returns the key.
+
+        Raises:
+            ConfigurationError: If the argument is not a `SerializationSchema`.
+        """
         self._key_schema = _checked(key_serialization_schema)
         return self
 
     def set_value_serialization_schema(
         self, value_serialization_schema: SerializationSchema
     ) -> KafkaRecordSerializationSchemaBuilder:
-        """How a record's value is written."""
+        """Set the schema for message values.
+
+        Args:
+            value_serialization_schema: A schema that receives the whole record and returns the
+                value.
+
+        Raises:
+            ConfigurationError: If the argument is not a `SerializationSchema`.
+        """
         self._value_schema = _checked(value_serialization_schema)
         return self
 
     def set_header_provider(
         self, header_provider: Callable[[Any], Headers]
     ) -> KafkaRecordSerializationSchemaBuilder:
-        """Records get headers: a dict of bytes, or pairs where names come more than once."""
+        """Set the function that provides message headers.
+
+        Args:
+            header_provider: A callable that receives a record and returns a mapping from header
+                names to bytes. To repeat a name, return `(name, value)` pairs instead.
+        """
         self._headers = header_provider
         return self
 
     def set_partitioner(
         self, partitioner: KafkaPartitioner
     ) -> KafkaRecordSerializationSchemaBuilder:
-        """Ask this for each record's partition."""
+        """Set a custom partitioner.
+
+        Args:
+            partitioner: The partitioner that selects the partition of each record.
+
+        Raises:
+            ConfigurationError: If `partitioner` is not a `KafkaPartitioner`.
+        """
         if not isinstance(partitioner, KafkaPartitioner):
             raise ConfigurationError(f"{partitioner!r} is no KafkaPartitioner")
         self._partitioner = partitioner
         return self
 
     def build(self) -> KafkaRecordSerializationSchema:
-        """The schema.
+        """Return the configured schema.
 
         Raises:
-            ConfigurationError: there is no topic, or no schema for values.
+            ConfigurationError: If neither a topic nor a topic selector is set, or if the value
+                schema is missing.
         """
         if self._topic is None and self._select_topic is None:
             raise ConfigurationError(

@@ -1,4 +1,4 @@
-"""Messages of Kafka as records: deserialisers of values, of keys, and of all that a message has."""
+"""Deserialization of Kafka message values, keys and metadata into records."""
 
 from __future__ import annotations
 
@@ -22,18 +22,22 @@ if TYPE_CHECKING:
     from confluent_kafka import Message
 
 
-#: Errors that do not mean that the message is unreadable.
+#: Errors that are not caused by a malformed message.
 _NOT_THE_MESSAGE: Final = (ConfigurationError, ServiceError)
 
 
 class KafkaRecord(NamedTuple):
-    """A message with all that Kafka knows of it.
+    """A Kafka message with its metadata.
 
     Attributes:
-        key: its key, None where it has none; bytes, unless a deserialiser has read it.
-        value: its value; None in a tombstone (a deletion, in compacted topics).
-        timestamp: when it was written, or what its writer said, ms; None where unknown.
-        headers: names and values, in order; a name may come several times.
+        key: The key, or None if the message has none. It is bytes unless it has been deserialized.
+        value: The value, or None for a tombstone (a deletion in a compacted topic).
+        topic: The name of the topic.
+        partition: The partition ID.
+        offset: The offset within the partition.
+        timestamp: The log append time or the producer's timestamp in milliseconds, or None if
+            unknown.
+        headers: The `(name, value)` pairs in order. A name may occur more than once.
     """
 
     key: Any
@@ -46,11 +50,13 @@ class KafkaRecord(NamedTuple):
 
 
 class DeserializationFailure(NamedTuple):
-    """A message that its deserialiser could not read (`side_output_deserialization_errors`).
+    """A message that could not be deserialized.
+
+    See `KafkaSourceBuilder.side_output_deserialization_errors`.
 
     Attributes:
-        record: the message; key and value are bytes.
-        reason: what the deserialiser said.
+        record: The message, with its key and value as bytes.
+        reason: A description of the error that the deserializer raised.
     """
 
     record: KafkaRecord
@@ -58,44 +64,70 @@ class DeserializationFailure(NamedTuple):
 
 
 class KafkaRecordDeserializationSchema(ABC):
-    """Makes records of whole messages. Shipped to the tasks; one copy a subtask.
+    """Deserializes whole Kafka messages, including keys and metadata, into records.
 
-    Where the value says it all, `KafkaSourceBuilder.set_value_only_deserializer` will do.
+    The schema is shipped to the tasks, and each subtask has its own copy. If you need only the
+    message value, use `KafkaSourceBuilder.set_value_only_deserializer`.
     """
 
     def open(self) -> None:  # noqa: B027
-        """Called once in the task, before the first message."""
+        """Initialize the schema. Called once per subtask, before the first message."""
 
     @abstractmethod
     def deserialize(self, record: KafkaRecord) -> Any:
-        """The record of a message, whose key and value are bytes; None to leave it out."""
+        """Return the record for a message, or None to skip the message.
+
+        Args:
+            record: The message, with its key and value as bytes.
+        """
 
     def get_produced_type(self) -> TypeInformation:
-        """The type of the records."""
+        """Return the type of the produced records, `Types.PICKLED_BYTE_ARRAY()` by default."""
         return Types.PICKLED_BYTE_ARRAY()
 
     @staticmethod
     def value_only(schema: DeserializationSchema) -> KafkaRecordDeserializationSchema:
-        """Only values count; messages without a value are left out."""
+        """Return a schema that deserializes only message values.
+
+        Messages without a value are skipped.
+
+        Args:
+            schema: The schema for message values.
+
+        Raises:
+            ConfigurationError: If `schema` overrides `is_end_of_stream`.
+        """
         return ValueOnly(schema)
 
     @staticmethod
     def key_and_value(
         key_schema: DeserializationSchema, value_schema: DeserializationSchema
     ) -> KafkaRecordDeserializationSchema:
-        """Tuples of key and value; None for what a message has not."""
+        """Return a schema that produces `(key, value)` tuples.
+
+        A missing key or value is None.
+
+        Args:
+            key_schema: The schema for message keys.
+            value_schema: The schema for message values.
+        """
         return _KeyAndValue(key_schema, value_schema)
 
     @staticmethod
     def whole_record(
         key_schema: DeserializationSchema, value_schema: DeserializationSchema
     ) -> KafkaRecordDeserializationSchema:
-        """`KafkaRecord`s, whose key and value are read by these schemas."""
+        """Return a schema that produces a `KafkaRecord` with a deserialized key and value.
+
+        Args:
+            key_schema: The schema for message keys.
+            value_schema: The schema for message values.
+        """
         return _WholeRecord(key_schema, value_schema)
 
 
 class ValueOnly(KafkaRecordDeserializationSchema):
-    """Reads values by a schema; the decoder gives it many at a time."""
+    """Value-only schema. `Decoder` passes values to the wrapped schema in batches."""
 
     def __init__(self, schema: DeserializationSchema) -> None:
         if type(schema).is_end_of_stream is not DeserializationSchema.is_end_of_stream:
@@ -145,15 +177,15 @@ class _WholeRecord(_KeyAndValue):
 
 
 class Decoder:
-    """Makes batches of messages.
+    """Deserializes Kafka messages into record batches.
 
     Args:
-        schema: how messages are read.
-        tolerant: a message that cannot be read is no error.
-        columns_wanted: columns are worked on next.
+        schema: The deserialization schema.
+        tolerant: Whether to return deserialization failures instead of raising an error.
+        columns_wanted: Whether the downstream operator is vectorized.
 
     Attributes:
-        has_columns: the schema can make columns of many messages.
+        has_columns: Whether columnar deserialization is supported by the schema and enabled.
     """
 
     def __init__(
@@ -176,7 +208,7 @@ class Decoder:
         schema.open()
 
     def columns(self, messages: list[Message]) -> RecordBatch | None:
-        """All messages as one batch of columns, one row each; None: `batch` has to read them."""
+        """Return a columnar batch with one row per message, or None if `batch` must be used."""
         if self._values is None or not self.has_columns:
             return None
         values = [message.value() for message in messages]
@@ -188,12 +220,13 @@ class Decoder:
     def batch(
         self, messages: list[Message]
     ) -> tuple[RecordBatch | None, list[DeserializationFailure]]:
-        """The records of messages of one partition, and those that cannot be read.
+        """Deserialize the messages of one partition into a batch and a list of failures.
 
-        There is no batch where all are left out.
+        The batch is None if all messages are skipped.
 
         Raises:
-            InputError: a message cannot be read; names its topic, partition and offset.
+            InputError: If a message cannot be deserialized. The error includes the topic, partition
+                and offset.
         """
         unreadable: list[DeserializationFailure] = []
         try:
@@ -210,24 +243,24 @@ class Decoder:
             messages = [message for message, records in pairs for _ in records or ()]
             rows = [row for records in rows for row in records or ()]
         elif None in rows:
-            kept = [index for index, row in enumerate(rows) if row is not None]
-            rows = [rows[index] for index in kept]
-            messages = [messages[index] for index in kept]
+            indices = [index for index, row in enumerate(rows) if row is not None]
+            rows = [rows[index] for index in indices]
+            messages = [messages[index] for index in indices]
         if not rows:
             return None, unreadable
         times = _timestamps(messages)
         return RecordBatch(rows, None, times, type_info=self._type, private=True), unreadable
 
     def _row(self, message: Message, unreadable: list[DeserializationFailure]) -> Any:
-        """The record of a message; None where it is left out, or cannot be read."""
+        """Return the record for a message, or None if it is skipped or cannot be deserialized."""
         record = record_of(message)
         try:
             return self._schema.deserialize(record)
         except _NOT_THE_MESSAGE:
             raise
         except Exception as error:
-            said = str(error) if isinstance(error, FlowyarnError) else repr(error)
-            unreadable.append(DeserializationFailure(record, said))
+            reason = str(error) if isinstance(error, FlowyarnError) else repr(error)
+            unreadable.append(DeserializationFailure(record, reason))
             return None
 
     def _rows(self, messages: list[Message]) -> list[Any]:
@@ -239,34 +272,34 @@ class Decoder:
         return [deserialize(record_of(message)) for message in messages]
 
     def _explain(self, messages: list[Message], error: Exception) -> None:
-        """Find the message that cannot be read, and say where it is."""
+        """Find the message that fails to deserialize and add its position to the error."""
         for message in messages:
             record = record_of(message)
             try:
                 self._schema.deserialize(record)
-            except FlowyarnError as found:
+            except FlowyarnError as cause:
                 raise InputError(
-                    f"{place(record)} cannot be read: {found.message}",
-                    detail=found.detail,
-                    hint=found.hint,
-                ) from found
-            except Exception as found:
-                # An error of the user's code is raised as it is, with a note about the message.
-                found.add_note(f"Kafka: {place(record)}")
+                    f"{place(record)} cannot be read: {cause.message}",
+                    detail=cause.detail,
+                    hint=cause.hint,
+                ) from cause
+            except Exception as cause:
+                # Re-raise errors from user code with a note that identifies the message.
+                cause.add_note(f"Kafka: {place(record)}")
                 raise
         first = place(record_of(messages[0]))
         error.add_note(f"Kafka: {first} or one of the {len(messages) - 1} behind it")
 
 
 def _timestamps(messages: list[Message]) -> array[int] | None:
-    """When they were written; None where Kafka does not know (formats of before 2016)."""
-    # `timestamp()` returns a pair: the type of the time, and the time.
+    """Return the message timestamps, or None for pre-2016 message formats, which have none."""
+    # `timestamp()` returns `(timestamp_type, timestamp)`.
     timestamps = array("q", [message.timestamp()[1] for message in messages])
     return None if timestamps[0] < 0 else timestamps
 
 
 def record_of(message: Message) -> KafkaRecord:
-    """A message of the client's as ours."""
+    """Convert a confluent-kafka message to a `KafkaRecord`."""
     time_type, timestamp = message.timestamp()
     return KafkaRecord(
         message.key(),
@@ -280,11 +313,11 @@ def record_of(message: Message) -> KafkaRecord:
 
 
 def batch_of(unreadable: list[DeserializationFailure]) -> RecordBatch:
-    """Messages that cannot be read, as records."""
-    times = array("q", [one.record.timestamp or NO_TIMESTAMP for one in unreadable])
+    """Return a record batch of deserialization failures."""
+    times = array("q", [failure.record.timestamp or NO_TIMESTAMP for failure in unreadable])
     return RecordBatch(unreadable, None, times, private=True)
 
 
 def place(record: KafkaRecord) -> str:
-    """Where a message is, for people."""
+    """Format the offset, topic and partition of a message for errors and logs."""
     return f"offset {record.offset} of {record.topic}, partition {record.partition},"

@@ -1,4 +1,4 @@
-"""`sink.buffer-flush.*` of upsert-kafka: of several changes of a row the last one is written."""
+"""Buffering for upsert-kafka (`sink.buffer-flush.*`) that writes the last change per key."""
 
 from __future__ import annotations
 
@@ -12,15 +12,16 @@ from flowyarn.records.batch import RecordBatch
 
 
 class ReducingUpsertSink(Sink):
-    """Holds rows back, the last one of each key, and writes them together.
+    """Sink that buffers the latest row of each key and writes the rows in batches.
 
-    Nothing is held back over a checkpoint: so the inner sink's guarantee holds.
+    The buffer is flushed at every checkpoint, which preserves the delivery guarantee of the inner
+    sink.
 
     Args:
-        inner: writes them.
-        keys: the positions of the key's columns.
-        max_rows: so many keys are not held back.
-        interval_ms: how long rows are, at most.
+        inner: The sink that writes the rows.
+        keys: The indices of the key columns.
+        max_rows: The number of buffered keys that triggers a flush.
+        interval_ms: The maximum time for which a row is buffered, in milliseconds.
     """
 
     def __init__(self, inner: Sink, keys: Sequence[int], max_rows: int, interval_ms: int) -> None:
@@ -85,7 +86,7 @@ class _Writer(SinkWriter):
             self._inner.write_batch(rows, self._watermark)
 
     def _look(self) -> None:
-        """Write what was held back for long enough."""
+        """Flush the buffer if the flush interval has elapsed, and schedule the next check."""
         due_ms = self._written_ms + self._interval_ms
         now_ms = self._context.clock.now_ms()
         if due_ms <= now_ms:

@@ -1,4 +1,4 @@
-"""The Kafka sink: what users configure, and who commits."""
+"""The Kafka sink, its builder and its transaction committer."""
 
 from __future__ import annotations
 
@@ -38,17 +38,28 @@ from flowyarn.io.base import (
 logger = logging.getLogger(__name__)
 
 TIMEOUT: Final = "transaction.timeout.ms"
-#: The longest timeout of a transaction that brokers allow by default
-#: (`transaction.max.timeout.ms`).
+#: The maximum transaction timeout that brokers allow by default (`transaction.max.timeout.ms`).
 TIMEOUT_MS: Final = 900_000
 
 
 class KafkaSink(Sink, SupportsPreprocessing):
-    """Writes records to topics of Kafka; make one by `builder()`.
+    """A sink that writes records to Kafka topics. Use `builder()` to create it.
 
-    With `DeliveryGuarantee.EXACTLY_ONCE` each subtask writes in transactions, which are committed
-    when the checkpoint that has them is complete. Consumers must read with
+    With `DeliveryGuarantee.EXACTLY_ONCE`, each subtask writes in transactions. A transaction is
+    committed when its checkpoint completes. Consumers must read with
     `isolation.level=read_committed`.
+
+    Args:
+        settings: The producer properties, with librdkafka names.
+        schema: The schema that serializes records to Kafka messages.
+        guarantee: The delivery guarantee.
+        prefix: The transactional ID prefix. Required for exactly-once delivery.
+        ignore_lost: Whether to log an error instead of failing the job if Kafka has aborted a
+            transaction of a completed checkpoint.
+
+    Raises:
+        ConfigurationError: If a required Kafka client package is not installed, or if the settings
+            are invalid for exactly-once delivery.
     """
 
     only_reads = True
@@ -89,18 +100,22 @@ class KafkaSink(Sink, SupportsPreprocessing):
 
     @staticmethod
     def builder() -> KafkaSinkBuilder:
-        """Begin a sink."""
+        """Return a new builder for a `KafkaSink`."""
         return KafkaSinkBuilder()
 
     def get_transformer(self) -> StreamTransformer | None:
-        """None: the writer asks the topic selector itself."""
+        """Return None, because the writer applies the topic selector itself."""
         return None
 
     def check_job(self, configuration: Mapping[str, str]) -> None:
-        """See that checkpoints come long before transactions time out.
+        """Check that the checkpoint interval is short enough for the transaction timeout.
+
+        Args:
+            configuration: The job configuration.
 
         Raises:
-            ConfigurationError: they do not.
+            ConfigurationError: If the sink is exactly-once and the checkpoint interval exceeds half
+                of `transaction.timeout.ms`.
         """
         interval = Configuration(configuration).get(options.CHECKPOINT_INTERVAL)
         if self.two_phase and interval and 2 * interval.to_millis() > self._timeout_ms:
@@ -113,8 +128,13 @@ class KafkaSink(Sink, SupportsPreprocessing):
     def create_writer(
         self, context: SinkWriterContext, recovered: Sequence[Any] = ()
     ) -> SinkWriter:
-        """The writer of a subtask; it has no state."""
-        # Imported late: these modules load the client, which only tasks need.
+        """Return a new writer for a subtask.
+
+        Args:
+            context: The runtime context of the subtask.
+            recovered: Ignored, because the writer is stateless.
+        """
+        # Imported lazily because these modules load the client, which only tasks need.
         from flowyarn.connectors.kafka.buffered_producer import BufferedProducer
         from flowyarn.connectors.kafka.sink_writer import KafkaWriter, TransactionWriter
 
@@ -124,10 +144,10 @@ class KafkaSink(Sink, SupportsPreprocessing):
 
         def make(transactional_id: str, timeout_ms: int) -> BufferedProducer:
             settings = {"transactional.id": transactional_id, TIMEOUT: timeout_ms}
-            outlet = BufferedProducer({**self._settings, **settings}, context.user_code)
-            outlet.connect(self._schema.topic)
-            outlet.init_transactions()
-            return outlet
+            producer = BufferedProducer({**self._settings, **settings}, context.user_code)
+            producer.connect(self._schema.topic)
+            producer.init_transactions()
+            return producer
 
         return TransactionWriter(
             self._schema, context, self._client(), make, self._prefix, self._timeout_ms
@@ -137,13 +157,21 @@ class KafkaSink(Sink, SupportsPreprocessing):
         return TransactionClient(KafkaCoordinators(self._settings))
 
     def create_committer(self) -> Committer | None:
-        """Who commits transactions; None where there are none."""
+        """Return a transaction committer, or None if the sink is not exactly-once."""
         return KafkaCommitter(self._client(), self._ignore_lost) if self.two_phase else None
 
     def clean_up(self, sink_id: str, known: Sequence[Any], is_later: Callable[[str], bool]) -> None:
-        """Abort transactions that were begun for no checkpoint: they would hold up readers.
+        """Abort transactions that belong to no checkpoint, because they would block consumers.
 
-        Those that are known are committed by now, so what is open is nobody's.
+        Checkpointed transactions have already been committed, so the open transactions are
+        orphaned. If they cannot be aborted, a warning is logged and they remain open until they
+        time out.
+
+        Args:
+            sink_id: The ID of this sink, as in `SinkWriterContext`.
+            known: The committables and writer state of the last checkpoint. Not used.
+            is_later: A callable that returns true for the ID of an attempt that started after this
+                cleanup was requested. Transactions of such attempts are not aborted.
         """
         client = self._client()
         try:
@@ -163,11 +191,11 @@ class KafkaSink(Sink, SupportsPreprocessing):
 
 
 class KafkaCommitter(Committer):
-    """Commits transactions.
+    """Commits Kafka transactions.
 
     Args:
-        client: does it.
-        ignore_lost: one that Kafka has aborted is no reason to fail the job.
+        client: The client that sends the commit requests.
+        ignore_lost: Whether to log an error instead of failing if Kafka has aborted a transaction.
     """
 
     def __init__(self, client: TransactionClient, ignore_lost: bool = False) -> None:
@@ -175,7 +203,7 @@ class KafkaCommitter(Committer):
         self._ignore_lost = ignore_lost
 
     def commit(self, committables: Sequence[Transaction]) -> Sequence[Transaction]:
-        """Commit; if brokers are away, the rest is for later."""
+        """Commit transactions, and return the rest for a retry if the brokers are unavailable."""
         for index, transaction in enumerate(committables):
             try:
                 self._client.commit(transaction)
@@ -193,7 +221,30 @@ class KafkaCommitter(Committer):
 
 
 class KafkaSinkBuilder:
-    """Configures a KafkaSink: servers and a record serializer, at least."""
+    """Builder for a `KafkaSink`.
+
+    Bootstrap servers and a record serializer are required.
+
+    Example:
+        >>> from flowyarn.common.serialization import SimpleStringSchema
+        >>> from flowyarn.datastream.connectors.kafka import (
+        ...     KafkaRecordSerializationSchema,
+        ...     KafkaSink,
+        ... )
+        >>> serializer = (
+        ...     KafkaRecordSerializationSchema.builder()
+        ...     .set_topic("invoices")
+        ...     .set_value_serialization_schema(SimpleStringSchema())
+        ...     .build()
+        ... )
+        >>> sink = (
+        ...     KafkaSink.builder()
+        ...     .set_bootstrap_servers("broker:9092")
+        ...     .set_record_serializer(serializer)
+        ...     .build()
+        ... )
+        >>> _ = env.from_collection(["a", "b"]).sink_to(sink)
+    """
 
     def __init__(self) -> None:
         self._properties: dict[str, str] = {}
@@ -203,23 +254,42 @@ class KafkaSinkBuilder:
         self._ignore_lost = False
 
     def set_bootstrap_servers(self, bootstrap_servers: str) -> KafkaSinkBuilder:
-        """Some brokers of the cluster: `host:port,host:port`."""
+        """Set the brokers used for the initial connection to the cluster.
+
+        Args:
+            bootstrap_servers: A comma-separated list of `host:port` addresses.
+        """
         return self.set_property("bootstrap.servers", bootstrap_servers)
 
     def set_delivery_guarantee(self, delivery_guarantee: DeliveryGuarantee) -> KafkaSinkBuilder:
-        """What holds for records if the job fails; NONE unless this is called."""
+        """Set the delivery guarantee that applies if the job fails.
+
+        Args:
+            delivery_guarantee: The guarantee. The default is `DeliveryGuarantee.NONE`.
+        """
         self._guarantee = delivery_guarantee
         return self
 
     def set_transactional_id_prefix(self, transactional_id_prefix: str) -> KafkaSinkBuilder:
-        """How the ids of transactions begin. No other job that runs may use the same."""
+        """Set the prefix of transactional IDs, which exactly-once delivery requires.
+
+        Args:
+            transactional_id_prefix: A prefix that no other running job uses.
+        """
         self._prefix = transactional_id_prefix
         return self
 
     def set_record_serializer(
         self, record_serializer: KafkaRecordSerializationSchema
     ) -> KafkaSinkBuilder:
-        """How records become messages, and where they go."""
+        """Set the schema that serializes records to Kafka messages.
+
+        Args:
+            record_serializer: The schema, which also selects the topic of each record.
+
+        Raises:
+            ConfigurationError: If the argument is not a `KafkaRecordSerializationSchema`.
+        """
         if not isinstance(record_serializer, KafkaRecordSerializationSchema):
             raise ConfigurationError(
                 f"a Kafka sink takes a KafkaRecordSerializationSchema, not {record_serializer!r}",
@@ -229,23 +299,29 @@ class KafkaSinkBuilder:
         return self
 
     def set_property(self, key: str, value: str) -> KafkaSinkBuilder:
-        """Set a property of Kafka's producers."""
+        """Set a Kafka producer property.
+
+        Args:
+            key: The property name of the Java client or of librdkafka.
+            value: The property value.
+        """
         self._properties[key] = value
         return self
 
     def ignore_lost_transactions(self) -> KafkaSinkBuilder:
-        """Go on when Kafka has aborted a transaction that belongs to a complete checkpoint.
+        """Continue if Kafka has aborted a transaction that belongs to a completed checkpoint.
 
-        Its records are lost then, which is logged as an error. Without this the job fails.
+        The records of that transaction are lost, and an error is logged. By default, the job fails.
         """
         self._ignore_lost = True
         return self
 
     def build(self) -> KafkaSink:
-        """The sink.
+        """Return the configured sink.
 
         Raises:
-            ConfigurationError: something is missing, or a property is not supported.
+            ConfigurationError: If a required setting is missing, or a property is invalid or not
+                supported.
         """
         if "bootstrap.servers" not in self._properties:
             raise ConfigurationError(

@@ -1,4 +1,4 @@
-"""Writers of the Kafka sink: one that sends records, and one that does so in transactions."""
+"""Transactional and non-transactional writers of the Kafka sink."""
 
 from __future__ import annotations
 
@@ -30,22 +30,22 @@ from flowyarn.errors import OutputError
 from flowyarn.io.base import SinkWriter, SinkWriterContext
 from flowyarn.records.batch import RecordBatch
 
-#: The interval at which the writer checks for errors while no records come, ms.
+#: The interval at which the writer checks for errors, even when idle, in milliseconds.
 LOOK_INTERVAL_MS: Final = 1_000
-#: How old the list of a topic's partitions may be, ms (Java's `metadata.max.age.ms`).
+#: The maximum age of a cached partition list in milliseconds (Java's `metadata.max.age.ms`).
 PARTITIONS_AGE_MS: Final = 300_000
-#: When a job without checkpoints is cancelled, its writer waits this long for the last records, s.
+#: The flush timeout in seconds when a job without checkpointing is canceled.
 LAST_FLUSH_S: Final = 2.0
-#: The most producers that are created ahead of time: each has some threads and connections.
+#: The maximum number of producers created in advance. Each uses threads and connections.
 AHEAD_MAX: Final = 4
-#: The size of records that may wait for a producer to be ready; with more the job waits.
+#: The maximum number of bytes buffered until a producer is ready. Beyond it, the writer blocks.
 EARLY_BYTES_MAX: Final = 8 << 20
-#: The longest wait for a producer within one call, s: cancellation cannot interrupt it.
+#: The timeout in seconds of a single wait for a producer, which cancellation cannot interrupt.
 WAIT_S: Final = 0.05
 
 
 class _Sender:
-    """Makes messages of records, and hands them over."""
+    """Serializes records and passes the messages to a producer."""
 
     def __init__(self, schema: KafkaRecordSerializationSchema, context: SinkWriterContext) -> None:
         self._schema = schema
@@ -59,40 +59,40 @@ class _Sender:
             self._partitioner.open(context.subtask_index, context.parallelism)
 
     def messages(self, batch: RecordBatch) -> list[Messages]:
-        """What the records of a batch become."""
+        """Serialize a batch to Kafka messages, grouped by topic."""
         return self._schema.messages(batch.rows(), batch.timestamps)
 
     def send(self, outlet: BufferedProducer, all_messages: Sequence[Messages]) -> None:
         """Send messages, in order."""
         for messages in all_messages:
-            chosen = None
+            target_partitions = None
             if self._partitioner is not None:
-                chosen = self._choose(self._partitioner, outlet, messages)
-            self._bytes.inc(outlet.send(messages, chosen))
+                target_partitions = self._choose(self._partitioner, outlet, messages)
+            self._bytes.inc(outlet.send(messages, target_partitions))
             self._records.inc(len(messages.values))
 
     def _choose(
         self, partitioner: KafkaPartitioner, outlet: BufferedProducer, messages: Messages
     ) -> list[int]:
-        """Ask where each message goes."""
+        """Return the partition that the partitioner selects for each message."""
         topic, now_ms = messages.topic, self._clock.now_ms()
-        at_ms, partitions = self._known.get(topic, (0, []))
-        if not partitions or now_ms - at_ms > PARTITIONS_AGE_MS:
+        fetched_at_ms, partitions = self._known.get(topic, (0, []))
+        if not partitions or now_ms - fetched_at_ms > PARTITIONS_AGE_MS:
             partitions = outlet.partitions(topic)
             self._known[topic] = now_ms, partitions
-        chosen = [
+        target_partitions = [
             partitioner.partition(row, _as_bytes(key), _as_bytes(value) or b"", topic, partitions)
             for row, key, value in zip(
                 messages.rows, messages.keys or repeat(None), messages.values, strict=False
             )
         ]
-        wrong = set(chosen) - set(partitions)
-        if wrong:
+        invalid_partitions = set(target_partitions) - set(partitions)
+        if invalid_partitions:
             raise OutputError(
-                f"the partitioner of topic {topic} chose partition {wrong.pop()}",
+                f"the partitioner of topic {topic} chose partition {invalid_partitions.pop()}",
                 detail=f"the topic has {partitions}",
             )
-        return chosen
+        return target_partitions
 
 
 def _as_bytes(data: bytes | str | None) -> bytes | None:
@@ -100,7 +100,7 @@ def _as_bytes(data: bytes | str | None) -> bytes | None:
 
 
 class KafkaWriter(SinkWriter):
-    """Sends records; with `flushes`, all of them are in Kafka when a barrier passes."""
+    """Non-transactional writer. If `flushes` is true, it flushes at every checkpoint barrier."""
 
     def __init__(
         self,
@@ -124,18 +124,20 @@ class KafkaWriter(SinkWriter):
         self._sender.send(self._outlet, self._sender.messages(batch))
 
     def flush(self, end_of_input: bool) -> None:
-        """Wait until Kafka has all records, unless nothing was promised."""
+        """Wait for all records to be delivered, if the guarantee or the end of input requires
+        it.
+        """
         if self._flushes or end_of_input:
             self._outlet.flush()
 
     def close(self) -> None:
-        """Give up what is on its way; without checkpoints, after a moment."""
+        """Discard in-flight records, after a brief flush if checkpointing is disabled."""
         self._outlet.close(0.0 if self._context.checkpointed else LAST_FLUSH_S)
 
 
 @dataclass(frozen=True)
 class InitializedProducer:
-    """A producer that owns a transactional id and has not begun to write."""
+    """A producer that owns a transactional ID and has not written yet."""
 
     id: str
     generation: int
@@ -143,19 +145,22 @@ class InitializedProducer:
 
 
 class ProducerFactory:
-    """Makes a new producer for each transaction, ahead, on threads beside the one that writes.
+    """Creates a new producer for each transaction, in advance and on background threads.
 
-    A producer that went on with a second transaction would have it committed when the commit of the
-    first is repeated: the two have the same identity for Kafka.
+    Producers are not reused. Two transactions of one producer have the same identity in Kafka, so
+    repeating the first commit would commit the second transaction.
 
-    One is kept ready. Where checkpoints come faster than a producer is made, a writer finds none;
-    each time it does, one more is made ahead from then on.
+    Initially, one producer is created in advance. If checkpoints are faster than producer creation,
+    the writer may find no producer ready. Each such miss increases the number by one, up to
+    `AHEAD_MAX`.
 
     Args:
-        name: gives the transactional id of that number.
-        make: makes the producer of an id with that timeout, ms, and has it take the id.
-        client: asks whether earlier transactions are committed: then their ids are used again.
-        timeout_ms: how long a transaction may be open.
+        name: A callable that returns the transactional ID for a sequence number.
+        make: A callable that creates and initializes a producer, given a transactional ID and a
+            timeout in milliseconds.
+        client: The client that checks whether an earlier transaction is committed, so that its ID
+            can be reused.
+        timeout_ms: The transaction timeout in milliseconds.
     """
 
     def __init__(
@@ -171,20 +176,20 @@ class ProducerFactory:
         self._timeout_ms = timeout_ms
         self._made = 0
         self._used: deque[str] = deque()
-        self._choosing = threading.Lock()  # held while a transactional id is chosen
+        self._choosing = threading.Lock()  # guards the selection of a transactional ID
         self._coming = [self._begin()]
         self._ahead = 0
         self._late = False
 
     def use_again(self, transactional_id: str) -> None:
-        """Take an id back whose transaction is to be committed."""
+        """Mark a transactional ID for reuse once its transaction is committed."""
         self._used.append(transactional_id)
 
     def take(self, timeout_s: float) -> InitializedProducer | None:
-        """The next producer; None if there is none in that time.
+        """Return the next producer, or None if none is ready within `timeout_s` seconds.
 
         Raises:
-            FlowyarnError: it could not be made.
+            FlowyarnError: If the producer could not be created.
         """
         self._late = self._late or not self.is_ready()
         done, _ = wait(self._coming, timeout_s, FIRST_COMPLETED)
@@ -192,8 +197,8 @@ class ProducerFactory:
             return None
         ready = done.pop()
         self._coming.remove(ready)
-        # The number of producers to create ahead grows each time that one was not ready in time.
-        # The first is always late, so there is at least one.
+        # Create one more producer in advance after each miss. The first producer is always late, so
+        # the minimum is one.
         self._ahead = min(max(self._ahead + self._late, 1), AHEAD_MAX)
         self._late = False
         while len(self._coming) < self._ahead:
@@ -201,17 +206,17 @@ class ProducerFactory:
         return ready.result()
 
     def is_ready(self) -> bool:
-        """Whether `take` need not wait."""
+        """Return whether `take` would return without blocking."""
         return any(future.done() for future in self._coming)
 
     def check(self) -> None:
-        """Raise what went wrong, also while no record comes."""
+        """Raise any error from producer creation, so that an idle writer also fails."""
         for future in self._coming:
             if future.done():
                 future.result()
 
     def close(self) -> None:
-        """Release the client when nobody needs it any more."""
+        """Close the client as each pending producer creation finishes."""
         for future in self._coming:
             future.add_done_callback(lambda _: self._client.close())
 
@@ -230,31 +235,31 @@ class ProducerFactory:
     def _next(self) -> InitializedProducer:
         with self._choosing:
             name, generation = self._free_id()
-        outlet = self._make(name, timeout_of(generation, self._timeout_ms))
-        return InitializedProducer(name, generation, outlet)
+        producer = self._make(name, timeout_of(generation, self._timeout_ms))
+        return InitializedProducer(name, generation, producer)
 
     def _free_id(self) -> tuple[str, int]:
-        """An id whose transaction is committed, or a new one; and which use of it this is."""
+        """Return a new ID or the ID of a committed transaction, with its generation."""
         if self._used:
             state = self._client.describe(self._used[0])
             if state is not None and state.committed:
                 return self._used.popleft(), (state.generation + 1) % GENERATIONS
-            self._used.rotate(-1)  # the id may never be free, so the next call asks for another one
+            self._used.rotate(-1)  # this ID may never be free, so try another one next time
         name = self._name(self._made)
         if self._made == 1:
-            # The first request loads kafka-python, which takes long. It is made here, while no
-            # record waits for it.
+            # The first request loads kafka-python, which is slow. Send it now, while no record is
+            # waiting.
             self._client.describe(name)
         self._made += 1
         return name, 0
 
 
 class TransactionWriter(SinkWriter):
-    """Writes all records between two barriers in one transaction, which it leaves open.
+    """Writes the records between two barriers in one transaction, left open for the committer.
 
     Args:
-        client: asks for the identity of a transaction.
-        make: see `ProducerFactory`.
+        client: The client that looks up the producer ID and epoch of a transaction.
+        make: A callable that creates a producer. See `ProducerFactory`.
     """
 
     def __init__(
@@ -276,7 +281,7 @@ class TransactionWriter(SinkWriter):
 
         self._maker = ProducerFactory(name, make, client, timeout_ms)
         self._open: InitializedProducer | None = None
-        #: Messages that arrived before the next producer was ready, and their size.
+        #: Messages buffered until the next producer is ready, and their size in bytes.
         self._early: list[Messages] = []
         self._early_bytes = 0
         self._flushed: list[Transaction] = []
@@ -289,10 +294,10 @@ class TransactionWriter(SinkWriter):
         self._context.call_later(LOOK_INTERVAL_MS, self._look)
 
     def write_batch(self, batch: RecordBatch, watermark: int) -> None:
-        """Send the records, in the open transaction or a new one.
+        """Send the records in the open transaction or in a new transaction.
 
-        Records do not wait for a producer: else a job would do one batch a checkpoint where those
-        come faster than producers.
+        Records are buffered while no producer is ready. Blocking instead would limit the job to one
+        batch per checkpoint when checkpoints are faster than producer creation.
         """
         if not len(batch):
             return  # Kafka does not commit empty transactions
@@ -308,7 +313,7 @@ class TransactionWriter(SinkWriter):
             self._begin()
 
     def _begin(self) -> None:
-        """Begin a transaction with what waits for it."""
+        """Begin a transaction and send the buffered messages."""
         self._open = self._wait_for_next()
         self._open.outlet.begin_transaction()
         early, self._early, self._early_bytes = self._early, [], 0
@@ -322,15 +327,14 @@ class TransactionWriter(SinkWriter):
                 return prepared
 
     def flush(self, end_of_input: bool) -> None:
-        """End the transaction as far as a writer can: all is written, and it can be committed."""
+        """Pre-commit the transaction by flushing its records and creating its committable."""
         if self._early:
             self._begin()
         if self._open is None:
             return
         written = self._open
         written.outlet.flush()
-        # From here on the committer has the transaction's id. The producer must neither write to it
-        # again nor end it.
+        # The committer now owns the transaction. The producer must neither write to it nor end it.
         self._flushed.append(self._identity(written))
         self._open = None
         self._maker.use_again(written.id)
@@ -345,7 +349,7 @@ class TransactionWriter(SinkWriter):
                 f"Kafka does not tell the state of transaction {written.id}", detail=str(error)
             ) from error
         if state is None or state.state != ONGOING or state.generation != written.generation:
-            # No result is lost: the job restarts from the last checkpoint.
+            # No data is lost because the job restarts from the last checkpoint.
             raise OutputError(
                 f"Kafka has aborted the transaction {written.id} for {', '.join(topics)}",
                 detail=f"its state is {state.state if state else 'unknown'}",
@@ -366,7 +370,7 @@ class TransactionWriter(SinkWriter):
         return flushed
 
     def close(self) -> None:
-        """Leave an open transaction to `Sink.clean_up`, which aborts it."""
+        """Close the producer. `Sink.clean_up` aborts a transaction that is still open."""
         if self._open is not None:
             self._open.outlet.close()
         self._maker.close()

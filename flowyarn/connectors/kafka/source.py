@@ -42,10 +42,10 @@ from flowyarn.io.base import (
 if TYPE_CHECKING:
     from flowyarn.common.typeinfo import TypeInformation
 
-#: Properties that the source reads itself, with their defaults: Flink's, or those of Java's client.
+#: Properties that the source handles itself, with the defaults of Flink or the Java client.
 _OWN: Final = {
     "auto.commit.interval.ms": "5000",
-    "auto.offset.reset": "",  # the OffsetsInitializer decides this
+    "auto.offset.reset": "",  # determined by the offsets initializer
     "client.id.prefix": "",
     "commit.offsets.on.checkpoint": "true",
     "default.api.timeout.ms": "60000",
@@ -56,25 +56,48 @@ _OWN: Final = {
 
 
 class KafkaSource(Source):
-    """Reads topics of Kafka, in parallel: each partition by one subtask, in its order.
+    """A source that reads Kafka topics in parallel. Use `builder()` to create it.
 
-        source = (
-            KafkaSource.builder()
-            .set_bootstrap_servers("broker:9092")
-            .set_topics("orders")
-            .set_group_id("billing")
-            .set_starting_offsets(KafkaOffsetsInitializer.earliest())
-            .set_value_only_deserializer(SimpleStringSchema())
-            .build()
-        )
-        env.from_source(source, WatermarkStrategy.for_monotonous_timestamps(), "orders")
+    Each partition is read in order by one subtask. Records have the timestamps of their Kafka
+    messages. With checkpointing enabled, the source provides exactly-once semantics. Offsets are
+    committed to the consumer group after each checkpoint so that consumer lag can be monitored.
 
-    Records bear the time that Kafka has for them. With checkpoints each counts once, whatever
-    fails; the group's offsets follow the checkpoints, for those who watch its lag.
+    At runtime, the job fails with an `InputError` if the cluster is unreachable, authentication
+    fails, a topic does not exist, a message cannot be deserialized, or the next message was deleted
+    before it was read.
 
-    Raises (when the job runs):
-        InputError: the cluster cannot be reached or refuses the login, there is no such topic, a
-            record cannot be read, or the next one was deleted before it was read.
+    Args:
+        subscription: The topics, topic pattern or partitions to read.
+        schema: The schema that deserializes messages into records.
+        properties: The consumer and source properties.
+        starting: The offsets at which to start if the job is not restored from a checkpoint.
+        stopping: The offsets at which to stop, or None to read indefinitely.
+        boundedness: Whether the source is treated as bounded or unbounded.
+        skips_unreadable: Whether to skip messages that cannot be deserialized instead of failing.
+        unreadable_tag: The ID of the output tag for deserialization failures, or None for no side
+            output.
+
+    Raises:
+        ConfigurationError: If a property is invalid or not supported.
+
+    Example:
+        >>> from flowyarn.common import WatermarkStrategy
+        >>> from flowyarn.common.serialization import SimpleStringSchema
+        >>> from flowyarn.datastream.connectors.kafka import (
+        ...     KafkaOffsetsInitializer,
+        ...     KafkaSource,
+        ... )
+        >>> source = (
+        ...     KafkaSource.builder()
+        ...     .set_bootstrap_servers("broker:9092")
+        ...     .set_topics("orders")
+        ...     .set_group_id("billing")
+        ...     .set_starting_offsets(KafkaOffsetsInitializer.earliest())
+        ...     .set_value_only_deserializer(SimpleStringSchema())
+        ...     .build()
+        ... )
+        >>> watermarks = WatermarkStrategy.for_monotonous_timestamps()
+        >>> orders = env.from_source(source, watermarks, "orders")
     """
 
     def __init__(
@@ -89,33 +112,38 @@ class KafkaSource(Source):
         skips_unreadable: bool = False,
         unreadable_tag: str | None = None,
     ) -> None:
-        own = {name: properties.get(name, value) for name, value in _OWN.items()}
+        source_properties = {name: properties.get(name, value) for name, value in _OWN.items()}
         self.boundedness = boundedness
         self._subscription = subscription
         self._schema = schema
         self._starting = starting
         self._stopping = stopping
-        self._stops: Mapping[str, int] = {}  # by split
+        self._stops: Mapping[str, int] = {}  # split ID -> stopping offset
         self._skips_unreadable = skips_unreadable
         self._unreadable_tag = unreadable_tag
         self._properties = client_properties(properties, drop=_OWN)
-        # librdkafka's default; Java's client has the other one. (differences.md says why.)
+        # This is librdkafka's default, whereas the Java client uses read_uncommitted. See
+        # differences.md.
         self._properties.setdefault("isolation.level", "read_committed")
-        self._client_id_prefix = own["client.id.prefix"]
-        self._retry_timeout_s = _number(own, "default.api.timeout.ms") / 1000
-        interval_ms = _number(own, "partition.discovery.interval.ms")
+        self._client_id_prefix = source_properties["client.id.prefix"]
+        self._retry_timeout_s = _number(source_properties, "default.api.timeout.ms") / 1000
+        interval_ms = _number(source_properties, "partition.discovery.interval.ms")
         self._interval_ms = interval_ms if interval_ms > 0 and stopping is None else None
-        self._commit_on_checkpoints = own["commit.offsets.on.checkpoint"] == "true"
-        commits = own["enable.auto.commit"] == "true" and "group.id" in self._properties
-        self._commit_interval_ms = _number(own, "auto.commit.interval.ms") if commits else None
-        self._fetched_messages = max(_number(own, "max.poll.records"), 1)
+        self._commit_on_checkpoints = source_properties["commit.offsets.on.checkpoint"] == "true"
+        commits = (
+            source_properties["enable.auto.commit"] == "true" and "group.id" in self._properties
+        )
+        self._commit_interval_ms = (
+            _number(source_properties, "auto.commit.interval.ms") if commits else None
+        )
+        self._fetched_messages = max(_number(source_properties, "max.poll.records"), 1)
 
     @staticmethod
     def builder() -> KafkaSourceBuilder:
-        """Begin a source.
+        """Return a new builder for a `KafkaSource`.
 
         Raises:
-            ConfigurationError: the package confluent-kafka is not installed.
+            ConfigurationError: If the confluent-kafka package is not installed.
         """
         return KafkaSourceBuilder()
 
@@ -133,9 +161,14 @@ class KafkaSource(Source):
         )
 
     def create_reader(self, context: SourceReaderContext) -> KafkaReader:
-        """Reads partitions, all of the subtask by one consumer."""
+        """Return a reader that reads all partitions of a subtask with one consumer.
+
+        Args:
+            context: The runtime context of the subtask.
+        """
         properties = self._client_properties(str(context.subtask_index))
-        # With checkpoints, the group's offsets are committed by them only, and so never run ahead.
+        # With checkpointing, offsets are committed only on checkpoints, so they are never ahead of
+        # the checkpointed state.
         checkpointed = CHECKPOINT_INTERVAL.key in context.configuration
         settings = ReaderSettings(
             properties,
@@ -148,29 +181,51 @@ class KafkaSource(Source):
         return KafkaReader(context, self._schema, settings)
 
     def bounded_replay(self, ends: dict[str, Any]) -> KafkaSource:
-        """See Source: each partition to where it ends now."""
-        again = copy(self)
+        """Return a copy for rehearsals that stops at the current end of each partition.
+
+        The copy does not commit offsets or discover new partitions. Configured stopping offsets
+        still apply if they are lower.
+
+        Args:
+            ends: The end offsets used by earlier runs of the rehearsal, by partition name. Missing
+                partitions are added in place with their latest offsets.
+        """
+        replay = copy(self)
         # Brokers may create a missing topic when a client asks for its metadata.
-        again._properties = {**self._properties, "allow.auto.create.topics": "false"}
-        cluster = Cluster(again._client_properties("again"), self._retry_timeout_s)
+        replay._properties = {**self._properties, "allow.auto.create.topics": "false"}
+        cluster = Cluster(replay._client_properties("again"), self._retry_timeout_s)
         partitions = cluster.partitions(self._subscription)
-        new = [one for one in partitions if str(one) not in ends]
-        if new:
-            ends |= {str(one): offset for one, offset in cluster.latest(new).items()}
-        stops = {one: ends[str(one)] for one in partitions}
+        new_partitions = [partition for partition in partitions if str(partition) not in ends]
+        if new_partitions:
+            ends |= {
+                str(partition): offset
+                for partition, offset in cluster.latest(new_partitions).items()
+            }
+        stops = {partition: ends[str(partition)] for partition in partitions}
         if self._stopping is not None:
-            own = self._stopping.resolve(partitions, cluster)
-            stops = {one: min(stop, own.get(one, stop)) for one, stop in stops.items()}
-        again._stopping = KafkaOffsetsInitializer.offsets(stops)
-        again._stops = {str(one): stop for one, stop in stops.items()}
-        again._interval_ms = again._commit_interval_ms = None
-        again._commit_on_checkpoints = False
-        return again
+            configured_stops = self._stopping.resolve(partitions, cluster)
+            stops = {
+                partition: min(stop, configured_stops.get(partition, stop))
+                for partition, stop in stops.items()
+            }
+        replay._stopping = KafkaOffsetsInitializer.offsets(stops)
+        replay._stops = {str(partition): stop for partition, stop in stops.items()}
+        replay._interval_ms = replay._commit_interval_ms = None
+        replay._commit_on_checkpoints = False
+        return replay
 
     def deserialize_splits(self, data: bytes) -> list[KafkaPartitionSplit]:
-        """See Source. A restored partition may have had no end."""
+        """Return the deserialized splits, with the stopping offsets of `bounded_replay` if set.
+
+        A restored split may have been saved without a stopping offset.
+
+        Args:
+            data: The serialized splits.
+        """
         splits = super().deserialize_splits(data)
-        return [replace(one, stop=self._stops.get(one.split_id, one.stop)) for one in splits]
+        return [
+            replace(split, stop=self._stops.get(split.split_id, split.stop)) for split in splits
+        ]
 
     def _client_properties(self, who: str) -> dict[str, str]:
         prefix = self._client_id_prefix
@@ -193,7 +248,14 @@ def _number(properties: Mapping[str, str], name: str) -> int:
 
 
 class KafkaSourceBuilder:
-    """Configures a `KafkaSource`. Needed: servers, topics, and a deserialiser."""
+    """Builder for a `KafkaSource`.
+
+    Bootstrap servers, a deserializer, and topics, a topic pattern or partitions are required. See
+    `KafkaSource` for an example.
+
+    Raises:
+        ConfigurationError: If the confluent-kafka package is not installed.
+    """
 
     def __init__(self) -> None:
         require_client()
@@ -207,21 +269,47 @@ class KafkaSourceBuilder:
         self._properties: dict[str, str] = {}
 
     def set_bootstrap_servers(self, bootstrap_servers: str) -> KafkaSourceBuilder:
-        """Addresses of some brokers: `host:port`, separated by commas."""
+        """Set the brokers used for the initial connection to the cluster.
+
+        Args:
+            bootstrap_servers: A comma-separated list of `host:port` addresses.
+        """
         return self.set_property("bootstrap.servers", bootstrap_servers)
 
     def set_group_id(self, group_id: str) -> KafkaSourceBuilder:
-        """The group for which offsets are committed. Partitions are not shared with its members."""
+        """Set the consumer group to which offsets are committed.
+
+        The source does not share partitions with the members of the group.
+
+        Args:
+            group_id: The consumer group ID.
+        """
         return self.set_property("group.id", group_id)
 
     def set_topics(self, *topics: str) -> KafkaSourceBuilder:
-        """Read all partitions of these topics."""
-        if not topics or not all(isinstance(one, str) and one for one in topics):
+        """Read all partitions of the specified topics.
+
+        Args:
+            *topics: One or more topic names.
+
+        Raises:
+            ConfigurationError: If `topics` is empty or contains anything but non-empty strings, or
+                if topics, a pattern or partitions are already set.
+        """
+        if not topics or not all(isinstance(topic, str) and topic for topic in topics):
             raise ConfigurationError(f"set_topics takes names of topics, not {topics!r}")
         return self._subscribe(Subscription(topics=topics))
 
     def set_topic_pattern(self, topic_pattern: str) -> KafkaSourceBuilder:
-        """Read the topics whose whole name matches a regular expression, later ones too."""
+        """Read all topics whose names match a pattern, including topics created later.
+
+        Args:
+            topic_pattern: A regular expression that must match the whole topic name.
+
+        Raises:
+            ConfigurationError: If the pattern is invalid, or if topics, a pattern or partitions are
+                already set.
+        """
         try:
             re.compile(topic_pattern)
         except re.error as error:
@@ -231,8 +319,19 @@ class KafkaSourceBuilder:
         return self._subscribe(Subscription(pattern=topic_pattern))
 
     def set_partitions(self, partitions: Collection[KafkaTopicPartition]) -> KafkaSourceBuilder:
-        """Read these partitions only."""
-        if not partitions or not all(isinstance(one, KafkaTopicPartition) for one in partitions):
+        """Read only the specified partitions.
+
+        Args:
+            partitions: The partitions to read.
+
+        Raises:
+            ConfigurationError: If `partitions` is empty or contains anything but
+                `KafkaTopicPartition` objects, or if topics, a pattern or partitions are already
+                set.
+        """
+        if not partitions or not all(
+            isinstance(partition, KafkaTopicPartition) for partition in partitions
+        ):
             raise ConfigurationError(
                 f"set_partitions takes a set of KafkaTopicPartition, not {partitions!r}"
             )
@@ -250,14 +349,29 @@ class KafkaSourceBuilder:
     def set_starting_offsets(
         self, starting_offsets_initializer: KafkaOffsetsInitializer
     ) -> KafkaSourceBuilder:
-        """Where to begin when there is no checkpoint; by default at the earliest record."""
+        """Set the offsets at which to start if the job is not restored from a checkpoint.
+
+        Args:
+            starting_offsets_initializer: The starting offsets. The default is
+                `KafkaOffsetsInitializer.earliest()`.
+
+        Raises:
+            ConfigurationError: If the argument is not a `KafkaOffsetsInitializer`.
+        """
         self._starting = check_initializer(starting_offsets_initializer, "set_starting_offsets")
         return self
 
     def set_unbounded(
         self, stopping_offsets_initializer: KafkaOffsetsInitializer
     ) -> KafkaSourceBuilder:
-        """Stop there, but run as a stream: in STREAMING mode, as if there were no end."""
+        """Stop at the specified offsets, but run as an unbounded source in STREAMING mode.
+
+        Args:
+            stopping_offsets_initializer: The offsets at which to stop, exclusive.
+
+        Raises:
+            ConfigurationError: If the argument is not a `KafkaOffsetsInitializer`.
+        """
         self._stopping = check_initializer(stopping_offsets_initializer, "set_unbounded")
         self._boundedness = Boundedness.CONTINUOUS_UNBOUNDED
         return self
@@ -265,7 +379,15 @@ class KafkaSourceBuilder:
     def set_bounded(
         self, stopping_offsets_initializer: KafkaOffsetsInitializer
     ) -> KafkaSourceBuilder:
-        """Stop there: the job ends. `KafkaOffsetsInitializer.latest()` reads what there is."""
+        """Make the source bounded, so that it finishes at the specified offsets.
+
+        Args:
+            stopping_offsets_initializer: The offsets at which to stop, exclusive. Use
+                `KafkaOffsetsInitializer.latest()` to read all existing records.
+
+        Raises:
+            ConfigurationError: If the argument is not a `KafkaOffsetsInitializer`.
+        """
         self._stopping = check_initializer(stopping_offsets_initializer, "set_bounded")
         self._boundedness = Boundedness.BOUNDED
         return self
@@ -273,7 +395,15 @@ class KafkaSourceBuilder:
     def set_value_only_deserializer(
         self, deserialization_schema: DeserializationSchema
     ) -> KafkaSourceBuilder:
-        """Read the values of messages; those without a value are left out."""
+        """Deserialize only message values. Messages without a value are skipped.
+
+        Args:
+            deserialization_schema: The schema for message values.
+
+        Raises:
+            ConfigurationError: If the argument is not a `DeserializationSchema`, or if it overrides
+                `is_end_of_stream`.
+        """
         if not isinstance(deserialization_schema, DeserializationSchema):
             raise ConfigurationError(
                 f"set_value_only_deserializer takes a DeserializationSchema, not "
@@ -284,7 +414,14 @@ class KafkaSourceBuilder:
     def set_deserializer(
         self, record_deserializer: KafkaRecordDeserializationSchema
     ) -> KafkaSourceBuilder:
-        """Read whole messages: keys, headers, offsets."""
+        """Deserialize whole messages, including keys, headers and offsets.
+
+        Args:
+            record_deserializer: The schema that converts a `KafkaRecord` to a record.
+
+        Raises:
+            ConfigurationError: If the argument is not a `KafkaRecordDeserializationSchema`.
+        """
         if not isinstance(record_deserializer, KafkaRecordDeserializationSchema):
             raise ConfigurationError(
                 f"set_deserializer takes a KafkaRecordDeserializationSchema, not "
@@ -295,18 +432,25 @@ class KafkaSourceBuilder:
         return self
 
     def skip_deserialization_errors(self) -> KafkaSourceBuilder:
-        """Leave out records that the deserialiser cannot read, and count them.
+        """Skip messages that cannot be deserialized.
 
-        The metric is `numRecordsInErrors`. Without this, or `side_output_deserialization_errors`,
-        the first one fails the job.
+        The `numRecordsInErrors` metric counts the skipped messages. Without this method or
+        `side_output_deserialization_errors`, the first such message fails the job.
         """
         self._skips_unreadable = True
         return self
 
     def side_output_deserialization_errors(self, output_tag: OutputTag) -> KafkaSourceBuilder:
-        """Send records that the deserialiser cannot read to a side output, and count them.
+        """Emit messages that cannot be deserialized to a side output.
 
-        `stream.get_side_output(output_tag)` has them, as `DeserializationFailure`s.
+        `stream.get_side_output(output_tag)` returns them as a stream of `DeserializationFailure`
+        records. The `numRecordsInErrors` metric counts them.
+
+        Args:
+            output_tag: The tag of the side output.
+
+        Raises:
+            ConfigurationError: If `output_tag` is not an `OutputTag`.
         """
         if not isinstance(output_tag, OutputTag):
             raise ConfigurationError(
@@ -316,25 +460,39 @@ class KafkaSourceBuilder:
         return self.skip_deserialization_errors()
 
     def set_client_id_prefix(self, prefix: str) -> KafkaSourceBuilder:
-        """What the clients are called in the brokers' logs, metrics and quotas."""
+        """Set the prefix of the client IDs, which brokers use in logs, metrics and quotas.
+
+        Args:
+            prefix: The prefix. Each reader appends a hyphen and its subtask index.
+        """
         return self.set_property("client.id.prefix", prefix)
 
     def set_property(self, key: str, value: str) -> KafkaSourceBuilder:
-        """Any property of the consumer, as Java's programs write it."""
+        """Set a Kafka consumer property.
+
+        Args:
+            key: The property name of the Java client or of librdkafka.
+            value: The property value.
+        """
         self._properties[key] = text_of(value)
         return self
 
     def set_properties(self, props: Mapping[str, Any]) -> KafkaSourceBuilder:
-        """Several properties."""
+        """Set several Kafka consumer properties. See `set_property`.
+
+        Args:
+            props: A mapping from property names to values.
+        """
         for name, value in props.items():
             self.set_property(name, value)
         return self
 
     def build(self) -> KafkaSource:
-        """The source.
+        """Return the configured source.
 
         Raises:
-            ConfigurationError: something is missing, or a property is not supported.
+            ConfigurationError: If a required setting is missing, or a property is invalid or not
+                supported.
         """
         if not self._properties.get("bootstrap.servers"):
             raise _missing("servers", "set_bootstrap_servers('host:9092')")
@@ -342,10 +500,10 @@ class KafkaSourceBuilder:
             raise _missing("topics", "set_topics('name')")
         if self._schema is None:
             raise _missing("deserialiser", "set_value_only_deserializer(SimpleStringSchema())")
-        ends = self._starting, self._stopping
-        if any(one is not None and one.needs_group for one in ends) and (
-            not self._properties.get("group.id")
-        ):
+        initializers = self._starting, self._stopping
+        if any(
+            initializer is not None and initializer.needs_group for initializer in initializers
+        ) and (not self._properties.get("group.id")):
             raise _missing("group, whose offsets are asked for", "set_group_id('name')")
         return KafkaSource(
             self._subscription,

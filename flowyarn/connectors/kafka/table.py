@@ -1,4 +1,4 @@
-"""The connectors `kafka` and `upsert-kafka`: topics as tables."""
+"""The `kafka` and `upsert-kafka` table connectors."""
 
 from __future__ import annotations
 
@@ -77,7 +77,7 @@ _BOUNDED: Final = (
 
 
 class KafkaTable(Connector):
-    """Messages as rows; all are new ones, unless the format tells changes."""
+    """The `kafka` connector. Tables are insert-only unless the format is a changelog format."""
 
     name = "kafka"
     side_effect_free = True
@@ -94,10 +94,10 @@ class KafkaTable(Connector):
     )
     required: Collection[str] = ("properties.bootstrap.servers",)
     metadata_types = {"timestamp": DataTypes.TIMESTAMP_LTZ(3)}
-    _changes = True  # the rows of the table may change: that depends on the format
+    _changes = True  # whether changelog formats are allowed
 
     def check(self, table: TableDescriptor) -> None:
-        """Say what is wrong with the options."""
+        """Validate the table's options."""
         super().check(table)
         if ("topic" in table.options) == ("topic-pattern" in table.options):
             raise SqlError(f"the connector {self.name} needs 'topic' or 'topic-pattern'")
@@ -118,7 +118,7 @@ class KafkaTable(Connector):
         ]
 
     def check_metadata(self, table: TableDescriptor) -> None:
-        """Say which metadata there is not."""
+        """Reject unknown metadata columns and read-only metadata that is not VIRTUAL."""
         for column in table.schema.metadata:
             if column.metadata not in _METADATA:
                 raise SqlError(
@@ -132,7 +132,7 @@ class KafkaTable(Connector):
                 )
 
     def _value_option(self, table: TableDescriptor) -> str:
-        """The option that names the format of values."""
+        """Return the name of the option that specifies the value format."""
         return "format" if "format" in table.options else "value.format"
 
     def _value_format(self, table: TableDescriptor) -> FormatDescriptor:
@@ -145,38 +145,38 @@ class KafkaTable(Connector):
         return self._tells_changes(table)
 
     def accepts(self, table: TableDescriptor) -> SinkChangelogMode:
-        """All changes, if the format can tell them."""
+        """Accept all row kinds with a changelog format, otherwise only inserts."""
         return (
             SinkChangelogMode.REPLACED if self.gives_changes(table) else SinkChangelogMode.INSERTS
         )
 
     def between_times(self, table: TableDescriptor) -> str | None:
-        """As the format of values has it."""
+        """Return the value format's separator between date and time, if it has one."""
         form = self._value_format(table)
         return formats.message_format(form).between_times(form.options)
 
     # ------------------------------------------------------------------------------------ keys
 
     def _key_fields(self, table: TableDescriptor) -> list[str]:
-        """The columns that are in the messages' keys."""
+        """Return the names of the columns stored in the message key."""
         text = table.options.get("key.fields", "")
-        found = [part.strip() for part in text.split(";") if part.strip()]
+        key_names = [part.strip() for part in text.split(";") if part.strip()]
         names = [field.name for field in table.schema.physical_fields]
-        for name in found:
+        for name in key_names:
             if name not in names:
                 raise SqlError(f"key.fields names {name!r}, and there is no such column")
-        if bool(found) != ("key.format" in table.options):
+        if bool(key_names) != ("key.format" in table.options):
             raise SqlError("'key.format' and 'key.fields' belong together")
-        return found
+        return key_names
 
     def _value_fields(self, table: TableDescriptor, keys: Sequence[str]) -> list[RowField]:
-        """The columns that are in the messages' values."""
+        """Return the columns stored in the message value."""
         include = choice(table, "value.fields-include", ("ALL", "EXCEPT_KEY"))
         fields = table.schema.physical_fields
-        return [one for one in fields if include == "ALL" or one.name not in keys]
+        return [field for field in fields if include == "ALL" or field.name not in keys]
 
     def _key_columns(self, table: TableDescriptor, keys: Sequence[str]) -> list[RowField]:
-        """The columns of keys; their names may have something in front in the table."""
+        """Return the key columns with `key.fields-prefix` removed from their names."""
         prefix = table.options.get("key.fields-prefix", "")
         fields = {field.name: field for field in table.schema.physical_fields}
         return [RowField(name.removeprefix(prefix), fields[name].data_type) for name in keys]
@@ -221,7 +221,7 @@ class KafkaTable(Connector):
             columns = self._key_columns(table, keys)
             key_schema = _reading(table.format_of("key.format"), columns)
         return builder.set_deserializer(
-            _WholeMessage(table, key_schema, keys, schema, [one.name for one in values])
+            _WholeMessage(table, key_schema, keys, schema, [field.name for field in values])
         )
 
     def _start(self, table: TableDescriptor) -> KafkaOffsetsInitializer:
@@ -258,19 +258,25 @@ class KafkaTable(Connector):
         return _GUARANTEES[choice(table, "sink.delivery-guarantee", words)]
 
     def _partitioner(self, table: TableDescriptor) -> KafkaPartitioner | None:
-        """What chooses partitions; None: Kafka's client does, by the keys if there are any."""
-        chosen = choice(table, "sink.partitioner", ("default", "fixed", "round-robin"))
-        if chosen == "round-robin" and self._key_fields(table):
+        """Return the partitioner, or None to let the Kafka client choose (by key, if present)."""
+        partitioner_name = choice(table, "sink.partitioner", ("default", "fixed", "round-robin"))
+        if partitioner_name == "round-robin" and self._key_fields(table):
             raise SqlError(
                 "sink.partitioner = 'round-robin' is for messages without keys",
                 hint="without the option messages of a key are in the same partition",
             )
-        if chosen == "round-robin" and self.gives_changes(table):
+        if partitioner_name == "round-robin" and self.gives_changes(table):
             raise SqlError("sink.partitioner = 'round-robin' would mix up the changes of a row")
-        return FixedPartitioner() if chosen == "fixed" or self._writes_changes(table) else None
+        return (
+            FixedPartitioner()
+            if partitioner_name == "fixed" or self._writes_changes(table)
+            else None
+        )
 
     def _writes_changes(self, table: TableDescriptor) -> bool:
-        """Whether the end of a row has to be in the partition that has its beginning."""
+        """Return whether this is a keyless changelog, which needs a fixed partition for
+        ordering.
+        """
         return self.gives_changes(table) and not self._key_fields(table)
 
     def write(self, rows: DataStream, table: TableDescriptor, name: str) -> DataStreamSink:
@@ -279,7 +285,7 @@ class KafkaTable(Connector):
         keys = self._key_fields(table)
         if keys and self.gives_changes(table):
             raise SqlError(f"{self._value_format(table).format} has no keys here")
-        if any(not one.virtual for one in table.schema.metadata):
+        if any(not column.virtual for column in table.schema.metadata):
             raise SqlError(f"the metadata of {name!r} can only be read", hint="declare it VIRTUAL")
         return rows.sink_to(self._sink(table, self._messages(rows.get_type(), table, keys)))
 
@@ -305,8 +311,10 @@ class KafkaTable(Connector):
         assert isinstance(kind, RowTypeInfo)
         topic = table.options["topic"]
         columns = self._value_fields(table, keys)
-        chosen = [column.name for column in columns]
-        value_schema = _Chosen(kind, chosen, columns, self._value_format(table), f"{topic}-value")
+        value_names = [column.name for column in columns]
+        value_schema = _Chosen(
+            kind, value_names, columns, self._value_format(table), f"{topic}-value"
+        )
         key_schema = None
         if keys:
             columns = self._key_columns(table, keys)
@@ -317,7 +325,7 @@ class KafkaTable(Connector):
 
 
 class UpsertKafkaTable(KafkaTable):
-    """Messages as the latest rows of their keys; one without a value deletes the row."""
+    """The `upsert-kafka` connector. A message upserts its key's row, and a tombstone deletes it."""
 
     name = "upsert-kafka"
     options = (*_OF_BOTH, *_BOUNDED, _MAX_ROWS, _INTERVAL)
@@ -326,7 +334,7 @@ class UpsertKafkaTable(KafkaTable):
     _changes = False
 
     def check(self, table: TableDescriptor) -> None:
-        """Say what is wrong with the options."""
+        """Validate the table's primary key and options."""
         if not table.schema.primary_key:
             raise SqlError(
                 "the connector upsert-kafka needs a primary key: it is the key of the messages",
@@ -336,7 +344,7 @@ class UpsertKafkaTable(KafkaTable):
         self._flushing(table)
 
     def _flushing(self, table: TableDescriptor) -> tuple[int, int]:
-        """How many rows are held back, and for how many ms; 0 and 0: none are."""
+        """Return the buffer's row limit and flush interval in ms, or (0, 0) for no buffering."""
         max_rows, interval_ms = number(table, _MAX_ROWS, 0), milliseconds(table, _INTERVAL)
         if (max_rows > 0) != (interval_ms > 0):
             raise SqlError(
@@ -348,7 +356,7 @@ class UpsertKafkaTable(KafkaTable):
         return True
 
     def accepts(self, table: TableDescriptor) -> SinkChangelogMode:
-        """The latest row of each key."""
+        """Accept an upsert changelog."""
         return SinkChangelogMode.UPSERTS
 
     def _key_fields(self, table: TableDescriptor) -> list[str]:
@@ -358,7 +366,7 @@ class UpsertKafkaTable(KafkaTable):
         return KafkaOffsetsInitializer.earliest()
 
     def write(self, rows: DataStream, table: TableDescriptor, name: str) -> DataStreamSink:
-        """Write the rows, and deletions as messages without a value."""
+        """Write upserts as messages and deletions as tombstones."""
         type_info, keys = rows.get_type(), self._key_fields(table)
         sink: Sink = self._sink(table, self._messages(type_info, table, keys))
         max_rows, interval_ms = self._flushing(table)
@@ -395,7 +403,7 @@ def _offsets(table: TableDescriptor, mode: str, prefix: str) -> KafkaOffsetsInit
 def _specific(table: TableDescriptor, text: str) -> Mapping[KafkaTopicPartition, int]:
     topic, offsets = table.options["topic"], {}
     for part in text.split(";"):
-        values = dict(one.split(":") for one in part.split(","))
+        values = dict(entry.split(":") for entry in part.split(","))
         offsets[KafkaTopicPartition(topic, int(values["partition"]))] = int(values["offset"])
     return offsets
 
@@ -405,7 +413,7 @@ def _reading(form: FormatDescriptor, fields: Sequence[RowField]) -> Deserializat
 
 
 class _WholeMessage(KafkaRecordDeserializationSchema):
-    """Rows of a message's value, its key and what Kafka knows of it."""
+    """Deserializer that builds a row from a message's value, key and metadata."""
 
     def __init__(
         self,
@@ -420,7 +428,7 @@ class _WholeMessage(KafkaRecordDeserializationSchema):
         self._keys = keys
         self._value_schema = value_schema
         self._values = values
-        self._metadata = [str(one.metadata) for one in table.schema.metadata]
+        self._metadata = [str(column.metadata) for column in table.schema.metadata]
         self._latest = table.connector == "upsert-kafka"
 
     def open(self) -> None:
@@ -430,8 +438,8 @@ class _WholeMessage(KafkaRecordDeserializationSchema):
         self._make = row_maker(self._type.get_field_names())
 
     def deserialize(self, record: KafkaRecord) -> Row | None:
-        """The message as a Row; None for one that is to be left out."""
-        metadata: dict[str, Any] = {}
+        """Convert a message to a row, or return None to skip the message."""
+        field_values: dict[str, Any] = {}
         row_kind = RowKind.UPDATE_AFTER if self._latest else RowKind.INSERT
         if record.value is None:
             if not self._latest:
@@ -441,30 +449,30 @@ class _WholeMessage(KafkaRecordDeserializationSchema):
             row = self._value_schema.deserialize(record.value)
             if row is None:
                 return None
-            metadata.update(zip(self._values, row, strict=True))
+            field_values.update(zip(self._values, row, strict=True))
         if self._key_schema is not None and record.key is not None:
             key = self._key_schema.deserialize(record.key)
-            metadata.update(zip(self._keys, key or (), strict=False))
+            field_values.update(zip(self._keys, key or (), strict=False))
         names = self._type.get_field_names()
-        values = [metadata.get(name) for name in names[: len(names) - len(self._metadata)]]
-        values += [_METADATA[one](record) for one in self._metadata]
-        made = self._make([values])[0]
-        made.set_row_kind(row_kind)
-        return made
+        values = [field_values.get(name) for name in names[: len(names) - len(self._metadata)]]
+        values += [_METADATA[metadata_key](record) for metadata_key in self._metadata]
+        result = self._make([values])[0]
+        result.set_row_kind(row_kind)
+        return result
 
     def get_produced_type(self) -> TypeInformation:
         return self._type
 
 
 class _Chosen(SerializationSchema):
-    """Some fields of Rows in a format.
+    """Serializer that writes a subset of a row's fields in a given format.
 
     Args:
-        kind: the type of the Rows.
-        chosen: names of their fields.
-        columns: what these are in messages.
-        form: the format.
-        subject: see `MessageFormat.writing`.
+        kind: The type of the input rows.
+        chosen: The names of the input fields to serialize.
+        columns: The names and types of those fields in the message.
+        form: The message format.
+        subject: The default schema registry subject.
     """
 
     def __init__(
@@ -476,7 +484,7 @@ class _Chosen(SerializationSchema):
         subject: str,
     ) -> None:
         names, types = kind.get_field_names(), kind.get_field_types()
-        self._places = [names.index(one) for one in chosen]
+        self._places = [names.index(name) for name in chosen]
         written = [column.name for column in columns]
         row = Types.ROW_NAMED(written, [types[place] for place in self._places])
         self._schema = formats.message_format(form).writing(form.options, columns, row, subject)
@@ -499,7 +507,7 @@ class _Chosen(SerializationSchema):
 
 
 class FixedPartitioner(KafkaPartitioner):
-    """Each subtask writes to one partition."""
+    """Partitioner that maps each subtask to a single partition."""
 
     def open(self, parallel_instance_id: int, parallel_instances: int) -> None:
         self._index = parallel_instance_id
@@ -511,17 +519,17 @@ class FixedPartitioner(KafkaPartitioner):
 
 
 class _Written(KafkaRecordSerializationSchema):
-    """Messages of Rows; what is deleted has no value."""
+    """Record serializer that writes DELETE and UPDATE_BEFORE rows as tombstones."""
 
     def _messages(
         self, topic: str, rows: Sequence[Any], timestamps: Sequence[int] | None
     ) -> Messages:
         messages = super()._messages(topic, rows, timestamps)
-        gone = (RowKind.DELETE, RowKind.UPDATE_BEFORE)
-        if not any([row.get_row_kind() in gone for row in rows]):
+        retraction_kinds = (RowKind.DELETE, RowKind.UPDATE_BEFORE)
+        if not any([row.get_row_kind() in retraction_kinds for row in rows]):
             return messages
         values = [
-            None if row.get_row_kind() in gone else value
+            None if row.get_row_kind() in retraction_kinds else value
             for row, value in zip(rows, messages.values, strict=True)
         ]
         return messages._replace(values=values)

@@ -1,18 +1,18 @@
-"""Transactions of Kafka's that one process writes and another one ends.
+"""Kafka transactions that are written by one process and committed by another.
 
-A writer flushes a transaction, leaves it open and puts its identity into the checkpoint. When that
-is complete the committer, in the job's coordinator process, sends Kafka the request that commits it
-(`EndTxn`). A transaction is committed in the same way after a failure, and again if nobody knows
-whether it was.
+A writer flushes a transaction, leaves it open and stores its identifiers in the checkpoint. When
+the checkpoint completes, the committer in the job's coordinator process commits the transaction
+with an `EndTxn` request. The same request is sent after a failure, and is repeated if the outcome
+of a commit is unknown.
 
-**Names.** `<prefix>-<operator>-<attempt>-<subtask>-<number>`: each attempt of a subtask has names
-of its own. So a process that outlives its attempt cannot touch what a later one has written.
+**Transactional IDs** have the form `<prefix>-<operator>-<attempt>-<subtask>-<number>`. Each attempt
+of a subtask has its own IDs, so a zombie process cannot affect the writes of a later attempt.
 
-**Generations.** An id is used again after its transaction was committed; else brokers, which
-remember ids for a week, would have to remember one for each checkpoint. Kafka then answers a
-repeated commit as it answers one that came too late: "fenced". What tells them apart is the
-timeout of the transaction, whose last two digits count the uses of the id. They outlive the
-transaction, and also its abortion by `clear`, which keeps them.
+**Generations.** An ID is reused after its transaction is committed. Brokers retain IDs for a week
+and would otherwise accumulate an ID per checkpoint. With reuse, Kafka responds "fenced" both to a
+repeated commit and to a commit that is too late. To distinguish these cases, the last two digits of
+the transaction timeout count the uses of the ID. These digits outlive the transaction, and `clear`
+preserves them when it aborts a transaction.
 """
 
 from __future__ import annotations
@@ -31,44 +31,44 @@ logger = logging.getLogger(__name__)
 T = TypeVar("T")
 
 GENERATIONS: Final = 100
-#: The timeout of a transaction that only clears an id, ms; its generation is added to it. Timeouts
-#: of writers are longer, so the two can be told apart.
+#: Timeout in ms of a transaction that only clears an ID. The generation is added to this value.
+#: Writers use longer timeouts, which distinguishes their IDs from cleared IDs.
 _CLEARED_MS: Final = 100
-#: The shortest timeout that can be asked for, ms: the client requires a second, and gets up to a
-#: tenth less than this (see `timeout_of`).
+#: Minimum configurable timeout in ms. The client requires at least one second, and `timeout_of`
+#: subtracts up to 100 ms.
 TIMEOUT_MS_MIN: Final = 1_100
 
 #: Kafka's names for the state of a transactional id.
 ONGOING: Final = "Ongoing"
 _COMMITTED: Final = ("PrepareCommit", "CompleteCommit")
-#: States in which a process that is still alive could go on writing with the id.
+#: States in which a live process could continue to write with the ID.
 _OPEN: Final = (ONGOING, "Empty", "PrepareEpochFence")
 
-#: Kafka's error codes for requests that end a transaction or take an id.
+#: Kafka error code for success, in response to ending a transaction or fencing an ID.
 DONE: Final = 0
-#: Error code: the previous transaction of the id is still being ended.
+#: Error code: the ID's previous transaction is still completing.
 _BUSY: Final = 51
-#: Error codes: the broker is starting, or another one is in charge now.
+#: Error codes: the transaction coordinator is starting or has moved to another broker.
 _ELSEWHERE: Final = (14, 15, 16)
 #: Error codes that mean that no such transaction is open: INVALID_PRODUCER_EPOCH,
 #: INVALID_TXN_STATE, INVALID_PRODUCER_ID_MAPPING, PRODUCER_FENCED, TRANSACTION_ABORTABLE.
 _NOT_OPEN: Final = (47, 48, 49, 90, 120)
 _NOT_AUTHORIZED: Final = 53
 
-#: The first pause between two requests, s; it doubles each time.
+#: Initial retry delay in seconds. The delay doubles after each attempt.
 _PAUSE_S: Final = 0.02
 _PAUSE_S_MAX: Final = 0.5
-#: How long one call goes on trying, s, before its caller has to decide.
+#: Time in seconds that a call retries before it raises to the caller.
 RETRY_TIMEOUT_S: Final = 5.0
 
 
 class Unavailable(Exception):
-    """No broker answered, or none that could."""
+    """No broker responded, or no broker could handle the request."""
 
 
 @dataclass(frozen=True)
 class TransactionState:
-    """What Kafka knows of a transactional id."""
+    """The state of a transactional ID as reported by Kafka."""
 
     state: str
     producer_id: int
@@ -77,24 +77,26 @@ class TransactionState:
 
     @property
     def generation(self) -> int:
-        """How often the id was used before, modulo `GENERATIONS`."""
+        """The number of previous uses of the ID, modulo `GENERATIONS`."""
         return self.timeout_ms % GENERATIONS
 
     @property
     def committed(self) -> bool:
-        """Its last transaction is, or is about to be."""
+        """Whether the ID's last transaction is committed or is being committed."""
         return self.state in _COMMITTED
 
 
 @dataclass(frozen=True)
 class Transaction:
-    """A flushed transaction, as checkpoints keep it.
+    """A flushed transaction as stored in a checkpoint.
 
     Attributes:
-        id: the transactional id.
-        producer_id, epoch: who wrote it, in Kafka's numbers.
-        generation: which use of the id it is.
-        topics: where its records are, and `records` how many: for messages.
+        id: The transactional ID.
+        producer_id: The ID that Kafka assigned to the producer.
+        epoch: The producer epoch.
+        generation: The number of previous uses of the ID, modulo `GENERATIONS`.
+        topics: The topics written to, for error messages.
+        records: The number of records written, for error messages.
     """
 
     id: str
@@ -106,46 +108,46 @@ class Transaction:
 
 
 class Coordinators(Protocol):
-    """The brokers that keep transactions. Methods raise `Unavailable`."""
+    """Interface to Kafka's transaction coordinators. Methods may raise `Unavailable`."""
 
     def end(self, transaction: Transaction) -> int:
-        """Ask to commit; Kafka's answer."""
+        """Request a commit and return Kafka's error code."""
         ...
 
     def take(self, transactional_id: str, timeout_ms: int) -> int:
-        """Abort what is open under an id and lock out who writes there; Kafka's answer."""
+        """Abort the ID's open transaction, fence its producer and return Kafka's error code."""
         ...
 
     def describe(self, transactional_id: str) -> TransactionState | None:
-        """What is known of an id; None for nothing."""
+        """Return the state of a transactional ID, or None if the ID is unknown."""
         ...
 
     def names(self) -> Iterable[tuple[str, str]]:
-        """All ids with their states."""
+        """Return all transactional IDs with their states."""
         ...
 
     def close(self) -> None:
-        """Give up the connections; the next call makes new ones."""
+        """Close the connections. The next call reconnects."""
         ...
 
 
 def timeout_of(generation: int, timeout_ms: int) -> int:
-    """The timeout for that use of an id: what was asked for, or up to a tenth of a second less."""
+    """Return `timeout_ms`, reduced so that its last two digits encode `generation`."""
     return timeout_ms // GENERATIONS * GENERATIONS - GENERATIONS + generation
 
 
 def name_of(prefix: str, operator: str, attempt: str, subtask: int, number: int) -> str:
-    """A transactional id."""
+    """Build a transactional ID."""
     return f"{prefix}-{operator}-{attempt}-{subtask}-{number}"
 
 
 def operator_of(sink_id: str) -> str:
-    """What tells a job's sinks apart, and is the same when the job is started again."""
+    """Return the part of a sink ID that is unique in its job and stable across job runs."""
     return sink_id.rpartition("-")[2]
 
 
 class TransactionClient:
-    """Commits and clears transactions, and waits for brokers that are away for a moment."""
+    """Client that commits and aborts transactions, retrying during brief broker outages."""
 
     def __init__(
         self,
@@ -159,11 +161,12 @@ class TransactionClient:
         self._sleep = sleep
 
     def commit(self, transaction: Transaction) -> None:
-        """Commit it; if that was done before, all is well.
+        """Commit a transaction. Committing an already committed transaction succeeds.
 
         Raises:
-            Unavailable: Kafka cannot do it now.
-            OutputError: it was aborted, so its records are lost; or an ACL is missing.
+            Unavailable: If Kafka is temporarily unavailable.
+            OutputError: If the transaction was aborted and its records are lost, or if an ACL is
+                missing.
         """
         answer = self._ask(lambda: self._coordinators.end(transaction))
         if answer == DONE:
@@ -176,33 +179,33 @@ class TransactionClient:
         logger.info("a transaction was committed before id=%s", transaction.id)
 
     def describe(self, transactional_id: str) -> TransactionState | None:
-        """What Kafka knows of an id; None for nothing.
+        """Return the state of a transactional ID, or None if the ID is unknown.
 
         Raises:
-            Unavailable: Kafka does not say now.
+            Unavailable: If Kafka is temporarily unavailable.
         """
         return self._with_retry(lambda: self._coordinators.describe(transactional_id))
 
     def clear(self, prefix: str, operator: str, is_later: Callable[[str], bool]) -> int:
-        """Abort what earlier attempts of a sink have left open, and lock out who still writes.
+        """Abort the open transactions of a sink's earlier attempts and fence their producers.
 
         Returns:
-            How many ids that were.
+            The number of IDs cleared.
 
         Raises:
-            Unavailable: Kafka cannot do it now.
-            OutputError: an ACL is missing.
+            Unavailable: If Kafka is temporarily unavailable.
+            OutputError: If an ACL is missing.
         """
         # The whole name has to match: "orders" must not clear the ids of "orders-eu".
-        ours = re.compile(re.escape(f"{prefix}-{operator}-") + r"([0-9a-f]+)-\d+-\d+")
+        id_pattern = re.compile(re.escape(f"{prefix}-{operator}-") + r"([0-9a-f]+)-\d+-\d+")
         listed = self._with_retry(lambda: list(self._coordinators.names()))
         count = 0
         for name, state in listed:
-            match = ours.fullmatch(name)
+            match = id_pattern.fullmatch(name)
             if state in _OPEN and match and not is_later(match[1]):
-                known = self.describe(name)
-                if known is not None and known.timeout_ms >= _CLEARED_MS + GENERATIONS:
-                    self._clear(name, _CLEARED_MS + known.generation)
+                id_state = self.describe(name)
+                if id_state is not None and id_state.timeout_ms >= _CLEARED_MS + GENERATIONS:
+                    self._clear(name, _CLEARED_MS + id_state.generation)
                     count += 1
         return count
 
@@ -212,11 +215,11 @@ class TransactionClient:
             raise _refused(answer, name)
 
     def close(self) -> None:
-        """Release the connections."""
+        """Close the connections."""
         self._coordinators.close()
 
     def _ask(self, request: Callable[[], int]) -> int:
-        """Kafka's answer, when it is one to be content with."""
+        """Send a request, retrying on transient errors, and return Kafka's error code."""
 
         def ask() -> int:
             answer = request()
@@ -251,11 +254,13 @@ def _refused(answer: int, name: str) -> OutputError:
 
 
 def _lost(transaction: Transaction, answer: int, state: TransactionState | None) -> OutputError:
-    known = "nothing is known of its id" if state is None else f"its id is {state.state}"
+    state_description = (
+        "nothing is known of its id" if state is None else f"its id is {state.state}"
+    )
     return LostTransactionError(
         f"{transaction.records} records for {', '.join(transaction.topics)} are lost: Kafka has "
         f"aborted their transaction {transaction.id}",
-        detail=f"Kafka answered with error {answer}; {known}",
+        detail=f"Kafka answered with error {answer}; {state_description}",
         hint="the job was away for longer than transaction.timeout.ms, or another job uses the "
         "same transactional id prefix; start from an earlier checkpoint to write them again, or "
         "call ignore_lost_transactions() on the sink's builder to go on without them",
@@ -263,6 +268,6 @@ def _lost(transaction: Transaction, answer: int, state: TransactionState | None)
 
 
 class LostTransactionError(OutputError):
-    """Kafka has aborted a transaction that is part of a complete checkpoint."""
+    """Kafka aborted a transaction that belongs to a completed checkpoint."""
 
     suppresses_restarts = True

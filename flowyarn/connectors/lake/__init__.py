@@ -1,1 +1,1 @@
-"""What tables of files that others read, too, have in common: Delta and Iceberg."""
+"""Code shared by the Delta and Iceberg lake table connectors."""

@@ -1,13 +1,13 @@
-"""Data files of lake tables: what is known of one, how they are called, and which are nobody's.
+"""Metadata, naming and orphan cleanup for the data files of lake tables.
 
-A sink's files lie in a directory of its own below the table, and their paths say who wrote them and
-when:
+Each sink writes to its own directory under the table. A file's path identifies its writer and the
+preceding checkpoint:
 
-    <table>/<sink id>/<subtask>-<attempt>/<last checkpoint before it>-<number>.parquet
+    <table>/<sink id>/<subtask>-<attempt>/<previous checkpoint>-<number>.parquet
 
-Neither Delta nor Iceberg cares how files are called: they have lists of them. So a file that a dead
-attempt has left is found without reading any of these lists: it was begun at the last checkpoint
-that is in the table, or later.
+Delta and Iceberg list their files in table metadata, so neither restricts file names. This naming
+scheme lets the sink find the orphan files of a failed attempt without reading those lists. Such
+files were started at or after the last checkpoint committed to the table.
 """
 
 from __future__ import annotations
@@ -22,24 +22,23 @@ from flowyarn.io.base import SinkWriterContext
 
 logger = logging.getLogger(__name__)
 
-#: The number of digits of an attempt's id in names of files (see `SinkWriterContext.attempt_id`).
+#: Number of digits of the attempt ID used in paths (see `SinkWriterContext.attempt_id`).
 _ATTEMPT_DIGITS = 16
 
 
 @dataclass(frozen=True)
 class DataFile:
-    """A whole file that is to be committed. Plain data: it is kept in checkpoints.
+    """A finished file that awaits commit. Stored in checkpoints, so it contains only plain data.
 
     Attributes:
-        sink_id: whose it is: see `SinkWriterContext`.
-        checkpoint_id: the one that it belongs to.
-        path: where it is.
-        size: in bytes.
-        partition: the values that all its rows share.
-        statistics: what its table's format says about rows in files.
-        layout_id: which of the table's divisions into partitions `partition` follows.
-        keys: the numbers of its columns, if it has no new rows, but tells by these values which
-            older ones are gone.
+        sink_id: The sink that wrote the file (see `SinkWriterContext`).
+        checkpoint_id: The checkpoint that the file belongs to.
+        path: The file path.
+        size: The file size in bytes.
+        partition: The partition values shared by all rows in the file.
+        statistics: File statistics in the table format's representation.
+        layout_id: The ID of the partition spec that `partition` follows.
+        keys: The key column IDs of an equality delete file. Empty for a file of new rows.
     """
 
     sink_id: str
@@ -54,47 +53,51 @@ class DataFile:
 
 @dataclass(frozen=True)
 class Replacement(DataFile):
-    """Is committed with files, and is none: what the table had in its `partition` goes."""
+    """A marker, committed with data files, that removes the existing data of `partition`."""
 
 
 def commits_of(files: Sequence[DataFile]) -> list[Sequence[DataFile]]:
-    """What is committed at once: all, but for rows that take the place of others. What says that a
-    key is gone counts for older snapshots only."""
-    if not any([one.keys for one in files]):
+    """Group files into commits: a single commit, or one per checkpoint if there are deletes.
+
+    Equality deletes apply only to rows of older snapshots.
+    """
+    if not any([file.keys for file in files]):
         return [files] if files else []
-    ids = sorted({one.checkpoint_id for one in files})
-    return [[one for one in files if one.checkpoint_id == number] for number in ids]
+    ids = sorted({file.checkpoint_id for file in files})
+    return [
+        [file for file in files if file.checkpoint_id == checkpoint_id] for checkpoint_id in ids
+    ]
 
 
 def not_committed(files: Sequence[DataFile], known: Collection[str]) -> list[DataFile]:
-    """Which files are left to commit, where a table may have forgotten how far their sink had come.
+    """Return the uncommitted files when the table may have lost the sink's commit progress.
 
     Args:
-        files: the sink's.
-        known: the paths of the files that the table has now.
+        files: The sink's pending files.
+        known: The paths of the files currently in the table.
     """
-    left: list[DataFile] = []
-    written = [one for one in files if not isinstance(one, Replacement)]
-    for one in written:
-        if one.path in known:
+    uncommitted: list[DataFile] = []
+    written = [file for file in files if not isinstance(file, Replacement)]
+    for file in written:
+        if file.path in known:
             continue
-        if fs.exists(one.path):
-            left.append(one)
+        if fs.exists(file.path):
+            uncommitted.append(file)
         else:  # merged, or compacted and then removed
-            logger.warning("a file is gone, and counts as committed path=%s", one.path)
-    if written and not left:
+            logger.warning("a file is gone, and counts as committed path=%s", file.path)
+    if written and not uncommitted:
         return []
-    return [*left, *[one for one in files if isinstance(one, Replacement)]]
+    return [*uncommitted, *[file for file in files if isinstance(file, Replacement)]]
 
 
 def attempt_directory(table_directory: str, context: SinkWriterContext) -> str:
-    """The directory for the files of one try of a subtask."""
+    """Return the directory for the files of one subtask attempt."""
     attempt = context.attempt_id[:_ATTEMPT_DIGITS]
     return fs.join(table_directory, context.sink_id, f"{context.subtask_index}-{attempt}")
 
 
 def file_name(checkpoint_id: int, number: int) -> str:
-    """The name of a file that is begun after a checkpoint."""
+    """Return the name of a file started after checkpoint `checkpoint_id`."""
     return f"{checkpoint_id}-{number}.parquet"
 
 
@@ -105,14 +108,15 @@ def remove_abandoned(
     known: Collection[str],
     is_later: Callable[[str], bool],
 ) -> int:
-    """Remove what writers of a sink began and nobody will commit; says how many files that were.
+    """Delete a sink's orphan files and return the number of files deleted.
 
     Args:
-        table_directory: where the sinks' directories are.
-        sink_id: the sink.
-        committed_id: the last checkpoint of it that is in the table; 0 if there is none.
-        known: paths of files that somebody may still commit.
-        is_later: see `Sink.clean_up`.
+        table_directory: The parent of the sink directories.
+        sink_id: The ID of the sink.
+        committed_id: The sink's last checkpoint committed to the table, or 0 if there is none.
+        known: The paths of files that may still be committed.
+        is_later: A predicate that is true for newer attempts, which are skipped (see
+            `Sink.clean_up`).
     """
     directory, removed = fs.join(table_directory, sink_id), 0
     for attempt in fs.names(directory):

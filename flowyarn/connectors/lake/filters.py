@@ -1,7 +1,7 @@
-"""Conditions of a query as a text by which files are left out that have no such rows.
+"""Conversion of query conditions to predicate strings for file pruning.
 
-Iceberg and Delta understand the same texts. What they may not understand is left out: rows are
-filtered afterwards anyway.
+Iceberg and Delta accept the same predicate syntax. Conditions that they might not support are
+omitted, which is safe because rows are filtered again after they are read.
 """
 
 from __future__ import annotations
@@ -15,7 +15,7 @@ from flowyarn.records.data_types import RowField
 from flowyarn.table.plan.expressions import Apply, Constant, Expression, Reference
 from flowyarn.table.table_descriptor import TableDescriptor
 
-#: The option of a table that has such a text.
+#: The table option that contains the predicate string.
 FILTER: Final = "row-filter"
 _MIRRORED: Final = {"=": "=", "<": ">", "<=": ">=", ">": "<", ">=": "<="}
 _WHOLE: Final = ("TINYINT", "SMALLINT", "INT", "BIGINT")
@@ -23,7 +23,7 @@ _TEXTS: Final = ("CHAR", "VARCHAR")
 
 
 def narrowed(table: TableDescriptor, conditions: Sequence[Expression]) -> TableDescriptor:
-    """A table with conditions in its option `FILTER`: see `Connector.narrowed`."""
+    """Return the table with the conditions added to its `FILTER` option."""
     text, before = predicate(conditions, table.schema.read_fields), table.options.get(FILTER)
     if not text:
         return table
@@ -32,13 +32,13 @@ def narrowed(table: TableDescriptor, conditions: Sequence[Expression]) -> TableD
 
 
 def predicate(conditions: Iterable[Expression], fields: Sequence[RowField]) -> str:
-    """A condition that is true of all rows for which these are; empty: nothing can be said.
+    """Return a predicate string implied by the conditions, or "" if none can be derived.
 
     Args:
-        conditions: each has to be true of a row.
-        fields: the columns that they speak of.
+        conditions: The conditions that a row must all satisfy.
+        fields: The columns that the conditions refer to.
     """
-    return " AND ".join([text for one in conditions if (text := _text(one, fields))])
+    return " AND ".join([text for condition in conditions if (text := _text(condition, fields))])
 
 
 def _text(condition: Expression, fields: Sequence[RowField]) -> str:
@@ -46,13 +46,13 @@ def _text(condition: Expression, fields: Sequence[RowField]) -> str:
         return ""
     function, arguments = condition.function, condition.arguments
     if function in ("AND", "OR"):
-        parts = [_text(one, fields) for one in arguments]
+        parts = [_text(operand, fields) for operand in arguments]
         if function == "OR" and not all(parts):
             return ""
-        inner = f" {function} ".join([one for one in parts if one])
+        inner = f" {function} ".join([operand for operand in parts if operand])
         return f"({inner})" if inner else ""
     if function == "IN":
-        parts = [_comparison("=", arguments[0], one, fields) for one in arguments[1:]]
+        parts = [_comparison("=", arguments[0], operand, fields) for operand in arguments[1:]]
         return f"({' OR '.join(parts)})" if all(parts) else ""
     if function not in _MIRRORED:
         return ""
@@ -69,13 +69,13 @@ def _comparison(
         return ""
     field = fields[column.index]
     literal = _literal(value, field)
-    if literal is None or any(one in field.name for one in '".\\'):
+    if literal is None or any(char in field.name for char in '".\\'):
         return ""
     return f'"{field.name}" {sign} {literal}'
 
 
 def _literal(constant: Constant, field: RowField) -> str | None:
-    """A value as such texts have it, if the column is of its type."""
+    """Format a constant as a literal, or return None if unsupported for the column's type."""
     value, name = constant.value, field.data_type.name
     if name in _WHOLE and type(value) is int:
         return str(value)

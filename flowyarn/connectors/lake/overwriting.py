@@ -1,4 +1,4 @@
-"""INSERT OVERWRITE: one commit adds files, and takes away those that their partitions had."""
+"""INSERT OVERWRITE: one commit adds new files and removes the old files of their partitions."""
 
 from __future__ import annotations
 
@@ -12,15 +12,15 @@ from flowyarn.io.base import SinkWriterContext
 
 
 def check_overwriting(table: str, keys: Sequence[str], configuration: Mapping[str, str]) -> None:
-    """See whether a job can replace what a table has, in one commit.
+    """Check that the job can overwrite the table in a single commit.
 
     Args:
-        table: its name, for errors.
-        keys: by which the sink finds older rows.
-        configuration: the job's.
+        table: The table name, for error messages.
+        keys: The sink's upsert key columns.
+        configuration: The job configuration.
 
     Raises:
-        ConfigurationError: it cannot.
+        ConfigurationError: If the sink writes upserts or the job is not in batch mode.
     """
     if keys:
         raise ConfigurationError(
@@ -35,13 +35,15 @@ def check_overwriting(table: str, keys: Sequence[str], configuration: Mapping[st
 
 
 class OverwritingWriter(LakeWriter):
-    """Writes files, and says which partitions they replace. A table without any is one.
+    """Writer that also reports which partitions its files replace.
+
+    An unpartitioned table is treated as a single partition.
 
     Args:
-        layout: the table's.
-        context: the engine's.
-        constants: columns -> the value of all rows. A partition that they name in full is replaced
-            even if there is no row.
+        layout: The table's file layout.
+        context: The sink writer context.
+        constants: Static partition values by column name. A fully specified partition is replaced
+            even if no rows are written.
     """
 
     def __init__(
@@ -54,12 +56,14 @@ class OverwritingWriter(LakeWriter):
         if constants.keys() >= set(layout.partition_keys):
             schema = pa.schema([layout.schema.field(name) for name in constants])
             row = pa.RecordBatch.from_pylist([constants], schema)
-            self._named.append(tuple([one[0].as_py() for one in layout.partition_columns(row)]))
+            self._named.append(
+                tuple([column[0].as_py() for column in layout.partition_columns(row)])
+            )
 
     def prepare_commit(self) -> list[Any]:
         files = super().prepare_commit()
         sink_id, layout_id = self._context.sink_id, self._layout.layout_id
         return files + [
             Replacement(sink_id, self._checkpoint_id(), "", 0, partition, layout_id=layout_id)
-            for partition in dict.fromkeys([*self._named, *[one.partition for one in files]])
+            for partition in dict.fromkeys([*self._named, *[file.partition for file in files]])
         ]

@@ -1,7 +1,7 @@
-"""Reads the data files of lake tables: columns may have come, gone or been renamed since.
+"""Reader for lake table data files, with support for added, dropped and renamed columns.
 
-What a file lacks is the same for all its rows: a value by which the table is divided, or NULL. Rows
-that were deleted after the file was written are left out.
+A column that is missing from a file is filled with a constant: the partition value or NULL. Rows
+deleted after the file was written are skipped.
 """
 
 from __future__ import annotations
@@ -28,15 +28,18 @@ if TYPE_CHECKING:
 
 @dataclass(frozen=True)
 class LakeSplit(FileSplit):
-    """A data file, or a part of it.
+    """A data file or a part of a data file.
 
     Attributes:
-        constants: columns of the table -> the value of all rows, where the file does not have them.
-        columns: what files call columns that they call otherwise: a name, or the number that
-            Iceberg has given it.
-        kept: which rows are left, as `packed` gives it; empty: all.
-        earliest_ms: no row is older, by the table's `TimeColumn`; NO_TIMESTAMP: any may be.
-        begins_commit: it is the first of the files that came to the table together.
+        constants: Constant values, by column name, for table columns that are missing from the
+            file.
+        columns: The name in the file or the Iceberg field ID of each column that the file
+            identifies differently.
+        kept: The mask of rows that are not deleted, encoded by `packed`. Empty if no rows are
+            deleted.
+        earliest_ms: The lower bound of the table's `TimeColumn` in this file, or NO_TIMESTAMP if
+            unknown.
+        begins_commit: Whether this is the first split of a table commit.
     """
 
     constants: Mapping[str, Any] = field(default_factory=dict)
@@ -46,26 +49,26 @@ class LakeSplit(FileSplit):
     begins_commit: bool = False
 
     def deletions(self, schema: pa.Schema) -> Deletions | None:
-        """What tells which rows are gone of a file with these columns; None: all are there."""
+        """Return the delete filter for a file with this schema, or None if no rows are deleted."""
         return _Kept(self.kept) if self.kept else None
 
 
 class Deletions(ABC):
-    """Which rows of a file are gone.
+    """Filter that identifies the deleted rows of a file.
 
     Attributes:
-        columns: of the file, which are needed to tell.
+        columns: The file columns needed to evaluate the filter.
     """
 
     columns: Sequence[str] = ()
 
     @abstractmethod
     def kept(self, batch: pa.RecordBatch, first: int) -> np.ndarray:
-        """Whether each row of a batch is left; `first`: the number in the file of its first row."""
+        """Return a mask of the rows not deleted. `first` is the batch's row offset in the file."""
 
 
 def packed(kept: np.ndarray) -> bytes:
-    """Truth values, one for each row of a file, as a split has them."""
+    """Encode a boolean mask with one entry per row as a compressed bitmap for a split."""
     import numpy as np
 
     return zlib.compress(np.packbits(kept).tobytes(), 1)
@@ -82,16 +85,16 @@ class _Kept(Deletions):
         return self._kept[first : first + batch.num_rows]
 
 
-#: Where Parquet files have the numbers of Iceberg's columns.
+#: The Parquet field metadata key that contains the Iceberg field ID.
 FIELD_ID: Final = b"PARQUET:field_id"
 
 
 class LakeReader(SourceReaderBase[LakeSplit]):
-    """Reads one file after the other.
+    """Source reader that reads data files one at a time.
 
     Args:
-        context: the engine's.
-        row_type: of the records.
+        context: The source reader context.
+        row_type: The type of the emitted records.
     """
 
     def __init__(self, context: SourceReaderContext, row_type: RowType) -> None:
@@ -122,37 +125,39 @@ class _FileReader(ParquetReader):
 
     def columns_of(self, schema: pa.Schema) -> list[str | None]:
         ids: dict[str | int, str] = {
-            int(one.metadata[FIELD_ID]): one.name
-            for one in schema
-            if one.metadata and FIELD_ID in one.metadata
+            int(column.metadata[FIELD_ID]): column.name
+            for column in schema
+            if column.metadata and FIELD_ID in column.metadata
         }
-        there: dict[str | int, str] = {name: name for name in schema.names}
-        for number, name in ids.items():
-            there[number] = name
-        called = self.split.columns
-        # A file that was imported into the table has no field ids: its columns go by name.
+        file_columns: dict[str | int, str] = {name: name for name in schema.names}
+        for field_id, name in ids.items():
+            file_columns[field_id] = name
+        column_mapping = self.split.columns
+        # A file imported into the table has no field IDs, so match its columns by name.
         if not ids:
-            called = {name: one for name, one in called.items() if isinstance(one, str)}
-        return [there.get(called.get(name, name)) for name in self._schema.names]
+            column_mapping = {
+                name: column for name, column in column_mapping.items() if isinstance(column, str)
+            }
+        return [file_columns.get(column_mapping.get(name, name)) for name in self._schema.names]
 
     def absent(self, index: int, rows: int) -> pa.Array:
-        """A column that the file lacks, or that nobody looks at."""
+        """Return a constant array for a column that is missing from the file or is unused."""
         import numpy as np
         import pyarrow as pa
 
         value = self._absent.get(index)
         if value is None:
-            field, wanted = self._schema.field(index), self._types[index]
+            field, target_type = self._schema.field(index), self._types[index]
             value = pa.array([self.split.constants.get(field.name)], field.type)
-            if wanted is not None and value.type != wanted:
-                value = cast_column(value, wanted)
+            if target_type is not None and value.type != target_type:
+                value = cast_column(value, target_type)
             self._absent[index] = value
         return value.take(pa.array(np.zeros(rows, np.int64)))
 
     def batches(
         self, file: Any, group: int, rows: int, names: list[str]
     ) -> Iterable[pa.RecordBatch]:
-        """A row group, without the rows that were deleted."""
+        """Yield the batches of a row group, excluding deleted rows."""
         import pyarrow as pa
 
         if not self._is_open:
@@ -163,7 +168,7 @@ class _FileReader(ParquetReader):
             yield from super().batches(file, group, rows, names)
             return
         first = sum([file.metadata.row_group(before).num_rows for before in range(group)])
-        wanted = [*names, *[one for one in deletions.columns if one not in names]]
-        for batch in super().batches(file, group, rows, wanted):
+        read_columns = [*names, *[name for name in deletions.columns if name not in names]]
+        for batch in super().batches(file, group, rows, read_columns):
             yield batch.filter(pa.array(deletions.kept(batch, first)))
             first += batch.num_rows

@@ -1,4 +1,4 @@
-"""What the connectors `iceberg` and `delta` have in common."""
+"""Code shared by the `iceberg` and `delta` table connectors."""
 
 from __future__ import annotations
 
@@ -17,18 +17,18 @@ from flowyarn.table.plan.expressions import Expression
 from flowyarn.table.sql.nodes import Call, Literal, Name
 from flowyarn.table.table_descriptor import TableDescriptor
 
-#: The options of a table that name its `TimeColumn`, and the unit of its numbers.
+#: The table options that specify the `TimeColumn` and its time unit.
 TIME_OPTIONS: Final = ("watermark-column", "watermark-column-time-unit")
-#: Precisions of TO_TIMESTAMP_LTZ -> what its number counts.
+#: TO_TIMESTAMP_LTZ precision -> the time unit of its numeric argument.
 _PRECISIONS: Final = {0: "SECONDS", 3: "MILLISECONDS"}
 
 
 class LakeTable(Connector, ABC):
-    """A table that keeps a list of its files, with the bounds of their columns."""
+    """Base connector for table formats that track their files and per-file column bounds."""
 
     @abstractmethod
     def source(self, table: TableDescriptor, name: str) -> LakeSource:
-        """What reads the table."""
+        """Create the source that reads the table."""
 
     @abstractmethod
     def sink_to(
@@ -38,7 +38,11 @@ class LakeTable(Connector, ABC):
         name: str,
         overwrites: Mapping[str, Any] | None,
     ) -> DataStreamSink:
-        """Write Rows to the table; `overwrites` is as its sink takes it."""
+        """Write rows to the table.
+
+        `overwrites` is None to append. Otherwise, partitions are overwritten and the mapping
+        contains the static partition values, if any.
+        """
 
     def has_watermarks(self, table: TableDescriptor) -> bool:
         return time_column(table) is not None
@@ -46,7 +50,7 @@ class LakeTable(Connector, ABC):
     def apply_filters(
         self, table: TableDescriptor, conditions: Sequence[Expression]
     ) -> TableDescriptor:
-        """Leave out files that have no such rows."""
+        """Push down conditions to skip files that contain no matching rows."""
         return narrowed(table, conditions)
 
     def read(
@@ -56,7 +60,8 @@ class LakeTable(Connector, ABC):
         name: str,
         watermarks: WatermarkStrategy | None,
     ) -> DataStream:
-        # Without a strategy readers would not emit the watermarks that the files' times give.
+        # Without a strategy, readers would not emit the watermarks derived from the files' time
+        # bounds.
         strategy = watermarks or WatermarkStrategy.no_watermarks()
         return env.from_source(self.source(table, name), strategy, name)
 
@@ -75,34 +80,39 @@ class LakeTable(Connector, ABC):
 
 
 def time_column(table: TableDescriptor) -> TimeColumn | None:
-    """The column of the files that has a table's event time: by its WATERMARK, or its options.
+    """Return the stored event time column, based on the table's WATERMARK clause or options.
 
     Raises:
-        ConfigurationError: the options are wrong, or name another time than the WATERMARK does.
+        ConfigurationError: If the options are invalid or conflict with the WATERMARK clause.
     """
     name, unit = map(table.options.get, TIME_OPTIONS)
     if name is None and unit is not None:
         raise ConfigurationError(f"{TIME_OPTIONS[1]} has no effect without {TIME_OPTIONS[0]}")
-    named = None if name is None else TimeColumn(name, (unit or USUAL_UNIT).upper())
+    option_column = None if name is None else TimeColumn(name, (unit or USUAL_UNIT).upper())
     watermark = table.schema.watermark
     if watermark is None:
-        return named
-    found = _stored_time(table, watermark.column)
-    if named is None or (found and found.name == name and (unit is None or found == named)):
-        return found
-    # A time that is computed in another way may lie hours before the bounds of files, as by a zone.
+        return option_column
+    watermark_column = _stored_time(table, watermark.column)
+    if option_column is None or (
+        watermark_column
+        and watermark_column.name == name
+        and (unit is None or watermark_column == option_column)
+    ):
+        return watermark_column
+    # An event time computed in another way, such as with a time zone, may be hours before the
+    # files' bounds.
     raise ConfigurationError(
         f"the event time {watermark.column!r} is not the {TIME_OPTIONS[0]} {name!r}"
-        + (f" in {named.unit}" if unit else ""),
+        + (f" in {option_column.unit}" if unit else ""),
         hint="leave the option out; or let the WATERMARK be for that column, or for "
         f"TO_TIMESTAMP_LTZ({name}, 3)",
     )
 
 
 def _stored_time(table: TableDescriptor, name: str) -> TimeColumn | None:
-    """The column of the files that is the same time as a column of the table, if any."""
-    stored = {one.name: one.data_type.name for one in table.schema.physical_fields}
-    expression = {one.name: one.expression for one in table.schema.columns}.get(name)
+    """Return the stored column that represents the same time as column `name`, if any."""
+    stored = {field.name: field.data_type.name for field in table.schema.physical_fields}
+    expression = {field.name: field.expression for field in table.schema.columns}.get(name)
     match expression or Name((name,)):
         case Name(parts=(column,)) if stored.get(column, "").startswith("TIMESTAMP"):
             return TimeColumn(column)

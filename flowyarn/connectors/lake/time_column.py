@@ -1,4 +1,4 @@
-"""The column of a lake table whose bounds tell which times a file has, before it is read."""
+"""The lake table column whose bounds determine a file's time range without reading the file."""
 
 from __future__ import annotations
 
@@ -23,14 +23,14 @@ USUAL_UNIT: Final = "MICROSECONDS"
 
 @dataclass(frozen=True)
 class TimeColumn:
-    """A column of TIMESTAMP, TIMESTAMP_LTZ or BIGINT that has the event time of rows.
+    """A TIMESTAMP, TIMESTAMP_LTZ or BIGINT column that contains the event time.
 
     Attributes:
-        name: the column's.
-        unit: what a BIGINT counts since 1970: MILLISECONDS, SECONDS ...
+        name: The column name.
+        unit: The unit of a BIGINT time since the epoch, such as MILLISECONDS or SECONDS.
 
     Raises:
-        ConfigurationError: there is no such unit.
+        ConfigurationError: If the unit is unknown.
     """
 
     name: str
@@ -43,11 +43,11 @@ class TimeColumn:
             )
 
     def milliseconds(self, number: int) -> int:
-        """A number of the column as ms since 1970, rounded down."""
+        """Convert a column value to milliseconds since the epoch, rounding down."""
         return number * _UNITS[self.unit] // _UNITS["MILLISECONDS"]
 
     def wrong_type(self, table: object, type_name: object) -> InputError:
-        """The error for a table in which the column is no time."""
+        """Create the error for a column whose type cannot represent event time."""
         return InputError(
             f"the watermark-column {self.name!r} of {table} is a {type_name}",
             hint="name a column of TIMESTAMP, TIMESTAMP_LTZ or BIGINT",

@@ -1,4 +1,4 @@
-"""The types of columns: those of SQL, and those of Arrow, by which lake tables are described."""
+"""Conversion between SQL types and the Arrow types that describe lake tables."""
 
 from __future__ import annotations
 
@@ -36,10 +36,10 @@ _FROM_ARROW: Final = {
 
 
 def arrow_schema(fields: Iterable[RowField]) -> pa.Schema:
-    """The columns of a new table.
+    """Return the Arrow schema for a new table.
 
     Raises:
-        ProgramError: a column is of a type that lake tables do not have.
+        ProgramError: If lake tables do not support a column's type.
     """
     import pyarrow as pa
 
@@ -47,11 +47,11 @@ def arrow_schema(fields: Iterable[RowField]) -> pa.Schema:
 
 
 def missing_columns(row_type: RowType, there: Collection[str]) -> pa.Schema:
-    """The columns that a table lacks, as it can get them: its older rows have NULL there."""
+    """Return the columns missing from a table, as nullable because existing rows lack them."""
     import pyarrow as pa
 
-    new = arrow_schema([one for one in row_type.fields if one.name not in there])
-    return pa.schema([one.with_nullable(True) for one in new])
+    new = arrow_schema([field for field in row_type.fields if field.name not in there])
+    return pa.schema([field.with_nullable(True) for field in new])
 
 
 def _arrow_field(name: str, data_type: DataType) -> pa.Field:
@@ -61,10 +61,10 @@ def _arrow_field(name: str, data_type: DataType) -> pa.Field:
 
 
 def arrow_type(data_type: DataType, name: str) -> pa.DataType:
-    """What a column of that name and type is in files.
+    """Return the Arrow type used to store a column in data files.
 
     Raises:
-        ProgramError: files of lake tables cannot have it.
+        ProgramError: If lake tables do not support the type.
     """
     import pyarrow as pa
 
@@ -93,40 +93,40 @@ def arrow_type(data_type: DataType, name: str) -> pa.DataType:
 
 
 def row_fields(schema: pa.Schema) -> list[RowField]:
-    """The columns of a table that is there.
+    """Convert the Arrow schema of an existing table to SQL fields.
 
     Raises:
-        ProgramError: one is of a type that SQL does not have.
+        ProgramError: If a column's type has no SQL equivalent.
     """
     return [RowField(field.name, data_type(field.type, field)) for field in schema]
 
 
 def data_type(kind: Any, field: pa.Field) -> DataType:
-    """SQL's name for the type of a field, or of what is in it.
+    """Return the SQL type for the Arrow type `kind`, with the nullability of `field`.
 
     Raises:
-        ProgramError: there is none.
+        ProgramError: If the type has no SQL equivalent.
     """
     import pyarrow as pa
 
     def inner(one: pa.Field) -> DataType:
         return data_type(one.type, one)
 
-    found: DataType | None = _FROM_ARROW.get(str(kind))
-    if found is None and pa.types.is_decimal(kind):
-        found = DataTypes.DECIMAL(kind.precision, kind.scale)
-    if found is None and pa.types.is_timestamp(kind):
-        found = DataTypes.TIMESTAMP(6) if kind.tz is None else DataTypes.TIMESTAMP_LTZ(6)
-    if found is None and pa.types.is_time(kind):
-        found = DataTypes.TIME(6)
-    if found is None and pa.types.is_fixed_size_binary(kind):
-        found = DataTypes.BINARY(kind.byte_width)
-    if found is None and pa.types.is_map(kind):
-        found = DataTypes.MAP(inner(kind.key_field).not_null(), inner(kind.item_field))
-    if found is None and (pa.types.is_list(kind) or pa.types.is_large_list(kind)):
-        found = DataTypes.ARRAY(inner(kind.value_field))
-    if found is None and pa.types.is_struct(kind):
-        found = DataTypes.ROW([RowField(one.name, inner(one)) for one in kind])
-    if found is None:
+    sql_type: DataType | None = _FROM_ARROW.get(str(kind))
+    if sql_type is None and pa.types.is_decimal(kind):
+        sql_type = DataTypes.DECIMAL(kind.precision, kind.scale)
+    if sql_type is None and pa.types.is_timestamp(kind):
+        sql_type = DataTypes.TIMESTAMP(6) if kind.tz is None else DataTypes.TIMESTAMP_LTZ(6)
+    if sql_type is None and pa.types.is_time(kind):
+        sql_type = DataTypes.TIME(6)
+    if sql_type is None and pa.types.is_fixed_size_binary(kind):
+        sql_type = DataTypes.BINARY(kind.byte_width)
+    if sql_type is None and pa.types.is_map(kind):
+        sql_type = DataTypes.MAP(inner(kind.key_field).not_null(), inner(kind.item_field))
+    if sql_type is None and (pa.types.is_list(kind) or pa.types.is_large_list(kind)):
+        sql_type = DataTypes.ARRAY(inner(kind.value_field))
+    if sql_type is None and pa.types.is_struct(kind):
+        sql_type = DataTypes.ROW([RowField(child.name, inner(child)) for child in kind])
+    if sql_type is None:
         raise ProgramError(f"the column {field.name!r} is of a type that SQL lacks: {kind}")
-    return found if field.nullable else found.not_null()
+    return sql_type if field.nullable else sql_type.not_null()

@@ -1,4 +1,4 @@
-"""Writes the latest row of each key to a lake table."""
+"""Upsert writer that writes the latest row of each key to a lake table."""
 
 from __future__ import annotations
 
@@ -17,20 +17,20 @@ if TYPE_CHECKING:
     import pyarrow as pa
 
 _GONE: Final = (RowKind.DELETE, RowKind.UPDATE_BEFORE)
-#: When this many rows are gathered, older ones of the same keys are dropped.
+#: Number of buffered rows at which the buffer is deduplicated by key.
 _ROWS_MAX: Final = 1 << 16
 
 
 class UpsertWriter(LakeWriter):
-    """Writes new rows, and the keys of which older rows are gone.
+    """Writer of new rows and of equality deletes for the rows that they replace.
 
-    A snapshot can take back rows of older ones only, so each key may be in it once. The rows of a
-    checkpoint are therefore kept in memory until it comes: one for each key.
+    A snapshot can delete only rows of older snapshots, so it may contain each key at most once. The
+    writer therefore buffers the latest row of each key in memory until the next checkpoint.
 
     Args:
-        layout: the table's.
-        context: the engine's.
-        keys: the columns by which rows are found.
+        layout: The table's file layout.
+        context: The sink writer context.
+        keys: The upsert key columns.
     """
 
     def __init__(self, layout: Layout, context: SinkWriterContext, keys: Sequence[str]) -> None:
@@ -46,12 +46,12 @@ class UpsertWriter(LakeWriter):
 
         if not len(batch):
             return
-        gone = np.zeros(len(batch), bool)
+        deleted = np.zeros(len(batch), bool)
         if batch.has_rows:
             rows = batch.rows()
-            gone[:] = [row.get_row_kind() in _GONE for row in rows]
+            deleted[:] = [row.get_row_kind() in _GONE for row in rows]
             batch = RecordBatch.from_rows(list(map(_as_new, rows)), type_info=batch.type_info)
-        self._waiting.append((self.as_declared(batch, gone), gone))
+        self._waiting.append((self.as_declared(batch, deleted), deleted))
         self._rows += len(batch)
         if self._rows >= self._limit:
             self._waiting = [self._latest()]
@@ -59,37 +59,37 @@ class UpsertWriter(LakeWriter):
             self._limit = max(_ROWS_MAX, 2 * self._rows)
 
     def _latest(self) -> tuple[pa.RecordBatch, np.ndarray]:
-        """The last row of each key, and whether it is gone."""
+        """Return the last buffered row of each key and a mask of the rows that are deletions."""
         import numpy as np
         import pyarrow as pa
 
         rows = pa.concat_batches([rows for rows, _ in self._waiting])
-        gone = np.concatenate([gone for _, gone in self._waiting])
-        backwards = np.arange(len(gone))[::-1]
+        deleted = np.concatenate([deleted for _, deleted in self._waiting])
+        backwards = np.arange(len(deleted))[::-1]
         keys = rows.select(self._keys.names).take(pa.array(backwards))
         places = np.sort(backwards[distinct_rows(keys.columns)[0]])
-        return rows.take(pa.array(places)), gone[places]
+        return rows.take(pa.array(places)), deleted[places]
 
     def flush(self, end_of_input: bool) -> None:
         import pyarrow as pa
 
         if self._waiting:
-            rows, gone = self._latest()
+            rows, deleted = self._latest()
             self._waiting, self._rows = [], 0
             self.write_rows(rows, self._keys, self._key_ids)
-            if not gone.all():
-                self.write_rows(rows.filter(pa.array(~gone)), self._stored)
+            if not deleted.all():
+                self.write_rows(rows.filter(pa.array(~deleted)), self._stored)
         super().flush(end_of_input)
 
 
 def keyed(stream: Any, keys: Sequence[str]) -> Any:
-    """A stream whose rows of one key come to one writer, in their order."""
+    """Partition a stream by key so that each key's rows reach one writer in order."""
     names = stream.get_type().get_field_names()
     return stream.key_by(*[names.index(key) for key in keys])._plain()
 
 
 def _as_new(row: Row) -> Row:
-    """The same values without a word on what they do to the table: columns cannot say that."""
+    """Return the row with row kind INSERT, because columnar batches cannot represent row kinds."""
     if row.get_row_kind() is RowKind.INSERT:
         return row
     new = copy(row)

@@ -1,4 +1,4 @@
-"""Writes the files of lake tables: one at a time for each partition, closed at each checkpoint."""
+"""Writer for lake table files. Each partition has one open file, closed at every checkpoint."""
 
 from __future__ import annotations
 
@@ -20,26 +20,26 @@ if TYPE_CHECKING:
     import numpy as np
     import pyarrow as pa
 
-#: The size at which a file is completed, bytes. (Iceberg's default is 512 MiB, which readers split;
-#: Delta's writers aim at 128 MiB.)
+#: Size in bytes at which a file is closed. Iceberg defaults to 512 MiB and relies on readers to
+#: split files. Delta writers target 128 MiB.
 TARGET_BYTES: Final = 128 << 20
-#: How often a writer tries to add columns to a table. All subtasks try at once.
+#: Maximum number of attempts to add columns to a table. All subtasks try concurrently.
 NEW_COLUMNS_TRIES: Final = 10
 
 
 class Layout(ABC):
-    """What a table wants of its files.
+    """A table's requirements for its data files.
 
     Attributes:
-        name: of the table, for errors.
-        directory: where sinks have their directories.
-        schema: the columns of the table's rows.
-        stored: those that are in files, as Parquet is to have them.
-        partition_keys: those from which `partition_columns` are made.
-        adds_columns: the option by which a sink adds columns to the table, for errors.
-        layout_id: see `DataFile`.
-        codec: how files are compressed, as pyarrow calls it.
-        target_bytes: how large files become, about.
+        name: The table name, for error messages.
+        directory: The parent of the sink directories.
+        schema: The schema of the table's rows.
+        stored: The schema of the columns stored in the Parquet files.
+        partition_keys: The columns from which `partition_columns` are derived.
+        adds_columns: The sink option that enables adding columns, for error messages.
+        layout_id: The ID of the partition spec.
+        codec: The pyarrow name of the compression codec.
+        target_bytes: The approximate file size in bytes.
     """
 
     name: str
@@ -53,20 +53,20 @@ class Layout(ABC):
     target_bytes: int = TARGET_BYTES
 
     def column_id(self, name: str) -> int:
-        """The number by which the table knows a column."""
+        """Return the table's ID for a column."""
         return int(self.schema.get_field_index(name))
 
     @abstractmethod
     def partition_columns(self, rows: pa.RecordBatch) -> Sequence[pa.Array]:
-        """The values by which rows are divided: those of a file's rows are the same."""
+        """Return the partition values of the rows. All rows in a file share the same values."""
 
     @abstractmethod
     def statistics(self, metadata: Any) -> dict[str, Any]:
-        """What is to be said of a file with this Parquet footer."""
+        """Return a file's statistics, derived from its Parquet footer."""
 
 
 class _OpenFile:
-    """A Parquet file that is being written. Rows are gathered until they are worth a row group."""
+    """An in-progress Parquet file. Rows are buffered until they fill a row group."""
 
     def __init__(self, path: str, schema: pa.Schema, codec: str) -> None:
         from pyarrow import parquet
@@ -81,7 +81,7 @@ class _OpenFile:
 
     @property
     def size(self) -> int:
-        """What was written so far, in bytes."""
+        """The number of bytes written so far."""
         return self._file.length
 
     def write(self, rows: pa.RecordBatch) -> None:
@@ -99,13 +99,10 @@ class _OpenFile:
             self._waiting, self._rows = [], 0
 
     def finish(self, durable: bool) -> Any:
-        """Close the file.
+        """Close the file and return its Parquet footer.
 
         Args:
-            durable: it has to outlive a power failure.
-
-        Returns:
-            Its footer.
+            durable: Whether to sync the file so that it survives a power failure.
         """
         self._write()
         with fs.writing(self.path):
@@ -116,24 +113,24 @@ class _OpenFile:
         return self._writer.writer.metadata
 
     def discard(self) -> None:
-        """Nobody will ask for it."""
+        """Abandon and delete the file."""
         self._file.give_up()
         fs.remove(self.path)
 
 
 class _Kind(NamedTuple):
-    """What the rows of a file have in common: see `DataFile`."""
+    """The partition and delete key columns shared by a file's rows (see `DataFile`)."""
 
     partition: tuple[Any, ...]
     keys: tuple[int, ...]
 
 
 class LakeWriter(SinkWriter):
-    """Writes the records of one subtask.
+    """Sink writer that writes one subtask's records to Parquet files.
 
     Raises:
-        ConfigurationError: the stream never ends and has no checkpoints, so that nothing would be
-            committed; or the table has other columns.
+        ConfigurationError: If the stream is unbounded and checkpointing is disabled, so that
+            nothing would be committed, or if the table's columns do not match the records.
     """
 
     def __init__(self, layout: Layout, context: SinkWriterContext) -> None:
@@ -147,8 +144,8 @@ class LakeWriter(SinkWriter):
         self._context = context
         self._type = named_rows(context.input_type, layout.name)
         self._directory = attempt_directory(layout.directory, context)
-        #: The last checkpoint before the current records. (The context has 0 until the next one
-        #: comes.)
+        #: ID of the last checkpoint before the current records. The context reports 0 until the
+        #: next checkpoint.
         self._after = context.restored_checkpoint_id or 0
         self._count = 0
         self._open: dict[_Kind, _OpenFile] = {}
@@ -162,12 +159,12 @@ class LakeWriter(SinkWriter):
     def write_rows(
         self, rows: pa.RecordBatch, stored: pa.Schema, keys: tuple[int, ...] = ()
     ) -> None:
-        """Write rows of the table, which `as_declared` gave.
+        """Write rows to the files of their partitions.
 
         Args:
-            rows: some.
-            stored: the columns that are in files.
-            keys: see `DataFile`.
+            rows: Rows returned by `as_declared`.
+            stored: The columns to store in the files.
+            keys: The key column IDs when writing equality deletes, otherwise empty.
         """
         for partition, part in self._divided(rows, stored):
             kind = _Kind(partition, keys)
@@ -181,14 +178,15 @@ class LakeWriter(SinkWriter):
                 self._finish(kind)
 
     def as_declared(self, batch: RecordBatch, gone: np.ndarray | None = None) -> pa.RecordBatch:
-        """Records as rows of the table.
+        """Convert records to the table's schema.
 
         Args:
-            batch: the records.
-            gone: of which no more than a key is known.
+            batch: The records to convert.
+            gone: A mask of deletions. These rows may contain only a key and are exempt from NOT
+                NULL checks.
 
         Raises:
-            TypeMismatchError: a value does not fit, or lacks.
+            TypeMismatchError: If a value does not fit its column or a required value is missing.
         """
         import pyarrow as pa
         import pyarrow.compute as pc
@@ -220,7 +218,7 @@ class LakeWriter(SinkWriter):
     def _divided(
         self, rows: pa.RecordBatch, schema: pa.Schema
     ) -> Iterator[tuple[tuple[Any, ...], pa.RecordBatch]]:
-        """The rows of each partition, in order."""
+        """Yield each partition with its rows, preserving row order."""
         import numpy as np
         import pyarrow as pa
 
@@ -244,9 +242,9 @@ class LakeWriter(SinkWriter):
             self._finish(kind)
 
     def _checkpoint_id(self) -> int:
-        """The checkpoint to which files belong that are finished now."""
-        # Without checkpoints the context keeps the number of the last savepoint, or 0, so this one
-        # counts itself.
+        """Return the ID of the checkpoint that files finished now belong to."""
+        # Without checkpointing, the context retains the last savepoint's ID, or 0, so derive the
+        # next ID here.
         return max(self._context.checkpoint_id, self._after + 1)
 
     def prepare_commit(self) -> list[Any]:
@@ -276,10 +274,10 @@ class LakeWriter(SinkWriter):
 
 
 def named_rows(type_info: TypeInformation | None, table: str) -> RowTypeInfo:
-    """The type of a stream that is written to a table.
+    """Return the row type of a sink's input stream.
 
     Raises:
-        ConfigurationError: it is not known to have Rows.
+        ConfigurationError: If the stream is not declared to contain rows.
     """
     if not isinstance(type_info, RowTypeInfo):
         raise ConfigurationError(
@@ -290,19 +288,22 @@ def named_rows(type_info: TypeInformation | None, table: str) -> RowTypeInfo:
 
 
 def check_columns(layout: Layout, names: Sequence[str]) -> None:
-    """See whether a table has the columns that records have.
+    """Check that the records' fields match the table's columns.
 
     Raises:
-        ConfigurationError: it lacks one, or needs one that they lack.
+        ConfigurationError: If a field is not in the table, or the records lack a required column.
     """
-    there = layout.schema.names
-    unknown = [name for name in names if name not in there]
-    missing = [one.name for one in layout.schema if not one.nullable and one.name not in names]
+    table_columns = layout.schema.names
+    unknown = [name for name in names if name not in table_columns]
+    missing = [
+        field.name for field in layout.schema if not field.nullable and field.name not in names
+    ]
     if unknown or missing:
         raise ConfigurationError(
             f"{layout.name} has no column {unknown[0]!r}"
             if unknown
             else f"{layout.name} needs the column {missing[0]!r}",
-            detail=f"the table's columns: {', '.join(there)}\nthe records': {', '.join(names)}",
+            detail=f"the table's columns: {', '.join(table_columns)}\nthe records': "
+            f"{', '.join(names)}",
             hint=f"{layout.adds_columns} adds it" if unknown else None,
         )

@@ -1,1 +1,1 @@
-"""OpenSearch, which speaks the protocol of Elasticsearch: so its tables are there, too."""
+"""OpenSearch connector. The table connector is in the protocol-compatible Elasticsearch package."""

@@ -1,4 +1,4 @@
-"""OpenSearch: the sink for Elasticsearch, which speaks the same protocol."""
+"""OpenSearch sink. Reuses the Elasticsearch sink, because the protocol is the same."""
 
 from flowyarn.connectors.elasticsearch.requests import (
     DeleteRequest,
@@ -26,6 +26,21 @@ OpensearchEmitter = ElasticsearchEmitter
 
 
 class OpensearchSinkBuilder(ElasticsearchSinkBuilderBase):
-    """For OpenSearch."""
+    """Builder for a sink that writes to OpenSearch.
+
+    The hosts and an emitter are required. See `ElasticsearchSinkBuilderBase` for all options.
+
+    Example:
+        >>> from flowyarn.datastream.connectors.opensearch import (
+        ...     OpensearchEmitter,
+        ...     OpensearchSinkBuilder,
+        ... )
+        >>> sink = (
+        ...     OpensearchSinkBuilder()
+        ...     .set_hosts("localhost:9200")
+        ...     .set_emitter(OpensearchEmitter.static_index("orders", "id"))
+        ...     .build()
+        ... )
+    """
 
     _product = "OpenSearch"

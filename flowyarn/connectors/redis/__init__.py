@@ -1,1 +1,1 @@
-"""Redis, over redis-py."""
+"""Redis connector, based on redis-py."""

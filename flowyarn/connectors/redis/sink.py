@@ -1,6 +1,6 @@
-"""Redis: `RedisSink` writes. Needs `pip install 'flowyarn[redis]'`.
+"""Redis sink. Requires `pip install 'flowyarn[redis]'`.
 
-PyFlink has no such connector; the names are those of Flink's connector for Java (Apache Bahir).
+PyFlink has no Redis connector. The names follow Flink's Java connector from Apache Bahir.
 """
 
 from __future__ import annotations
@@ -26,7 +26,10 @@ __all__ = [
 
 
 class RedisCommand(Enum):
-    """What is done with a record's key and value. The additional key is the mapper's."""
+    """The Redis command that is executed with each record's key and value.
+
+    The additional key and TTL are set in the mapper's `RedisCommandDescription`.
+    """
 
     #: Prepends the value to the list `key`.
     LPUSH = "LPUSH"
@@ -34,9 +37,9 @@ class RedisCommand(Enum):
     RPUSH = "RPUSH"
     #: Adds the value to the set `key`.
     SADD = "SADD"
-    #: Sets the text `key` to the value.
+    #: Sets the string `key` to the value.
     SET = "SET"
-    #: Sets the text `key` to the value, for as many seconds as the additional TTL says.
+    #: Sets the string `key` to the value, with the additional TTL as its expiry in seconds.
     SETEX = "SETEX"
     #: Adds the value to the HyperLogLog `key`.
     PFADD = "PFADD"
@@ -55,17 +58,18 @@ _WITH_TTL: Final = (RedisCommand.HSET, RedisCommand.SETEX)
 
 
 class RedisCommandDescription:
-    """A command, and what it needs beside a record's key and value.
+    """A Redis command and the arguments that it needs in addition to a record's key and value.
 
     Args:
-        redis_command: the command.
-        additional_key: the name of the hash (HSET) or sorted set (ZADD, ZREM); other commands have
-            no use for it.
-        additional_ttl: after how many seconds the text (SETEX) or the whole hash (HSET, optional)
-            is deleted; each write starts the time anew.
+        redis_command: The command to execute for each record.
+        additional_key: The name of the hash (HSET) or sorted set (ZADD, ZREM). Other commands
+            ignore it.
+        additional_ttl: The time to live in seconds of the string (required for SETEX) or the whole
+            hash (optional for HSET). Each write resets the expiry.
 
     Raises:
-        ConfigurationError: the command lacks something, or writes nothing that could expire.
+        ConfigurationError: If a required key or TTL is missing, or if the command does not support
+            a TTL.
     """
 
     def __init__(
@@ -93,37 +97,68 @@ class RedisCommandDescription:
         self._additional_ttl = additional_ttl
 
     def get_command(self) -> RedisCommand:
-        """The command."""
+        """Return the Redis command."""
         return self._command
 
     def get_additional_key(self) -> str | None:
-        """The name of the hash or sorted set."""
+        """Return the name of the hash or sorted set, or None if it is not set."""
         return self._additional_key
 
     def get_additional_ttl(self) -> int | None:
-        """The time to live, in seconds."""
+        """Return the time to live in seconds, or None if it is not set."""
         return self._additional_ttl
 
 
 class RedisMapper(ABC):
-    """Says what is written of a record. Keys and values are texts, bytes or numbers."""
+    """Maps records to a Redis command, key and value.
+
+    Keys and values must be strings, bytes or numbers.
+    """
 
     @abstractmethod
     def get_command_description(self) -> RedisCommandDescription:
-        """The command for all records."""
+        """Return the description of the command to execute for every record."""
 
     @abstractmethod
     def get_key_from_data(self, data: Any) -> Any:
-        """The key of a record."""
+        """Return the Redis key for a record.
+
+        Args:
+            data: The record to write.
+        """
 
     @abstractmethod
     def get_value_from_data(self, data: Any) -> Any:
-        """The value of a record."""
+        """Return the Redis value for a record.
+
+        Args:
+            data: The record to write.
+        """
 
 
 @dataclass(frozen=True)
 class FlinkJedisPoolConfig:
-    """Where a Redis server is, and how one logs in; made by `FlinkJedisPoolConfig.Builder()`."""
+    """Connection settings for a Redis server.
+
+    Create an instance with `FlinkJedisPoolConfig.Builder()`.
+
+    Attributes:
+        host: The server's host name or address.
+        port: The server's port.
+        database: The database number.
+        timeout_ms: The response timeout in milliseconds.
+        username: The user name, or None for the `default` user.
+        password: The password, or None for no password.
+        ssl: Whether to connect with TLS.
+        ca_certificates: The trusted CA certificates as PEM data, or None to use the system's
+            certificates.
+
+    Example:
+        >>> from flowyarn.datastream.connectors.redis import FlinkJedisPoolConfig
+        >>> config = FlinkJedisPoolConfig.Builder().set_host("localhost").build()
+        >>> config.host, config.port
+        ('localhost', 6379)
+    """
 
     host: str
     port: int
@@ -135,7 +170,7 @@ class FlinkJedisPoolConfig:
     ca_certificates: str | None = field(repr=False)
 
     class Builder:
-        """Configures a FlinkJedisPoolConfig: the host, at least."""
+        """Builder for a `FlinkJedisPoolConfig`. Only the host is required."""
 
         def __init__(self) -> None:
             self._host: str | None = None
@@ -148,32 +183,56 @@ class FlinkJedisPoolConfig:
             self._ca_certificates: str | None = None
 
         def set_host(self, host: str) -> Self:
-            """Its name or address."""
+            """Set the server's host name or address.
+
+            Args:
+                host: The host name or IP address.
+            """
             self._host = host
             return self
 
         def set_port(self, port: int) -> Self:
-            """Its port; 6379 unless this is called."""
+            """Set the server's port.
+
+            Args:
+                port: The TCP port. Defaults to 6379.
+            """
             self._port = port
             return self
 
         def set_database(self, database: int) -> Self:
-            """The number of the database; 0 unless this is called."""
+            """Select the database.
+
+            Args:
+                database: The database number. Defaults to 0.
+            """
             self._database = database
             return self
 
         def set_timeout(self, timeout: int) -> Self:
-            """How long the server may take to answer, in ms; 2,000 unless this is called."""
+            """Set the time to wait for a response from the server.
+
+            Args:
+                timeout: The timeout in milliseconds. Defaults to 2,000.
+            """
             self._timeout_ms = timeout
             return self
 
         def set_username(self, username: str) -> Self:
-            """The user, where the server has others than `default`."""
+            """Set the user to authenticate as.
+
+            Args:
+                username: The user name. Needed only for users other than `default`.
+            """
             self._username = username
             return self
 
         def set_password(self, password: str) -> Self:
-            """The password."""
+            """Set the password for authentication.
+
+            Args:
+                password: The user's password.
+            """
             self._password = password
             return self
 
@@ -181,8 +240,8 @@ class FlinkJedisPoolConfig:
             """Connect with TLS.
 
             Args:
-                ca_certificates: a PEM file with the authorities that may sign the server's
-                    certificate; those that the machine trusts unless it is given. It is read now.
+                ca_certificates: The path of a PEM file with the trusted CA certificates. The file
+                    is read immediately. Defaults to the system's trusted certificates.
             """
             self._ssl = True
             if ca_certificates is not None:
@@ -190,10 +249,10 @@ class FlinkJedisPoolConfig:
             return self
 
         def build(self) -> FlinkJedisPoolConfig:
-            """The configuration.
+            """Return the connection settings.
 
             Raises:
-                ConfigurationError: there is no host.
+                ConfigurationError: If no host is set.
             """
             if not self._host:
                 raise ConfigurationError("a Redis sink needs a host", hint="call set_host()")
@@ -210,14 +269,19 @@ class FlinkJedisPoolConfig:
 
 
 class RedisSink(Sink):
-    """Writes records to Redis, each with one command; for `sink_to` and `add_sink`.
+    """Sink that writes each record to Redis with one command.
 
-    When a checkpoint is complete, Redis has answered for all records before it. After a failure
-    some are written again.
+    Pass the sink to `sink_to` or `add_sink`. Delivery is at-least-once. When a checkpoint
+    completes, Redis has acknowledged all records that precede it. Some records may be written again
+    after a failure.
 
     Args:
-        flink_jedis_config_base: where the server is.
-        redis_sink_mapper: which command, key and value.
+        flink_jedis_config_base: The connection settings.
+        redis_sink_mapper: The mapper that provides the command and each record's key and value.
+
+    Raises:
+        ConfigurationError: If the `redis` package is not installed, or the mapper does not return a
+            `RedisCommandDescription`.
     """
 
     only_reads = True
@@ -240,8 +304,16 @@ class RedisSink(Sink):
     def create_writer(
         self, context: SinkWriterContext, recovered: Sequence[Any] = ()
     ) -> SinkWriter:
-        """The writer of a subtask; it has no state."""
-        # Imported late: the writer loads the client, which only tasks need.
+        """Create the stateless writer for a subtask.
+
+        Args:
+            context: The subtask's writer context.
+            recovered: The restored writer state. Ignored by this sink.
+
+        Returns:
+            A writer that sends records to Redis.
+        """
+        # Import lazily, because the writer loads the Redis client and only tasks need it.
         from flowyarn.connectors.redis.writer import RedisWriter
 
         return RedisWriter(self._config, self._mapper)

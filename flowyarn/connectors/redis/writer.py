@@ -1,4 +1,4 @@
-"""The writer of the Redis sink, over redis-py."""
+"""Writer for the Redis sink, based on redis-py."""
 
 from __future__ import annotations
 
@@ -28,24 +28,24 @@ from flowyarn.io.retry import (
 )
 from flowyarn.records.batch import RecordBatch
 
-#: The most commands that are sent together: the server keeps its answers to them in memory.
+#: Maximum number of commands per pipeline. The server buffers their replies in memory.
 PIPELINE_COMMANDS_MAX: Final = 1_000
 
-#: A command of Redis: its name and its arguments.
+#: A Redis command name followed by its arguments.
 Command = tuple[str | bytes, ...]
 
 
 class RedisWriter(SinkWriter):
-    """Sends the commands of a batch together, and waits for the answers: nothing is buffered."""
+    """Sink writer that pipelines each batch and waits for the replies, without buffering."""
 
     def __init__(self, config: FlinkJedisPoolConfig, mapper: RedisMapper) -> None:
         self._address = f"{config.host}:{config.port}"
         self._user = config.username
         self._mapper = mapper
-        described = mapper.get_command_description()
-        self._command = described.get_command()
-        self._name = described.get_additional_key() or ""
-        self._ttl = described.get_additional_ttl()
+        description = mapper.get_command_description()
+        self._command = description.get_command()
+        self._name = description.get_additional_key() or ""
+        self._ttl = description.get_additional_ttl()
         self._outages = OutageLog(logging.getLogger(__name__))
         self._client = _client(config)
         self._send([("PING",)], START_RETRY_TIMEOUT_S)
@@ -61,7 +61,7 @@ class RedisWriter(SinkWriter):
             self._send(commands, RETRY_TIMEOUT_S)
 
     def _command_of(self, row: Any) -> Command:
-        """What is sent for a record."""
+        """Build the Redis command for a record."""
         key = _argument(self._mapper.get_key_from_data(row), "key", row)
         if self._command is RedisCommand.ZREM:
             return "ZREM", self._name, key
@@ -75,10 +75,11 @@ class RedisWriter(SinkWriter):
         return self._command.value, key, value
 
     def _send(self, commands: Sequence[Command], retry_timeout_s: float) -> None:
-        """Send commands until each is done, in order.
+        """Send commands in order, retrying transient errors with exponential backoff.
 
         Raises:
-            OutputError: the server refuses one, or does none for so long.
+            OutputError: If an error is not transient, or no command succeeds for `retry_timeout_s`
+                seconds.
         """
         pauses = exponential_backoff(retry_timeout_s)
         while True:
@@ -97,8 +98,8 @@ class RedisWriter(SinkWriter):
             sleep(pause_s)
 
     def _try(self, commands: Sequence[Command]) -> tuple[int, exceptions.RedisError | None]:
-        """How many commands were done before one failed, and how that one did."""
-        # Typed as Any, since the client's methods have no types.
+        """Send one pipeline and return the success count before the first error, and that error."""
+        # Typed as Any because the client's methods have no type annotations.
         pipeline: Any = self._client.pipeline(transaction=False)
         for command in commands:
             pipeline.execute_command(*command)
@@ -112,11 +113,11 @@ class RedisWriter(SinkWriter):
         return len(commands), None
 
     def _explained(self, error: exceptions.RedisError, command: Command) -> OutputError:
-        """What an error means to the user."""
+        """Convert a Redis error to a user-facing `OutputError`."""
         if isinstance(error, exceptions.AuthenticationError):
-            who = f"the user {self._user}" if self._user else "the login"
+            login = f"the user {self._user}" if self._user else "the login"
             return OutputError(
-                f"Redis at {self._address} refuses {who}",
+                f"Redis at {self._address} refuses {login}",
                 detail=str(error),
                 hint="check set_username() and set_password()",
             )
@@ -126,8 +127,10 @@ class RedisWriter(SinkWriter):
                 detail=str(error),
                 hint="check host and port, and that the server runs",
             )
-        shown = " ".join(part if isinstance(part, str) else repr(part) for part in command)
-        return OutputError(f"Redis at {self._address} refuses {shown:.200}", detail=str(error))
+        command_text = " ".join(part if isinstance(part, str) else repr(part) for part in command)
+        return OutputError(
+            f"Redis at {self._address} refuses {command_text:.200}", detail=str(error)
+        )
 
     def close(self) -> None:
         self._client.close()
@@ -143,7 +146,7 @@ def _client(config: FlinkJedisPoolConfig) -> Redis:
         password=config.password,
         socket_timeout=timeout_s,
         socket_connect_timeout=timeout_s,
-        # The writer itself tries again, and can be cancelled in between.
+        # Retry in the writer instead, so that it can be canceled between attempts.
         retry=Retry(NoBackoff(), 0),
         ssl=config.ssl,
         ssl_ca_data=config.ca_certificates,
@@ -151,7 +154,7 @@ def _client(config: FlinkJedisPoolConfig) -> Redis:
 
 
 def _argument(value: Any, what: str, record: Any) -> str | bytes:
-    """A key or value as it is sent."""
+    """Convert a key or value to a command argument."""
     if isinstance(value, str | bytes):
         return value
     if isinstance(value, Real | Decimal) and not isinstance(value, bool):
@@ -163,7 +166,7 @@ def _argument(value: Any, what: str, record: Any) -> str | bytes:
     )
 
 
-#: Errors after which the server accepts the same command later, when it is back or has room.
+#: Transient errors. The command can succeed once the server is available or has free memory.
 _PASSING: Final = (
     exceptions.ConnectionError,
     exceptions.TimeoutError,
@@ -171,13 +174,12 @@ _PASSING: Final = (
     exceptions.ReadOnlyError,
     exceptions.MasterDownError,
 )
-#: The beginnings of further errors after which a command may succeed later, for which the client
-#: has no classes.
+#: Message prefixes of transient errors for which the client has no exception class.
 _PASSING_CODES: Final = ("MISCONF ", "NOREPLICAS ", "BUSY ")
 
 
 def _is_passing(error: exceptions.RedisError) -> bool:
-    refusals = exceptions.AuthenticationError | exceptions.AuthorizationError
-    if isinstance(error, refusals):
+    auth_errors = exceptions.AuthenticationError | exceptions.AuthorizationError
+    if isinstance(error, auth_errors):
         return False
     return isinstance(error, _PASSING) or str(error).startswith(_PASSING_CODES)

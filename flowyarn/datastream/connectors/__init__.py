@@ -1,7 +1,7 @@
-"""PyFlink's names for where records come from and go to. The code is in `flowyarn.connectors`.
+"""PyFlink-compatible import paths for the sources and sinks in `flowyarn.connectors`.
 
-The names of `file_system` and `number_seq` can be imported from here too; they are loaded when they
-are asked for.
+Classes from `file_system` and `number_seq` can also be imported from this package. They are loaded
+on first access.
 """
 
 from typing import TYPE_CHECKING, Any

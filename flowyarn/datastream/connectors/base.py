@@ -1,4 +1,4 @@
-"""PyFlink's module of that name; the code is in `flowyarn.io.base`."""
+"""PyFlink-compatible import path for the source and sink interfaces in `flowyarn.io.base`."""
 
 from flowyarn.io.base import (
     Boundedness,

@@ -1,8 +1,8 @@
-"""Databases as they change: `PostgresIncrementalSource` and `MySqlSource`.
+"""Change data capture (CDC) sources: `PostgresIncrementalSource` and `MySqlSource`.
 
-Needs `pip install 'flowyarn[cdc]'`. The names are those of Flink CDC's Java classes: it has none
-for Python. In SQL tables of `'connector' = 'postgres-cdc'` and `'mysql-cdc'` do the same, with rows
-in place of texts.
+Requires `pip install 'flowyarn[cdc]'`. The class names follow Flink CDC's Java API, because Flink
+CDC has no Python API. In SQL, use `'connector' = 'postgres-cdc'` or `'mysql-cdc'`, which produce
+rows instead of strings.
 """
 
 from flowyarn.connectors.cdc.debezium import JsonDebeziumDeserializationSchema, StartupOptions

@@ -1,6 +1,7 @@
-"""Delta tables: `DeltaSource` reads, `DeltaSink` writes. Needs `pip install 'flowyarn[delta]'`.
+"""Delta Lake connector: `DeltaSource` and `DeltaSink`.
 
-PyFlink has no such module; the names are those of Delta's connector to Flink for Java.
+Requires `pip install 'flowyarn[delta]'`. PyFlink has no equivalent module, so the class names
+follow Delta Lake's Java connector for Flink.
 """
 
 from flowyarn.connectors.delta.sink import DeltaSink

@@ -1,6 +1,6 @@
-"""Elasticsearch and OpenSearch: `Elasticsearch7SinkBuilder` makes sinks of documents.
+"""Document sinks for Elasticsearch and OpenSearch, built with `Elasticsearch7SinkBuilder`.
 
-Nothing has to be installed for it.
+No additional packages are required.
 """
 
 from flowyarn.connectors.elasticsearch.requests import (

@@ -1,4 +1,4 @@
-"""Files as sources and sinks: PyFlink's module of that name."""
+"""PyFlink-compatible import path for file sources and sinks."""
 
 from typing import TYPE_CHECKING
 

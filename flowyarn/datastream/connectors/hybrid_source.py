@@ -1,4 +1,4 @@
-"""PyFlink's module of that name; the code is in `flowyarn.connectors.hybrid_source`."""
+"""PyFlink-compatible import path for `flowyarn.connectors.hybrid_source`."""
 
 from flowyarn.connectors.hybrid_source import HybridSource, HybridSourceBuilder
 

@@ -1,6 +1,7 @@
-"""Iceberg tables: `IcebergSource` and `IcebergSink`. Needs `pip install 'flowyarn[iceberg]'`.
+"""Apache Iceberg connector: `IcebergSource` and `IcebergSink`.
 
-PyFlink has no such module; the names are those of Iceberg's connector to Flink for Java.
+Requires `pip install 'flowyarn[iceberg]'`. PyFlink has no equivalent module, so the class names
+follow Iceberg's Java connector for Flink.
 """
 
 from flowyarn.connectors.iceberg.catalog import CatalogLoader, TableLoader

@@ -1,7 +1,8 @@
-"""Databases: `JdbcSink` writes, `JdbcSource` reads. Needs `pip install 'flowyarn[jdbc]'`.
+"""Relational database connector: `JdbcSource` and `JdbcSink`.
 
-No JDBC is in it: the names are PyFlink's, and the URLs those of its programs. SQLAlchemy and the
-drivers are loaded by those who talk to a database, not by importing this.
+Requires `pip install 'flowyarn[jdbc]'`. The connector uses PyFlink's class names and accepts JDBC
+URLs, but it connects through SQLAlchemy rather than JDBC. SQLAlchemy and the drivers are loaded
+when a database is accessed, not when this module is imported.
 """
 
 from flowyarn.connectors.jdbc.options import (

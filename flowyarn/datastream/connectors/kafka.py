@@ -1,6 +1,7 @@
-"""Kafka: `KafkaSource` reads, `KafkaSink` writes. Needs `pip install 'flowyarn[kafka]'`.
+"""Apache Kafka connector: `KafkaSource` and `KafkaSink`.
 
-The client itself is loaded by those who talk to a cluster, not by importing this.
+Requires `pip install 'flowyarn[kafka]'`. The Kafka client library is loaded when a cluster is
+accessed, not when this module is imported.
 """
 
 from flowyarn.connectors.kafka.consumer import (

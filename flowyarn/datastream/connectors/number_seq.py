@@ -1,4 +1,4 @@
-"""PyFlink's module of that name; the code is in `flowyarn.io.number_seq`."""
+"""PyFlink-compatible import path for `flowyarn.io.number_seq`."""
 
 from flowyarn.io.number_seq import NumberSequenceSource
 

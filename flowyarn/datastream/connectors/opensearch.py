@@ -1,4 +1,4 @@
-"""For programs to import; the code is in `flowyarn.connectors.opensearch.sink`."""
+"""Public import path for the OpenSearch sink in `flowyarn.connectors.opensearch.sink`."""
 
 from flowyarn.connectors.opensearch.sink import (
     DeleteRequest,

@@ -1,4 +1,4 @@
-"""For programs to import; the code is in `flowyarn.connectors.redis.sink`."""
+"""Public import path for the Redis sink in `flowyarn.connectors.redis.sink`."""
 
 from flowyarn.connectors.redis.sink import (
     FlinkJedisPoolConfig,

@@ -1,4 +1,4 @@
-"""For programs to import; the code is in `flowyarn.io.source_reader`."""
+"""Public import path for the source reader base classes in `flowyarn.io.source_reader`."""
 
 from flowyarn.io.source_reader import (
     Block,

@@ -1,4 +1,4 @@
-"""For programs to import; the code is in `flowyarn.io.split_assigner`."""
+"""Public import path for the split enumerator in `flowyarn.io.split_assigner`."""
 
 from flowyarn.io.split_assigner import FixedSplitEnumerator
 

@@ -1,1 +1,1 @@
-"""PyFlink's names for formats of records. The code is in `flowyarn.formats`."""
+"""PyFlink-compatible import paths for the record formats in `flowyarn.formats`."""

@@ -1,4 +1,4 @@
-"""PyFlink's module of that name; the code is in `flowyarn.formats.avro.files`."""
+"""PyFlink-compatible import path for the Avro format in `flowyarn.formats.avro.files`."""
 
 from flowyarn.formats.avro.files import (
     AvroBulkWriters,

@@ -1,4 +1,4 @@
-"""For programs to import; the code is in `flowyarn.formats.avro.confluent`."""
+"""Public import path for the Confluent Avro format in `flowyarn.formats.avro.confluent`."""
 
 from flowyarn.formats.avro.confluent import (
     ConfluentRegistryAvroDeserializationSchema,

@@ -1,4 +1,4 @@
-"""PyFlink's module of that name; the code is in `flowyarn.formats.csv.format`."""
+"""PyFlink-compatible import path for the CSV format in `flowyarn.formats.csv.format`."""
 
 from flowyarn.formats.csv.format import (
     CsvBulkWriters,

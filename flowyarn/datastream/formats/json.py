@@ -1,4 +1,4 @@
-"""PyFlink's module of that name; the code is in `flowyarn.formats.json.format`."""
+"""PyFlink-compatible import path for the JSON format in `flowyarn.formats.json.format`."""
 
 from flowyarn.formats.json.format import (
     JsonBulkWriters,

@@ -1,4 +1,4 @@
-"""PyFlink's module of that name; the code is in `flowyarn.formats.orc`."""
+"""PyFlink-compatible import path for the ORC format in `flowyarn.formats.orc`."""
 
 from flowyarn.formats.orc import OrcBulkWriters, OrcColumnarRowInputFormat
 

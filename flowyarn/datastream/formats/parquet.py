@@ -1,4 +1,4 @@
-"""PyFlink's module of that name; the code is in `flowyarn.formats.parquet`."""
+"""PyFlink-compatible import path for the Parquet format in `flowyarn.formats.parquet`."""
 
 from flowyarn.formats.parquet import (
     AvroParquetReaders,

@@ -1,4 +1,4 @@
-"""For programs to import; the code is in `flowyarn.formats.protobuf`."""
+"""Public import path for the Protobuf format in `flowyarn.formats.protobuf`."""
 
 from flowyarn.formats.protobuf import (
     ConfluentRegistryProtobufDeserializationSchema,

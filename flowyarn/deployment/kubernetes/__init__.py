@@ -1,1 +1,1 @@
-"""Clusters on Kubernetes."""
+"""Cluster deployment on Kubernetes."""

@@ -1,4 +1,4 @@
-"""A cluster on Kubernetes that runs a program's main(), and ends with it."""
+"""Application mode on Kubernetes."""
 
 from __future__ import annotations
 
@@ -23,13 +23,13 @@ def run_application(
     imports: Sequence[str],
     configuration: Mapping[str, str],
 ) -> tuple[str, str]:
-    """Bring up a cluster that runs a program's main(), and ends with it.
+    """Deploy a cluster that runs a program's main() and shuts down when the program ends.
 
     Returns:
-        The cluster's id, and how one gets to its web interface.
+        The cluster ID and a description of how to reach the web UI.
 
     Raises:
-        FlowyarnError: the program cannot travel, or the cluster did not come up.
+        FlowyarnError: If the program cannot be shipped or the cluster fails to start.
     """
     if context.get("python_requirements") or context.get("python_archives"):
         store = shared_store(configuration)
@@ -44,6 +44,6 @@ def run_application(
     cluster = KubernetesCluster(configuration)
     with tempfile.TemporaryDirectory(prefix="flowyarn-program-") as directory:
         path = Path(directory, "program.zip")
-        said = package_program(program, arguments, context, imports, path)
-        cluster.deploy(APPLICATION, said, path)
+        program_spec = package_program(program, arguments, context, imports, path)
+        cluster.deploy(APPLICATION, program_spec, path)
     return cluster.id, cluster.web_interface

@@ -1,4 +1,4 @@
-"""A cluster on Kubernetes: brought up, and taken back if that does not work."""
+"""Deployment of a cluster on Kubernetes, with rollback on failure."""
 
 from __future__ import annotations
 
@@ -40,30 +40,30 @@ from flowyarn.kubernetes.pods import end_reason, is_ready, waiting_reason
 from flowyarn.system.standard_streams import say
 from flowyarn_engine.rpc.auth import new_secret, page_token
 
-#: Valid ids of clusters: the names of all their objects begin with the id.
+#: Pattern for valid cluster IDs. The ID prefixes the names of all the cluster's objects.
 _CLUSTER_ID: Final = re.compile(r"[a-z]([a-z0-9-]{0,43}[a-z0-9])?")
 #: The largest Secret that Kubernetes accepts.
 _SECRET_BYTES_MAX: Final = 1 << 20
 _POLL_S: Final = 0.2
-#: How long to wait if the API server does not answer, or while an old object with the same name is
-#: being deleted (s).
+#: Timeout in seconds for retrying while the API server is unreachable or an old object with the
+#: same name is being deleted.
 RETRY_TIMEOUT_S: Final = 60.0
 
 
 class KubernetesCluster:
-    """A cluster by its id.
+    """A cluster on Kubernetes, identified by its cluster ID.
 
     Args:
-        values: the client's configuration; where it names no cluster, a new one gets an id.
+        values: The client's configuration. If it has no cluster ID, a random ID is generated.
 
     Raises:
-        ConfigurationError: the id is no name, or no Kubernetes is configured here.
+        ConfigurationError: If the cluster ID is invalid or access to Kubernetes is not configured.
     """
 
     def __init__(self, values: Mapping[str, str]) -> None:
         self._configuration = Configuration(values)
-        chosen = self._configuration.get(options.KUBERNETES_CLUSTER_ID)
-        self.id = chosen or f"flowyarn-cluster-{uuid.uuid4().hex[:8]}"
+        configured_id = self._configuration.get(options.KUBERNETES_CLUSTER_ID)
+        self.id = configured_id or f"flowyarn-cluster-{uuid.uuid4().hex[:8]}"
         if not _CLUSTER_ID.fullmatch(self.id):
             raise ConfigurationError(
                 f"{options.KUBERNETES_CLUSTER_ID.key}: {self.id!r} is not allowed",
@@ -78,20 +78,24 @@ class KubernetesCluster:
         program: Mapping[str, Any] | None = None,
         archive: Path | None = None,
     ) -> None:
-        """Bring the cluster up, and wait until its JobManager answers.
+        """Create the cluster and wait until its JobManager is ready.
 
         Args:
-            mode: what it is there for, see `kubernetes.layout`.
-            program: what main() is, see `package_program`.
-            archive: the packed program.
+            mode: The deployment mode. See `kubernetes.layout`.
+            program: The program description returned by `package_program`.
+            archive: The path of the packaged program.
 
         Raises:
-            ConfigurationError: an option or a pod template is wrong, or the program too large.
-            ClusterError: Kubernetes refuses, or the JobManager does not come up; nothing is left.
+            ConfigurationError: If an option or pod template is invalid, or the program is too
+                large.
+            ClusterError: If Kubernetes rejects a request or the JobManager fails to start. Any
+                objects that were already created are deleted.
         """
-        owned = Configuration({**self._configuration.to_dict(), "kubernetes.cluster-id": self.id})
-        files = self._files(owned, mode, program or {}, archive)
-        deployment = self._deployment(owned)
+        configuration = Configuration(
+            {**self._configuration.to_dict(), "kubernetes.cluster-id": self.id}
+        )
+        files = self._files(configuration, mode, program or {}, archive)
+        deployment = self._deployment(configuration)
         try:
             created = self._api.create("deployment", deployment)
         except KubernetesError as error:
@@ -108,14 +112,14 @@ class KubernetesCluster:
             self._create("secret", self._owned(owner, self.id, type="Opaque", data=files))
             self._create("service", self._service(owner))
             self._wait(line, created["metadata"]["creationTimestamp"])
-        except BaseException:  # also for Ctrl-C: no objects may remain that nobody knows of
+        except BaseException:  # includes Ctrl-C, which must not leave orphaned objects
             line.clear()
             self._take_back()
             raise
         line.clear()
 
     def _create(self, kind: str, body: dict[str, Any]) -> None:
-        """Make an object; one of a cluster that was deleted just now may still have its name."""
+        """Create an object, retrying while an object of a recently deleted cluster has its name."""
         for _ in range(round(RETRY_TIMEOUT_S / _POLL_S)):
             try:
                 self._api.create(kind, body)
@@ -135,32 +139,30 @@ class KubernetesCluster:
 
     @property
     def namespace(self) -> str:
-        """Where it is."""
+        """The Kubernetes namespace of the cluster."""
         return self._api.namespace
 
     @property
     def options(self) -> str:
-        """How a command line names it."""
+        """The command-line options that select this cluster."""
         return options_of(self.id, self.namespace)
 
     @property
     def web_interface(self) -> str:
-        """How one gets to see the web page."""
+        """The URL of the web UI, followed by a port-forward command if one is needed."""
         service = self._api.get("service", f"{self.id}-rest") or {}
         scheme = "http" if self._configuration.get(options.SSL_REST) is False else "https"
         token = self._configuration.get(options.REST_TOKEN) or token_of(self._api, self.id)
-        proof = f"/#token={page_token(token)}" if token else ""
+        token_fragment = f"/#token={page_token(token)}" if token else ""
         balancer = (service.get("status") or {}).get("loadBalancer") or {}
         for ingress in balancer.get("ingress") or ():
             host = ingress.get("ip") or ingress.get("hostname")
-            return f"{scheme}://{host}:{REST_PORT}{proof}"
+            return f"{scheme}://{host}:{REST_PORT}{token_fragment}"
         forward = (
             f"kubectl port-forward -n {self.namespace} deployment/{self.id} "
             f"{REST_PORT}:{OWNER_PORT}"
         )
-        return f"{forwarded_page()}{proof}, behind `{forward}`"
-
-    # ------------------------------------------------------------------------------ the parts
+        return f"{forwarded_page()}{token_fragment}, behind `{forward}`"
 
     def _files(
         self,
@@ -169,7 +171,7 @@ class KubernetesCluster:
         program: Mapping[str, Any],
         archive: Path | None,
     ) -> dict[str, str]:
-        """The content of the cluster's Secret."""
+        """Return the files of the cluster's Secret, base64-encoded and keyed by name."""
         if configuration.get(options.KERBEROS_KEYTAB):
             raise ConfigurationError(
                 f"{options.KERBEROS_KEYTAB.key}: clusters on Kubernetes do not log in to Kerberos",
@@ -203,7 +205,7 @@ class KubernetesCluster:
         return {name: base64.b64encode(content).decode() for name, content in files.items()}
 
     def _uploaded(self, packed: bytes) -> str:
-        """Where pods find a program that a Secret cannot hold."""
+        """Upload a program that is too large for a Secret and return its location."""
         directory = self._configuration.get(options.KUBERNETES_UPLOAD_TARGET)
         if directory is None:
             raise ConfigurationError(
@@ -231,10 +233,11 @@ class KubernetesCluster:
         }
 
     def _replicas(self) -> int:
-        """How many JobManagers there are.
+        """Return the number of JobManager replicas.
 
         Raises:
-            ConfigurationError: nothing would choose one of several.
+            ConfigurationError: If multiple replicas are configured without Kubernetes high
+                availability, or high availability has no storage directory.
         """
         get = self._configuration.get
         replicas = get(options.KUBERNETES_JOBMANAGER_REPLICAS)
@@ -255,12 +258,12 @@ class KubernetesCluster:
         return replicas
 
     def _owned(self, owner: Mapping[str, str], name: str, **content: Any) -> dict[str, Any]:
-        """An object that goes with the Deployment."""
+        """Return the manifest of an object that is deleted together with the Deployment."""
         metadata = {"name": name, "labels": labels_of(self.id), "ownerReferences": [owner]}
         return {"metadata": metadata, **content}
 
     def _service(self, owner: Mapping[str, str]) -> dict[str, Any]:
-        """By which other pods, and whoever it is exposed to, reach the REST server."""
+        """Return the Service that exposes the REST server to other pods and external clients."""
         service_type = self._configuration.get(options.KUBERNETES_SERVICE_TYPE)
         spec: dict[str, Any] = {
             "selector": labels_of(self.id, "jobmanager"),
@@ -275,31 +278,32 @@ class KubernetesCluster:
         return service
 
     def _wait(self, line: StatusLine, since: str) -> None:
-        """Until the JobManager is ready, saying what it waits for.
+        """Wait until the JobManager is ready.
 
         Args:
-            line: says so.
-            since: when the Deployment was made: older pods are of another cluster of that name.
+            line: The status line that shows why the pod is not ready yet.
+            since: The creation timestamp of the Deployment. Older pods belong to a previous cluster
+                with the same ID.
 
         Raises:
-            ClusterError: it never will be.
+            ClusterError: If the JobManager cannot start.
         """
         selector = selector_of(self.id, "jobmanager")
-        asked_s = time.monotonic()
+        last_response_s = time.monotonic()
         while True:
             try:
-                found = self._api.list("pod", selector)
-                asked_s = time.monotonic()
+                listed_pods = self._api.list("pod", selector)
+                last_response_s = time.monotonic()
             except ClusterUnreachableError:
-                if time.monotonic() > asked_s + RETRY_TIMEOUT_S:
+                if time.monotonic() > last_response_s + RETRY_TIMEOUT_S:
                     raise
                 time.sleep(_POLL_S)
                 continue
             pods = [
-                one
-                for one in found
-                if "deletionTimestamp" not in one["metadata"]
-                and one["metadata"]["creationTimestamp"] >= since
+                candidate
+                for candidate in listed_pods
+                if "deletionTimestamp" not in candidate["metadata"]
+                and candidate["metadata"]["creationTimestamp"] >= since
             ]
             for pod in pods:
                 if is_ready(pod):
@@ -312,7 +316,10 @@ class KubernetesCluster:
             time.sleep(_POLL_S)
 
     def _check_deployment(self) -> None:
-        """See whether Kubernetes refuses to make the pod: a quota, or who may use an account."""
+        """Raise `ClusterError` if the Deployment was deleted or cannot create its pod.
+
+        A quota or missing permission to use a service account can prevent pod creation.
+        """
         deployment = self._api.get("deployment", self.id)
         if deployment is None:
             raise ClusterError(f"somebody has deleted the Deployment {self.id}")
@@ -325,7 +332,7 @@ class KubernetesCluster:
 
 
 def _configuration_files() -> list[Path]:
-    """What else of this machine's configuration processes read: of logging and of Hadoop."""
+    """Return the local logging and Hadoop configuration files to ship to the cluster."""
     import os
 
     files = []

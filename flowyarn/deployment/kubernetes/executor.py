@@ -1,4 +1,4 @@
-"""Jobs for a session on Kubernetes (`execution.target: kubernetes-session`)."""
+"""Job submission to a session cluster for `execution.target: kubernetes-session`."""
 
 from __future__ import annotations
 
@@ -17,7 +17,10 @@ if TYPE_CHECKING:
 
 
 def shared_store(configuration: Mapping[str, str]) -> FileStore | None:
-    """Where pods find what is large, if `kubernetes.artifacts.local-upload-target` says."""
+    """Return the store for large files that pods can read.
+
+    Returns None if `kubernetes.artifacts.local-upload-target` is not set.
+    """
     directory = Configuration(configuration).get(options.KUBERNETES_UPLOAD_TARGET)
     if directory is None:
         return None
@@ -25,7 +28,7 @@ def shared_store(configuration: Mapping[str, str]) -> FileStore | None:
 
 
 class KubernetesSessionExecutor(RemoteExecutor):
-    """Submits jobs through Kubernetes' API server."""
+    """An executor that submits jobs through the Kubernetes API server."""
 
     def file_store(self, configuration: Mapping[str, str]) -> FileStore | None:
         return shared_store(configuration)

@@ -1,7 +1,7 @@
-"""The pods of a cluster, from its configuration and the user's templates.
+"""Pod manifests, built from the cluster configuration and the user's pod templates.
 
-A JobManager gets the finished pod of TaskManagers, to which it only adds a name, an owner and where
-it is itself (`jobmanager/drivers/kubernetes.py`).
+The JobManager receives a complete TaskManager manifest and adds only a name, an owner and its own
+address (see `jobmanager/drivers/kubernetes.py`).
 """
 
 from __future__ import annotations
@@ -25,15 +25,14 @@ from flowyarn.kubernetes.layout import (
 )
 from flowyarn.version import __version__
 
-#: The name of the container in which flowyarn runs, and the names by which pod templates may refer
-#: to it: Flink's is accepted, too.
+#: The name of the container that runs flowyarn. Pod templates may also use Flink's name for it.
 MAIN_CONTAINER: Final = "flow-main-container"
 _MAIN_CONTAINERS: Final = (MAIN_CONTAINER, "flink-main-container")
 
 
-# The log is written to a file, for `flow logs` and the web page, and to the container's output. So
-# is standard output; standard error goes to the container directly, so that the last words of a
-# process are never lost.
+# The log and standard output are written both to the container's output and to files, which `flow
+# logs` and the web UI read. Standard error is written directly to the container's output, so that
+# the final messages of a process are never lost.
 _SCRIPT: Final = """\
 mkdir -m 700 -p {work}/log && cd {work} && touch log/{role}.log
 tail -q -n +1 -F log/{role}.log >&2 2>/dev/null &
@@ -45,12 +44,14 @@ Object = dict[str, Any]
 
 
 class _Role(NamedTuple):
-    """What is configured for one of the two kinds of pods.
+    """The pod settings for either the JobManager or the TaskManagers.
 
     Attributes:
         name: "jobmanager" or "taskmanager".
-        cpu, memory: what the pod requests: cores, and bytes.
-        cpu_limit, memory_limit: its limits, as multiples of that.
+        cpu: The CPU request in cores.
+        memory: The memory request in bytes.
+        cpu_limit: The CPU limit as a multiple of `cpu`.
+        memory_limit: The memory limit as a multiple of `memory`.
     """
 
     name: str
@@ -107,20 +108,20 @@ def _task_manager(configuration: Configuration) -> _Role:
 
 
 def job_manager_pod(cluster_id: str, configuration: Configuration) -> Object:
-    """The JobManager's pod, as its Deployment's template.
+    """Return the JobManager pod manifest, which is the template of the Deployment.
 
     Raises:
-        ConfigurationError: a template or an option cannot be understood.
+        ConfigurationError: If the pod template or an option is invalid.
     """
     pod = _pod(_job_manager(configuration), cluster_id, configuration)
     scheme = "HTTP" if configuration.get(options.SSL_REST) is False else "HTTPS"
-    page: Object = {
+    probe: Object = {
         "httpGet": {"path": "/", "port": REST_PORT, "scheme": scheme},
         "timeoutSeconds": 5,
     }
     # Kubernetes has no client certificate for probes over TLS.
     if configuration.get(options.SSL_REST_AUTHENTICATION):
-        page = {"tcpSocket": {"port": REST_PORT}}
+        probe = {"tcpSocket": {"port": REST_PORT}}
     if pod["spec"].get("hostNetwork"):
         raise ConfigurationError(
             "the JobManager's pod cannot have hostNetwork",
@@ -131,27 +132,27 @@ def job_manager_pod(cluster_id: str, configuration: Configuration) -> Object:
         {"name": "rest", "containerPort": REST_PORT},
         {"name": "jobmanager-rpc", "containerPort": RPC_PORT},
     ]
-    # With several JobManagers, only the leading one answers the probe.
+    # With multiple JobManagers, only the leader responds to the probe.
     if configuration.get(options.HA_TYPE) == "kubernetes":
-        container["readinessProbe"] = {**page, "periodSeconds": 1, "failureThreshold": 3}
-    else:  # before it answers, a single JobManager may take over jobs for a long time
-        container["startupProbe"] = {**page, "periodSeconds": 1, "failureThreshold": 600}
-        container["livenessProbe"] = {**page, "periodSeconds": 15, "failureThreshold": 4}
+        container["readinessProbe"] = {**probe, "periodSeconds": 1, "failureThreshold": 3}
+    else:  # a single JobManager may spend a long time recovering jobs before it responds
+        container["startupProbe"] = {**probe, "periodSeconds": 1, "failureThreshold": 600}
+        container["livenessProbe"] = {**probe, "periodSeconds": 15, "failureThreshold": 4}
     return pod
 
 
 def task_manager_pod(cluster_id: str, configuration: Configuration) -> Object:
-    """A TaskManager's pod, without its name.
+    """Return the TaskManager pod manifest, without a pod name.
 
     Raises:
-        ConfigurationError: see `job_manager_pod`.
+        ConfigurationError: If the pod template or an option is invalid.
     """
     role = _task_manager(configuration)
     pod = _pod(role, cluster_id, configuration)
     spec = pod["spec"]
     spec["restartPolicy"] = "Never"  # the JobManager decides whether to replace a TaskManager
-    # The code of jobs runs in these pods. It gets no access to Kubernetes unless a service account
-    # is configured.
+    # These pods run user code, so they have no access to the Kubernetes API unless a service
+    # account is configured.
     if role.account is None:
         spec["automountServiceAccountToken"] = False
     return pod
@@ -171,7 +172,9 @@ def _pod(role: _Role, cluster_id: str, configuration: Configuration) -> Object:
     if role.nodes:
         spec["nodeSelector"] = {**spec.get("nodeSelector", {}), **role.nodes}
     spec["tolerations"] = [*spec.get("tolerations", ()), *role.tolerations]
-    pull_secrets = [{"name": one} for one in get(options.KUBERNETES_PULL_SECRETS) or ()]
+    pull_secrets = [
+        {"name": secret_name} for secret_name in get(options.KUBERNETES_PULL_SECRETS) or ()
+    ]
     spec["imagePullSecrets"] = [*spec.get("imagePullSecrets", ()), *pull_secrets]
 
     container = _main_container(pod)
@@ -183,10 +186,11 @@ def _pod(role: _Role, cluster_id: str, configuration: Configuration) -> Object:
     )
     container["command"] = ["bash", "-c", script]
     container["terminationMessagePolicy"] = "FallbackToLogsOnError"
-    # A template may also ask for other resources, such as GPUs.
-    given = container.get("resources") or {}
+    # A template may also request other resources, such as GPUs.
+    template_resources = container.get("resources") or {}
     container["resources"] = {
-        kind: {**(given.get(kind) or {}), **amounts} for kind, amounts in _resources(role).items()
+        kind: {**(template_resources.get(kind) or {}), **amounts}
+        for kind, amounts in _resources(role).items()
     }
     container["env"] = [*container.get("env", ()), *_environ(role, configuration)]
     volumes: list[tuple[str, str, Object]] = [
@@ -219,7 +223,7 @@ def _resources(role: _Role) -> Object:
 
 
 def _environ(role: _Role, configuration: Configuration) -> list[Object]:
-    """What the process learns of its pod, and the user's secrets."""
+    """Return the container's environment variables, including pod metadata and user secrets."""
 
     def field(name: str, path: str) -> Object:
         return {"name": name, "valueFrom": {"fieldRef": {"fieldPath": path}}}
@@ -227,7 +231,7 @@ def _environ(role: _Role, configuration: Configuration) -> list[Object]:
     option = options.KUBERNETES_ENV_SECRETS
     secrets = _objects(option, configuration.get(options.KUBERNETES_ENV_SECRETS))
     try:
-        given = [
+        secret_variables = [
             {
                 "name": secret["env"],
                 "valueFrom": {"secretKeyRef": {"name": secret["secret"], "key": secret["key"]}},
@@ -248,7 +252,7 @@ def _environ(role: _Role, configuration: Configuration) -> list[Object]:
     variables = container_variables(configuration, prefix)
     return [
         *({"name": name, "value": value} for name, value in variables.items()),
-        *given,
+        *secret_variables,
         field("FLOW_POD_NAME", "metadata.name"),
         field("FLOW_POD_IP", "status.podIP"),
         {"name": "FLOW_LOG_FILE", "value": f"{WORK_DIRECTORY}/log/{role.name}.log"},
@@ -258,7 +262,7 @@ def _environ(role: _Role, configuration: Configuration) -> list[Object]:
 
 
 def _objects(option: ConfigOption[Any], texts: list[str] | None) -> list[dict[str, str]]:
-    """Each `key:value,key:value` of an option's value as a dict."""
+    """Parse each `key:value,key:value` entry of an option into a dict."""
     objects = []
     for text in texts or ():
         pairs = [part.partition(":") for part in text.split(",")]
@@ -271,7 +275,10 @@ def _objects(option: ConfigOption[Any], texts: list[str] | None) -> list[dict[st
 
 
 def _template(path: str | None) -> Object:
-    """The user's pod, or an empty one; its main container comes first, by our name."""
+    """Load a pod template, or create an empty pod if `path` is None.
+
+    The main container is moved to the front and renamed to `MAIN_CONTAINER`.
+    """
     pod: Object = {}
     if path is not None:
         import yaml

@@ -1,7 +1,8 @@
-"""A program that runs on the cluster (application mode): what of it travels, and how it is called.
+"""Packaging of a program that runs on the cluster in application mode.
 
-All of it is one archive, unpacked as the directory `program` in the JobManager's container; paths
-in what the JobManager is told are relative to the container's directory.
+The program is shipped as a single archive, which is unpacked into the `program` directory of the
+JobManager's container. Paths passed to the JobManager are relative to the container's working
+directory.
 """
 
 from __future__ import annotations
@@ -29,31 +30,31 @@ DIRECTORY = "program"
 
 @dataclass
 class _Archive:
-    """The archive under construction.
+    """A builder for the program archive.
 
     Attributes:
-        files: path in the archive -> local path.
+        files: The local path of each file, keyed by its path in the archive.
     """
 
     files: dict[str, Path] = field(default_factory=dict)
 
     def add(self, source: str, below: str) -> str:
-        """Have a file or directory travel; its path in the container."""
+        """Add a file or directory under `below` and return its path in the container."""
         path = Path(source.removeprefix("file://")).expanduser().absolute()
         if not path.exists():
             raise ProgramError(
                 f"there is no file {source}", hint=f"paths are relative to {Path.cwd()}"
             )
         if path.is_dir():
-            for one in sorted(path.rglob("*")):
-                if one.is_file() and "__pycache__" not in one.parts:
-                    self.files[f"{below}/{path.name}/{one.relative_to(path)}"] = one
+            for file in sorted(path.rglob("*")):
+                if file.is_file() and "__pycache__" not in file.parts:
+                    self.files[f"{below}/{path.name}/{file.relative_to(path)}"] = file
         else:
             self.files[f"{below}/{path.name}"] = path
         return f"{DIRECTORY}/{below}/{path.name}"
 
     def write(self, path: Path) -> None:
-        """Write it as a zip."""
+        """Write the archive as a ZIP file."""
         with zipfile.ZipFile(path, "w", zipfile.ZIP_DEFLATED, compresslevel=1) as archive:
             for name, source in self.files.items():
                 archive.write(source, name)
@@ -66,95 +67,97 @@ def package_program(
     imports: Sequence[str],
     path: Path,
 ) -> dict[str, Any]:
-    """Pack a program.
+    """Package a program and its local dependencies into an archive.
 
     Args:
-        program: what to run.
-        arguments: its own.
-        context: as its FLOWYARN_CONTEXT would be on this machine, but for archives and
-            requirements: those are on the cluster already.
-        imports: what main() must be able to import: files and directories.
-        path: the archive to be written.
+        program: The program to run.
+        arguments: The program's command-line arguments.
+        context: The FLOWYARN_CONTEXT that the program would have on this machine, except that
+            archives and requirements must already be uploaded to the cluster.
+        imports: The files and directories that main() must be able to import.
+        path: The path of the archive to write.
 
     Returns:
-        "program" of application.json: the program and its context as the JobManager's child finds
-        them.
+        The "program" entry of application.json, which describes the program and its context as seen
+        by the JobManager's child process.
 
     Raises:
-        ProgramError: something that is named does not exist.
+        ProgramError: If a referenced file or directory does not exist.
     """
     archive = _Archive()
-    target, search = program.target, [_moved(archive, one) for one in program.search_paths]
-    if "://" in program.target:  # with "local:///path" the program is in the image already
+    target, search = program.target, [_moved(archive, entry) for entry in program.search_paths]
+    if "://" in program.target:  # a "local:///path" program is already in the image
         target = program.target.partition("://")[2]
     elif program.kind in ("file", "directory"):
         target = archive.add(program.target, "main")
-        for one in neighbours(Path(program.target)) if program.kind == "file" else ():
-            archive.add(str(one), "main")
-    moved = [_importable(archive, one, number) for number, one in enumerate(imports)]
-    there = {
+        for entry in neighbours(Path(program.target)) if program.kind == "file" else ():
+            archive.add(str(entry), "main")
+    import_paths = [_importable(archive, entry, number) for number, entry in enumerate(imports)]
+    cluster_context = {
         **context,
-        "python_files": [_shipped(archive, one) for one in context.get("python_files") or ()],
+        "python_files": [_shipped(archive, entry) for entry in context.get("python_files") or ()],
     }
     archive.write(path)
-    described = replace(program, target=target, search_paths=(*search, *moved), ship=())
+    cluster_program = replace(
+        program, target=target, search_paths=(*search, *import_paths), ship=()
+    )
     return {
         "program": {
-            "kind": described.kind,
-            "target": described.target,
-            "search_paths": list(described.search_paths),
+            "kind": cluster_program.kind,
+            "target": cluster_program.target,
+            "search_paths": list(cluster_program.search_paths),
             "arguments": list(arguments),
             "verbose": False,
             "plan_only": None,
         },
-        "context": there,
+        "context": cluster_context,
     }
 
 
 def _moved(archive: _Archive, search_path: str) -> str:
-    """An entry of the program's `sys.path`, in the container."""
+    """Add the modules of a `sys.path` entry to the archive and return the container path."""
     path = Path(search_path)
     if path.is_file():
         return archive.add(search_path, "main")
-    for one in sorted(path.iterdir()):
-        if one.suffix == ".py" or (one / "__init__.py").exists():
-            archive.add(str(one), "main")
+    for entry in sorted(path.iterdir()):
+        if entry.suffix == ".py" or (entry / "__init__.py").exists():
+            archive.add(str(entry), "main")
     return f"{DIRECTORY}/main"
 
 
 def _importable(archive: _Archive, source: str, number: int) -> str:
-    """What `-pyfs` names, so that main() can import it: an entry of `sys.path`."""
-    below = f"imports/{number}"
-    there = archive.add(source, below)
+    """Add a `-pyfs` path to the archive and return the `sys.path` entry that main() needs."""
+    subdirectory = f"imports/{number}"
+    container_path = archive.add(source, subdirectory)
     path = Path(source)
     module = path.suffix == ".py" or (path / "__init__.py").exists()
-    return f"{DIRECTORY}/{below}" if module else there
+    return f"{DIRECTORY}/{subdirectory}" if module else container_path
 
 
 def _shipped(archive: _Archive, source: str) -> str:
-    """What the tasks get from the program's side: a URL stays, a path moves."""
+    """Add a task dependency to the archive and return its container path. URLs are unchanged."""
     return source if "://" in source else archive.add(source, "files")
 
 
 def neighbours(script: Path) -> list[Path]:
-    """Modules and packages beside a script that it imports, also through each other.
+    """Return the sibling modules and packages that a script imports, directly or transitively.
 
-    Found without running it: by its import statements.
+    The import statements are analyzed without running the script.
     """
-    directory, beside, todo = script.parent, dict[str, Path](), [script]
+    directory, siblings, todo = script.parent, dict[str, Path](), [script]
     while todo:
         for name in _imported(todo.pop()):
             module, package = directory / f"{name}.py", directory / name
             path = module if module.exists() and not (package / "__init__.py").exists() else package
-            if name in beside or not path.exists() or path == script:
+            if name in siblings or not path.exists() or path == script:
                 continue
-            beside[name] = path
+            siblings[name] = path
             todo += sorted(path.rglob("*.py")) if path.is_dir() else [path]
-    return [beside[name] for name in sorted(beside)]
+    return [siblings[name] for name in sorted(siblings)]
 
 
 def _imported(path: Path) -> list[str]:
-    """The first parts of the names that a file imports."""
+    """Return the top-level module names of a file's absolute imports."""
     try:
         tree = ast.parse(path.read_bytes())
     except (SyntaxError, ValueError) as error:
@@ -169,11 +172,12 @@ def _imported(path: Path) -> list[str]:
 
 
 def kept_packages(context: Mapping[str, Any], store: FileStore) -> dict[str, Any]:
-    """Archives and requirements of a program's tasks in a store, as fields of its context.
+    """Upload a program's archives and requirements and return the updated context fields.
 
-    Requirements are installed here: the nodes may have no pip, or no index.
+    Requirements are installed on the client, because cluster nodes may lack pip or access to a
+    package index.
     """
-    kept: dict[str, Any] = {
+    fields: dict[str, Any] = {
         "python_archives": [
             (path, directory)
             if is_url(path)
@@ -183,5 +187,5 @@ def kept_packages(context: Mapping[str, Any], store: FileStore) -> dict[str, Any
     }
     if requirements := context.get("python_requirements"):
         digest = keep_requirements(install_requirements(*requirements), store)
-        kept["python_requirements"] = (store.url(digest, PACKED_SUFFIX), None)
-    return kept
+        fields["python_requirements"] = (store.url(digest, PACKED_SUFFIX), None)
+    return fields

@@ -1,4 +1,4 @@
-"""A job client that tells the person at the terminal how an attached job goes and ends."""
+"""A job client that reports the progress and result of an attached job on the terminal."""
 
 from __future__ import annotations
 
@@ -20,11 +20,12 @@ if TYPE_CHECKING:
 
 
 class ReportedJobClient(JobClient):
-    """A job client that says on standard output how an attached job ended.
+    """A job client that prints the result of an attached job to standard output.
 
     Attributes:
-        over: somebody has seen the end of the job, or ordered it.
-        is_collected: the program reads the job's records; those that it leaves nobody will read.
+        over: Whether the end of the job has been observed or its cancellation requested.
+        is_collected: Whether the program collects the job's records. If so, nothing else reads the
+            records that the program leaves unread.
     """
 
     def __init__(self, inner: JobClient, *, attached: bool, embedded: bool) -> None:
@@ -38,24 +39,24 @@ class ReportedJobClient(JobClient):
             self._follow()
 
     def _follow(self) -> None:
-        """Draw progress, and tell of restarts, from now on."""
+        """Start showing progress and reporting restarts."""
         width = shutil.get_terminal_size().columns
         self._line = ProgressLine(self._inner, sys.stderr, width)
 
     @property
     def cluster(self) -> str | None:
-        """How a command line names the cluster, where the job is not embedded."""
+        """The command-line options that select the cluster, or None for an embedded job."""
         from flowyarn.client.job_client import RestJobClient
 
         return self._inner.options if isinstance(self._inner, RestJobClient) else None
 
     def close(self) -> None:
-        """Draw no more progress."""
+        """Stop showing progress."""
         if self._line is not None:
             self._line.close()
 
     def ended(self, result: JobExecutionResult | None) -> None:
-        """The job is over; `result` where it finished."""
+        """Record that the job has ended. `result` is its result if it finished, or None."""
         if self.over:
             return
         self.over = True
@@ -106,8 +107,11 @@ class ReportedJobClient(JobClient):
 
 
 class _ReportedResult(CompletableFuture["JobExecutionResult"]):
-    """A result that is reported when it is seen. Waiting is the inner future's own business: on an
-    embedded cluster it may run the job."""
+    """A future that reports the job's result when the result is retrieved.
+
+    Waiting is delegated to the inner future, because on an embedded cluster the wait may run the
+    job.
+    """
 
     def __init__(
         self, inner: CompletableFuture[JobExecutionResult], client: ReportedJobClient

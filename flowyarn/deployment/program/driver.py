@@ -1,8 +1,8 @@
-"""Main module of the child process that `flow run` and `flow info` start: runs the program.
+"""Main module of the child process in which `flow run` and `flow info` run a program.
 
-It stands between the program and its fate: says what Flink's client says when a job is accepted
-and when it ends, shows failures as the user's own, refuses a program that started no job, and on
-Ctrl-C cancels the attached job (`-sae`) or tells how to get back to it.
+The driver prints the same messages as Flink's client when a job is submitted and when it ends. It
+reports exceptions as errors of the user's program, and fails if the program started no job. On
+Ctrl-C, it either cancels the attached job (`-sae`) or prints the commands for managing it.
 """
 
 from __future__ import annotations
@@ -33,12 +33,12 @@ from flowyarn.system.uncaught import reader_left
 #: The target that starts a new cluster for the job.
 PER_JOB = "yarn-per-job"
 
-#: The exit code that shells report for a process which was ended by Ctrl-C.
+#: The exit code that shells report for a process terminated by Ctrl-C.
 EXIT_INTERRUPTED = 130
 
 
 def main() -> int:
-    """Run the program that FLOWYARN_PROGRAM names; the exit code."""
+    """Run the program specified by FLOWYARN_PROGRAM and return the exit code."""
     command = end_with_parent()
     enter_read_only_mode_if_requested()
     context = get_context()
@@ -55,8 +55,8 @@ def main() -> int:
         if per_job:
             _begin_early(context.configuration)
         start_program(run)
-    except PlanCaptured as shown:
-        return shown.exit_code
+    except PlanCaptured as captured:
+        return captured.exit_code
     except Terminated:
         run.interrupted(wished=False)
         return EXIT_INTERRUPTED
@@ -65,7 +65,8 @@ def main() -> int:
         return EXIT_INTERRUPTED
     except SystemExit as end:
         if end.code is not None:
-            # Even with 0 no job was started: the program may have printed its `--help`.
+            # Skip the check for a job even on exit code 0: the program may have printed its
+            # `--help`.
             return _exit_code(end)
     except FlowyarnError as error:
         reported = error
@@ -92,7 +93,10 @@ def main() -> int:
 
 
 def _begin_early(configuration: Mapping[str, str]) -> None:
-    """Have a cluster on YARN prepared while main() runs; warnings and errors come with the job."""
+    """Start preparing a YARN cluster while main() runs.
+
+    Warnings and errors are reported when the job is submitted.
+    """
     from flowyarn.deployment.yarn.preparation import begin
 
     begin(configuration)
@@ -105,7 +109,7 @@ def _abandon() -> None:
 
 
 def _exit_code(end: SystemExit) -> int:
-    """As Python itself treats what `sys.exit` was given."""
+    """Convert the argument of `sys.exit` to an exit code, as the interpreter does."""
     if isinstance(end.code, int):
         return end.code
     say(str(end.code))
@@ -113,16 +117,16 @@ def _exit_code(end: SystemExit) -> int:
 
 
 def _no_job(run: ProgramRun) -> ProgramError:
-    refused = run.context.refused
-    if refused is not None:
+    rejection = run.context.refused
+    if rejection is not None:
         return ProgramError(
             f"the program {run.target} started no job: it caught the error of its execute()",
-            detail=str(refused),
+            detail=str(rejection),
         )
-    what = "no plan was made" if run.plan_only else "it ended without having started a job"
+    detail = "no plan was made" if run.plan_only else "it ended without having started a job"
     return ProgramError(
         f"the program {run.target} never called execute()",
-        detail=what,
+        detail=detail,
         hint="end it with env.execute(), execute_async() or execute_and_collect(); a program "
         'that only does so under `if __name__ == "__main__"` must be run as a script',
     )

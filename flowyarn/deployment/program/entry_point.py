@@ -1,4 +1,4 @@
-"""What `-c` and `-pym` name, found in the program's modules."""
+"""Resolution of the entry points that the `-c` and `-pym` options specify."""
 
 from __future__ import annotations
 
@@ -17,12 +17,13 @@ _BY_POSITION = (inspect.Parameter.POSITIONAL_ONLY, inspect.Parameter.POSITIONAL_
 
 
 def find_entry(name: str) -> Callable[[], Any]:
-    """The function that `-c` names: `module:function`, `module:Class` or `module.Class`.
+    """Resolve the value of `-c`: `module:function`, `module:Class` or `module.Class`.
 
-    One that wants an argument gets those of the command line, as Java's `main(String[] args)`.
+    An entry point with a required positional parameter receives the list of command-line arguments,
+    like Java's `main(String[] args)`.
 
     Raises:
-        ProgramError: there is no such module, function or class.
+        ProgramError: If the module, function or class does not exist.
     """
     module_name, _, attribute = name.partition(":")
     if not attribute:
@@ -55,37 +56,41 @@ def find_entry(name: str) -> Callable[[], Any]:
     if not callable(target):
         raise ProgramError(f"-c {name} is no function but a {type(target).__name__}")
     entry: Callable[..., Any] = target
-    wanted = inspect.signature(entry).parameters.values()
-    if [one for one in wanted if one.default is one.empty and one.kind in _BY_POSITION]:
+    parameters = inspect.signature(entry).parameters.values()
+    if [
+        parameter
+        for parameter in parameters
+        if parameter.default is parameter.empty and parameter.kind in _BY_POSITION
+    ]:
         return lambda: entry(sys.argv[1:])
     return entry
 
 
 def check_module(name: str) -> None:
-    """See that what `-pym` names can be run as `python -m` does.
+    """Check that the module specified with `-pym` can be run as with `python -m`.
 
     Raises:
-        ProgramError: there is no such module, or it is a package that does not say what to run.
+        ProgramError: If the module does not exist or is a package without `__main__.py`.
     """
-    trouble = None
+    problem = None
     try:
         spec = find_spec(name)
         if spec is None:
-            trouble = f"there is no module {name}"
+            problem = f"there is no module {name}"
         elif spec.submodule_search_locations and not find_spec(f"{name}.__main__"):
-            trouble = "the package has no __main__.py"
+            problem = "the package has no __main__.py"
     except ModuleNotFoundError as error:
         if error.name is None or not f"{name}.".startswith(f"{error.name}."):
             raise  # the module exists, but one that it imports does not
-        trouble = f"there is no module {error.name}"
-    if trouble is not None:
+        problem = f"there is no module {error.name}"
+    if problem is not None:
         raise ProgramError(
-            f"-pym {name}: {trouble}", hint="modules come from -pyfs, and from what is installed"
+            f"-pym {name}: {problem}", hint="modules come from -pyfs, and from what is installed"
         )
 
 
 def _split_dotted(name: str) -> tuple[str, str]:
-    """`module.Class` as module and attribute: the longest module that can be found."""
+    """Split a dotted name into the longest importable module name and an attribute."""
     parts = name.split(".")
     for length in range(len(parts), 0, -1):
         module = ".".join(parts[:length])
@@ -99,16 +104,16 @@ def _split_dotted(name: str) -> tuple[str, str]:
 
 
 def _contents(path: str) -> str:
-    """A directory or an archive, with the modules in it."""
+    """Describe a directory or archive and the modules in it, for an error message."""
     modules = sorted(module.name for module in pkgutil.iter_modules([path]))
     return f"{path}, which has the modules: {', '.join(modules)}" if modules else path
 
 
 def _no_attribute(name: str, module: types.ModuleType, part: str, where: Any) -> ProgramError:
     names = sorted(
-        one
-        for one, value in vars(where).items()
-        if not one.startswith("_")
+        attribute
+        for attribute, value in vars(where).items()
+        if not attribute.startswith("_")
         and callable(value)
         and getattr(value, "__module__", None) == module.__name__
     )

@@ -1,4 +1,4 @@
-"""Ctrl-C as one KeyboardInterrupt, and while something is done that must not be left half done."""
+"""Signal handling: raises one KeyboardInterrupt per Ctrl-C, or defers it in critical sections."""
 
 from __future__ import annotations
 
@@ -12,34 +12,34 @@ from typing import Final
 
 from flowyarn.system.termination import interrupt, let_go_of_terminal
 
-#: Signals that follow each other faster than this (s) count as one: `timeout`, shells and `flow
-#: run` signal both a process and its parent, which passes the signal on.
+#: Signals within this many seconds count as one. `timeout`, shells and `flow run` signal both a
+#: process and its parent, and the parent forwards the signal.
 INTERRUPT_PAUSE_S: Final = 1.0
-#: An interrupt waits until a running import is over: this is the time between two checks (s), and
-#: their number.
+#: An interrupt is deferred while an import is running. These are the interval between checks, in
+#: seconds, and the maximum number of checks.
 IMPORT_PAUSE_S: Final = 0.01
 IMPORT_TRIES: Final = 500
 _IMPORT_MACHINERY: Final = "<frozen importlib._bootstrap>"
 
 
 def ending_signals() -> tuple[signal.Signals, ...]:
-    """By which a command is ended: Ctrl-C, `kill`, and a terminal that is closed.
+    """Return the signals that terminate a command: SIGINT, SIGTERM and SIGHUP.
 
-    The last one not where `nohup` keeps the command from it.
+    SIGHUP is omitted if it is ignored, as under `nohup`.
     """
-    kept = signal.getsignal(signal.SIGHUP) is signal.SIG_IGN
-    return (signal.SIGINT, signal.SIGTERM, *(() if kept else (signal.SIGHUP,)))
+    ignores_sighup = signal.getsignal(signal.SIGHUP) is signal.SIG_IGN
+    return (signal.SIGINT, signal.SIGTERM, *(() if ignores_sighup else (signal.SIGHUP,)))
 
 
 class Interrupts:
-    """Turns `ending_signals` into one KeyboardInterrupt, however often they come at once."""
+    """A signal handler that turns a burst of `ending_signals` into one KeyboardInterrupt."""
 
     def __init__(self) -> None:
         self._last_s = -INTERRUPT_PAUSE_S
         self._import_tries = 0
 
     def install(self) -> None:
-        """Be the handler of them from now on."""
+        """Install this handler for all `ending_signals`."""
         for signum in ending_signals():
             signal.signal(signum, self._handle)
 
@@ -47,9 +47,11 @@ class Interrupts:
         let_go_of_terminal(signum)
         if self._importing(frame):
             main_thread = threading.main_thread().ident
-            again = threading.Timer(IMPORT_PAUSE_S, signal.pthread_kill, (main_thread, signum))
-            again.daemon = True
-            again.start()
+            retry_timer = threading.Timer(
+                IMPORT_PAUSE_S, signal.pthread_kill, (main_thread, signum)
+            )
+            retry_timer.daemon = True
+            retry_timer.start()
             return
         now_s = time.monotonic()
         if now_s - self._last_s >= INTERRUPT_PAUSE_S:
@@ -57,10 +59,11 @@ class Interrupts:
             raise interrupt(signum)
 
     def _importing(self, frame: FrameType | None) -> bool:
-        """Whether Python is just taking or leaving the lock of a module.
+        """Return whether `frame` is in the import machinery, which handles module locks.
 
-        An exception there is lost, or the lock is: another thread that imports the same module (we
-        have some while a cluster is prepared) would wait for ever.
+        An exception raised there is either lost or leaks the lock. Another thread that imports the
+        same module would then block indefinitely, and such threads exist while a cluster is being
+        prepared.
         """
         inside = frame is not None and frame.f_code.co_filename == _IMPORT_MACHINERY
         self._import_tries = self._import_tries + 1 if inside else 0
@@ -69,45 +72,52 @@ class Interrupts:
 
 @contextlib.contextmanager
 def interruptible() -> Iterator[None]:
-    """Whatever ends this command is a KeyboardInterrupt within: what was begun can be undone."""
-    before = {signum: signal.getsignal(signum) for signum in ending_signals()}
+    """Raise KeyboardInterrupt for any termination signal in the block, to allow cleanup."""
+    previous_handlers = {signum: signal.getsignal(signum) for signum in ending_signals()}
     Interrupts().install()
     try:
         yield
     finally:
-        for one, handler in before.items():
-            signal.signal(one, handler)
+        for signum, handler in previous_handlers.items():
+            signal.signal(signum, handler)
 
 
 @contextlib.contextmanager
 def postponed_interrupts(tell: Callable[[], None]) -> Iterator[threading.Event]:
-    """`ending_signals` only set the event that is given; a second one acts at once.
+    """Defer `ending_signals` in the block: the first signal only sets the yielded event.
+
+    A second signal interrupts immediately, unless it arrives within `INTERRUPT_PAUSE_S` of the
+    first.
 
     Args:
-        tell: called when the first one came, to say why nothing happens.
+        tell: Called on the first signal, to explain the delay to the user.
     """
-    came = threading.Event()
-    came_s = 0.0
+    interrupted = threading.Event()
+    interrupted_at_s = 0.0
 
     def handle(signum: int, frame: FrameType | None) -> None:
-        nonlocal came_s
+        nonlocal interrupted_at_s
         let_go_of_terminal(signum)
-        if not came.is_set():
-            came.set()
-            came_s = time.monotonic()
+        if not interrupted.is_set():
+            interrupted.set()
+            interrupted_at_s = time.monotonic()
             tell()
-        elif time.monotonic() - came_s > INTERRUPT_PAUSE_S:
+        elif time.monotonic() - interrupted_at_s > INTERRUPT_PAUSE_S:
             raise interrupt(signum)
 
     if threading.current_thread() is not threading.main_thread():
-        yield came  # Python handles signals on the main thread only
+        yield interrupted  # Python handles signals on the main thread only
         return
-    before = {one: signal.getsignal(one) for one in ending_signals()}
-    mine = [one for one, handler in before.items() if callable(handler)]
-    for one in mine:
-        signal.signal(one, handle)
+    previous_handlers = {
+        signal_number: signal.getsignal(signal_number) for signal_number in ending_signals()
+    }
+    handled_signals = [
+        signal_number for signal_number, handler in previous_handlers.items() if callable(handler)
+    ]
+    for signal_number in handled_signals:
+        signal.signal(signal_number, handle)
     try:
-        yield came
+        yield interrupted
     finally:
-        for one in mine:
-            signal.signal(one, before[one])
+        for signal_number in handled_signals:
+            signal.signal(signal_number, previous_handlers[signal_number])

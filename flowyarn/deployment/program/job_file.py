@@ -1,4 +1,4 @@
-"""A program's job, built and left in a file: what `flow apply` compares before it submits it."""
+"""Writes a program's job to a file, so that `flow apply` can compare it before submitting."""
 
 from __future__ import annotations
 
@@ -23,19 +23,22 @@ if TYPE_CHECKING:
 
 
 class SessionExecutor(Protocol):
-    """An executor of jobs for a cluster that runs already."""
+    """An executor that submits jobs to a running cluster."""
 
     def file_store(self, configuration: Mapping[str, str]) -> FileStore | None:
-        """Where large files go that the cluster's machines can read; None: with the job."""
+        """Return a store for large files that the cluster's nodes can read.
+
+        None means that the files are shipped with the job.
+        """
         ...
 
 
 class JobFileExecutor:
-    """Builds the one job of a program for a cluster, and writes it into a file.
+    """An executor that builds a program's single job and writes it to a file.
 
     Args:
-        path: of the file (`graph.job_file`); there is none yet.
-        target: the cluster's `execution.target`.
+        path: The file to write, in the format of `graph.job_file`. It must not exist yet.
+        target: The `execution.target` of the cluster that the job is built for.
     """
 
     def __init__(self, path: Path, target: str) -> None:
@@ -43,7 +46,7 @@ class JobFileExecutor:
         self._target = target
 
     def submit(self, pipeline: Pipeline, *, attached: bool) -> JobClient:
-        """See JobExecutor; the job does not start."""
+        """Write the job to the file without starting it."""
         if self._path.exists():
             raise ProgramError(
                 "the program starts a second job",
@@ -59,12 +62,12 @@ class JobFileExecutor:
         return _UnstartedJob(built.graph.job_id)
 
     def plan(self, pipeline: Pipeline) -> str:
-        """See JobExecutor."""
+        """Return the job's execution plan as JSON."""
         return build_stream_graph(pipeline).plan_json()
 
 
 class _UnstartedJob(JobClient):
-    """A job that is not submitted yet: nothing but its id can be had."""
+    """A client for a job that has not been submitted yet. Only the job ID is available."""
 
     def __init__(self, job_id: str) -> None:
         self._job_id = JobID(job_id)

@@ -1,4 +1,4 @@
-"""One run of a user's program: starts its code, and watches the jobs that it submits."""
+"""Runs a user's program and tracks the jobs that it submits."""
 
 from __future__ import annotations
 
@@ -28,13 +28,13 @@ if TYPE_CHECKING:
     from flowyarn.datastream.context import ContextEnvironment
     from flowyarn.datastream.executor import Pipeline
 
-#: How long Ctrl-C waits for a cluster to accept the cancellation (s).
+#: Seconds to wait after Ctrl-C for the cluster to accept the cancellation.
 CANCEL_TIMEOUT_S = 5.0
 
 _DASHES = "-" * 62
 
 
-#: The environment variable with a `Trial`, as JSON.
+#: The environment variable that contains the rehearsal specification as JSON.
 REHEARSAL_SPEC_VARIABLE: Final = "FLOWYARN_REHEARSAL_SPEC"
 
 # The tools are in a higher layer, so they are loaded by name, as executors are.
@@ -43,10 +43,10 @@ _REHEARSAL_HANDLER: Final = "flowyarn.tools.rehearse.process:rehearse_pipeline"
 
 
 class PlanCaptured(BaseException):
-    """Ends a program of `flow info`, `flow debug` or `flow rehearse`: its job is known.
+    """Stops the program once `flow info`, `flow debug` or `flow rehearse` has its job.
 
     Args:
-        exit_code: what the process ends with.
+        exit_code: The exit code of the process.
     """
 
     def __init__(self, exit_code: int = 0) -> None:
@@ -56,14 +56,15 @@ class PlanCaptured(BaseException):
 
 @dataclass
 class ProgramRun:
-    """What is run and what became of it.
+    """A program to run and the jobs that it has submitted.
 
     Attributes:
-        kind, target, search_paths, arguments: see client.program.Program.
-        verbose: show our own tracebacks too.
-        plan_only: show the plan of the first job instead of running it ("text" or "json").
-        job_file: write the job there instead of running it.
-        command: what stood behind `flow run`.
+        kind, target, search_paths, arguments: See `client.program.Program`.
+        verbose: Whether to show flowyarn's own tracebacks too.
+        plan_only: If set, the format ("text" or "json") in which the plan of the first job is
+            printed instead of running the job.
+        job_file: If set, the job is written to this file instead of being run.
+        command: The command-line arguments that followed `flow run`.
     """
 
     context: ContextEnvironment
@@ -80,40 +81,42 @@ class ProgramRun:
 
     @classmethod
     def from_environment(cls, context: ContextEnvironment) -> ProgramRun:
-        """The run that FLOWYARN_PROGRAM, or the file that it names, describes, with this process's
-        own arguments behind."""
+        """Create a run from FLOWYARN_PROGRAM, which contains JSON or the path of a JSON file.
+
+        This process's command-line arguments are appended to the program's arguments.
+        """
         text = os.environ.pop(PROGRAM_VARIABLE)
         if application_id := os.environ.pop("FLOWYARN_APPLICATION", ""):
             from flowyarn.client.job import number_jobs
 
             number_jobs(application_id)
-        said = json.loads(text if text.startswith("{") else Path(text).read_text())
+        spec = json.loads(text if text.startswith("{") else Path(text).read_text())
         return cls(
             context=context,
-            kind=said["kind"],
-            target=said["target"],
-            search_paths=tuple(said["search_paths"]),
-            arguments=(*said["arguments"], *sys.argv[1:]),
-            verbose=bool(said.get("verbose")),
-            plan_only=said.get("plan_only"),
-            job_file=said.get("job_file"),
+            kind=spec["kind"],
+            target=spec["target"],
+            search_paths=tuple(spec["search_paths"]),
+            arguments=(*spec["arguments"], *sys.argv[1:]),
+            verbose=bool(spec.get("verbose")),
+            plan_only=spec.get("plan_only"),
+            job_file=spec.get("job_file"),
         )
 
     @property
     def cancel_on_exit(self) -> bool:
-        """`-sae`: who interrupts the client wants the job gone too."""
+        """Whether interrupting the client also cancels the job (`-sae`)."""
         key = "execution.shutdown-on-attached-exit"
         return self.context.configuration.get(key, "false").lower() == "true"
 
     @property
     def has_built(self) -> bool:
-        """Whether the job is in `job_file`, for somebody who submits it."""
+        """Whether the job has been written to `job_file` for later submission."""
         return self.job_file is not None and Path(self.job_file).exists()
 
-    # ------------------------------------------------------------------- as a JobListener
+    # ------------------------------------------------------------------------- JobListener methods
 
     def before(self, pipeline: Pipeline) -> None:
-        """`flow info`, `flow debug` and `flow rehearse` have seen enough now."""
+        """Intercept the job for `flow info`, `flow debug` or `flow rehearse` before it runs."""
         if failed_call := os.environ.pop("FLOWYARN_FAILED_CALL", ""):
             debug_pipeline = pkgutil.resolve_name(_DEBUG_HANDLER)
             raise PlanCaptured(0 if debug_pipeline(Path(failed_call), pipeline) else 1)
@@ -128,37 +131,38 @@ class ProgramRun:
         reject_write("run a job in an explicitly local or remote environment")
 
     def submitted(self, job_id: str, *cluster: str) -> None:
-        """Say what scripts wait for."""
+        """Record the job ID and print the submission message that scripts wait for."""
         self.job_ids.append(job_id)
         lines = (f"Job has been submitted with JobID {job_id}", *cluster)
         print(printable("\n".join(lines), lines=True), flush=True)
 
     def follow(self, client: JobClient, *, attached: bool, embedded: bool) -> JobClient:
-        """Report how it goes."""
+        """Wrap `client` so that the job's progress and result are reported."""
         reported = ReportedJobClient(client, attached=attached, embedded=embedded)
         self.clients.append(reported)
         return reported
 
     def suspended(self, job_id: str, directory: str) -> None:
-        """Say which command goes on with the job."""
+        """Print the command that resumes the suspended job."""
         self.close()
         command = without_savepoint(self.command, self.arguments) if self.command else ["..."]
         say_how_it_goes_on(job_id, directory, command)
 
-    # --------------------------------------------------------------------------- its end
+    # ------------------------------------------------------------------------------------ Shutdown
 
     def wait_for_embedded(self) -> None:
-        """Let embedded jobs of `execute_async` end: their cluster dies with this process."""
+        """Wait for embedded `execute_async` jobs, whose cluster stops with this process."""
         for client in self.clients:
             if client.embedded and not (client.over or client.is_collected):
                 client.get_job_execution_result().result()
 
     def interrupted(self, wished: bool = True) -> None:
-        """End what the person wants ended, and say what goes on.
+        """Cancel the jobs that should end on an interrupt, and report those that keep running.
 
         Args:
-            wished: it was Ctrl-C. Else embedded jobs are suspended when this process ends, and the
-                cluster suspends those that are to end with it, for want of its heartbeats.
+            wished: Whether the interrupt was Ctrl-C. If not, no job is canceled. Embedded jobs are
+                suspended when this process exits, and the cluster suspends jobs that are tied to
+                this client when its heartbeats stop.
         """
         for client in self.clients:
             if client.over:
@@ -168,10 +172,10 @@ class ProgramRun:
                 continue
             job_id = client.get_job_id()
             if not (client.embedded or (self.cancel_on_exit and wished)):
-                where = f" {client.cluster}" if client.cluster else ""
+                cluster_options = f" {client.cluster}" if client.cluster else ""
                 say(
-                    f"job {job_id} goes on: `flow list{where}` shows it, "
-                    f"`flow cancel{where} {job_id}` ends it"
+                    f"job {job_id} goes on: `flow list{cluster_options}` shows it, "
+                    f"`flow cancel{cluster_options} {job_id}` ends it"
                 )
                 continue
             try:
@@ -184,17 +188,17 @@ class ProgramRun:
                 say(f"error: job {job_id} could not be cancelled\n{error}")
 
     def close(self) -> None:
-        """Take progress lines away."""
+        """Remove the progress lines from the terminal."""
         for client in self.clients:
             client.close()
 
 
 def start_program(run: ProgramRun) -> None:
-    """Run the program's own code in this process, as Python itself would start it."""
+    """Run the user's program in this process, as the Python interpreter would."""
     load_own_libraries()
     stand_in_for_pyflink(announces=True)
     if run.plan_only == "json" or run.job_file:
-        sys.stdout = sys.stderr  # what the program prints would spoil what the command tells
+        sys.stdout = sys.stderr  # keep the program's output out of the command's output
     if run.job_file:
         from flowyarn.deployment.program.job_file import JobFileExecutor
 
@@ -222,7 +226,7 @@ def start_program(run: ProgramRun) -> None:
 
 
 def _run_script(path: str) -> None:
-    """Run a file as `python FILE` does: it is the real `__main__`, also after it has ended."""
+    """Run a file as `python FILE` does. Its module remains `__main__` after it finishes."""
     module = types.ModuleType("__main__")
     module.__dict__.update(__file__=path, __builtins__=__builtins__)
     sys.modules["__main__"] = module
@@ -233,7 +237,7 @@ def _run_script(path: str) -> None:
 
 
 def show_plan(pipeline: Pipeline, *, as_json: bool) -> None:
-    """Print a job's plan as `flow info` does: a drawing, and Flink's JSON below it."""
+    """Print a job's plan for `flow info`: a diagram, followed by Flink's JSON plan."""
     from flowyarn_engine.graph import build_stream_graph, describe_functions, draw
 
     graph = build_stream_graph(pipeline)

@@ -1,4 +1,4 @@
-"""A file of SQL as a program: `flow run totals.sql`."""
+"""Runs a SQL file as a program, as in `flow run totals.sql`."""
 
 from __future__ import annotations
 
@@ -13,10 +13,10 @@ from flowyarn.table.sql.tokens import SqlText
 
 
 def run_sql_file(path: str) -> None:
-    """Execute the statements of a file, one after the other; queries print their rows.
+    """Execute the statements in a file in order, and print the rows of queries.
 
     Raises:
-        SqlError: a statement is wrong; names file, line and column.
+        SqlError: If a statement is invalid. The error includes the file, line and column.
     """
     text = Path(path).read_text(encoding="utf-8")
     statements = StatementExecutor(TableEnvironment.create(EnvironmentSettings.in_streaming_mode()))

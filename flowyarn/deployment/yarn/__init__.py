@@ -1,1 +1,1 @@
-"""Clusters on Hadoop YARN: deployed, found again, waited for."""
+"""Deployment, discovery and startup monitoring of clusters on Hadoop YARN."""

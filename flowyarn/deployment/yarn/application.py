@@ -1,4 +1,4 @@
-"""A cluster on YARN that runs a program's main(), and ends with it."""
+"""Application mode on YARN: a cluster that runs a program's main() and then shuts down."""
 
 from __future__ import annotations
 
@@ -29,13 +29,13 @@ def run_application(
     imports: Sequence[str],
     configuration: Mapping[str, str],
 ) -> tuple[str, str]:
-    """Bring up a cluster that runs a program's main(), and ends with it.
+    """Deploy a cluster that runs a program's main() and shuts down when the program ends.
 
     Returns:
-        The application's id, and the address of its web interface.
+        The application ID and the address of the web UI.
 
     Raises:
-        FlowyarnError: the program cannot travel, or the cluster did not come up.
+        FlowyarnError: If the program cannot be shipped or the cluster fails to start.
     """
     with (
         tempfile.TemporaryDirectory(prefix="flowyarn-program-") as directory,
@@ -46,14 +46,14 @@ def run_application(
         base = flowyarn_directory(Configuration(configuration), hadoop)
         store = ArchiveStore(filesystem(base), base, StatusLine().say)
         context = {**context, **kept_packages(context, store)}
-        said = package_program(program, arguments, context, imports, path)
+        program_spec = package_program(program, arguments, context, imports, path)
         cluster = descriptor.deploy(
             Payload(
                 mode=APPLICATION,
                 attached=False,
                 files={DIRECTORY: str(path)},
                 archives=frozenset({DIRECTORY}),
-                program=said,
+                program=program_spec,
             )
         )
         address = cluster.address()

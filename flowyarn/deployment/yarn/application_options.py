@@ -36,10 +36,10 @@ class ApplicationOptions:
     Attributes:
         attempts: The number of ApplicationMaster failures that end the application. With 1, the
             JobManager is not restarted in place either.
-        validity_interval_ms: How long a failure counts, or -1 for ever.
+        validity_interval_ms: How long a failure counts toward `attempts`, or -1 for no time limit.
         storage_dir: The parent directory of the job store, or "" for the application's directory.
-        view_acl: None if the option is not set.
-        modify_acl: None if the option is not set.
+        view_acl: The ACL for viewing the application, or None if the option is not set.
+        modify_acl: The ACL for modifying the application, or None if the option is not set.
         unused_keys: The ZooKeeper options that are set.
     """
 

@@ -1,7 +1,8 @@
-"""The tokens that an application begins with, where there is Kerberos: for HDFS, YARN and Hive.
+"""The initial HDFS, YARN and Hive delegation tokens of an application under Kerberos.
 
-YARN renews them as long as they can be renewed; the JobManager does that for Hive's. That one is
-shipped as a file: skein's driver, which submits where web servers believe nobody, takes no tokens.
+YARN renews the HDFS and YARN tokens up to their maximum lifetime, and the JobManager renews the
+Hive token. The Hive token is shipped as a file because skein's driver accepts no tokens. That
+driver submits the application if the REST API cannot authenticate the user.
 """
 
 from __future__ import annotations
@@ -21,26 +22,26 @@ from flowyarn_engine.entrypoint.yarn.tokens import TokenSource, file_systems, fo
 def application_tokens(
     hadoop: HadoopConfiguration, resource_manager: ResourceManager, others: Iterable[str]
 ) -> list[Token]:
-    """Ask for those of HDFS and YARN, by this user's ticket.
+    """Fetch HDFS and YARN delegation tokens with the user's Kerberos ticket.
 
     Args:
-        others: URLs of further file systems (security.kerberos.access.hadoopFileSystems).
+        others: URLs of additional file systems (`security.kerberos.access.hadoopFileSystems`).
 
     Raises:
-        ClusterError: a server gives none.
+        ClusterError: If a server does not issue a token.
     """
     renewer = hadoop.get("yarn.resourcemanager.principal")
     systems = file_systems(hadoop.values, [hadoop.default_fs, *others])
     for_hdfs = TokenSource(None, renewer, systems, hadoop.values).tokens()
     for_yarn = resource_manager.delegation_token(renewer)
-    found = [*for_hdfs, for_service(for_yarn, ",".join(hadoop.resource_manager_addresses))]
-    return [for_service(one, _by_address(hadoop, one.service)) for one in found]
+    tokens = [*for_hdfs, for_service(for_yarn, ",".join(hadoop.resource_manager_addresses))]
+    return [for_service(token, _by_address(hadoop, token.service)) for token in tokens]
 
 
 def metastore_tokens(user: str) -> list[Token]:
-    """A token for the Hive Metastore, if `hive-site.xml` names one that wants Kerberos.
+    """Fetch a token for the Hive Metastore if `hive-site.xml` configures it with Kerberos.
 
-    Few jobs need it: if there is none to be had, the application begins without.
+    Few jobs need this token, so the application starts without it if it cannot be obtained.
     """
     try:
         settings = MetastoreSettings.of()
@@ -59,9 +60,9 @@ def metastore_tokens(user: str) -> list[Token]:
 
 
 def _by_address(hadoop: HadoopConfiguration, service: str) -> str:
-    """A token's service as Java's clients look for it."""
+    """Return a token's service name in the form that Java clients look up."""
     if hadoop.get("hadoop.security.token.service.use_ip", "true").lower() != "true":
         return service
     names = service.split(",")
-    known = addresses(one for one in names if not one.startswith("ha-"))
-    return ",".join(known.get(one, one) for one in names)
+    resolved = addresses(name for name in names if not name.startswith("ha-"))
+    return ",".join(resolved.get(name, name) for name in names)

@@ -1,6 +1,6 @@
-"""Brings a cluster up on YARN: what it needs is gathered in parallel, submitted, and waited for.
+"""Cluster deployment on YARN: prepares resources in parallel, submits and waits for startup.
 
-What takes long of it (preparation.py) may have begun while the program's main() still ran.
+The slow parts (see `preparation.py`) may start while the program's main() is still running.
 """
 
 from __future__ import annotations
@@ -60,10 +60,10 @@ _JOB_MANAGER = "flowyarn_engine.entrypoint.yarn.job_manager"
 _SUPERVISOR = supervisor.__name__
 _TASK_MANAGER = "flowyarn_engine.entrypoint.yarn.task_manager"
 
-#: The option of YARN with which the ResourceManager renews expired tokens of applications.
+#: The YARN option that lets the ResourceManager replace an application's expired tokens.
 _NEW_TOKENS = "yarn.resourcemanager.proxy-user-privileges.enabled"
-#: Files of this machine that the JobManager needs to log in to Kerberos by itself -> the options
-#: that name them.
+#: The files that the JobManager needs for its own Kerberos login, mapped to the options that
+#: specify their local paths.
 _KERBEROS_FILES = {
     KEYTAB_FILE: options.KERBEROS_KEYTAB,
     KRB5_FILE: options.KERBEROS_CONF,
@@ -72,14 +72,14 @@ _KERBEROS_FILES = {
 
 @dataclass(frozen=True, kw_only=True)
 class Payload:
-    """What a cluster is to run, beside itself.
+    """The workload to deploy with a cluster.
 
     Attributes:
         mode: SESSION, PER_JOB or APPLICATION.
-        attached: the client stays.
-        files: name in the JobManager's container -> local path.
-        archives: names of those that are unpacked there.
-        program: application mode: what main() is, for application.json.
+        attached: Whether the client stays attached.
+        files: A mapping from file names in the JobManager's container to local paths.
+        archives: The names in `files` that are unpacked in the container.
+        program: In application mode, the description of the program for application.json.
     """
 
     mode: str
@@ -90,27 +90,27 @@ class Payload:
 
 
 class YarnClusterDescriptor:
-    """Deploys one cluster. Use it as a context manager: no JVM outlives it.
+    """Deploys one cluster. Use it as a context manager so that the client's JVM is stopped.
 
     Args:
-        configuration: the effective one of the client.
-        preparation: what has begun already; closed with this.
+        configuration: The client's effective configuration.
+        preparation: A preparation that has already started. It is closed with this descriptor.
 
     Raises:
-        ConfigurationError: no Hadoop is configured here, its tools are missing, or what is asked
-            for makes no cluster.
+        ConfigurationError: If Hadoop is not configured, its tools are missing, or the cluster
+            options are invalid.
     """
 
     def __init__(
         self, configuration: Mapping[str, str], *, preparation: Preparation | None = None
     ) -> None:
         self._configuration = Configuration(configuration)
-        wanted = ClusterSpecification.from_configuration(self._configuration)
+        requested = ClusterSpecification.from_configuration(self._configuration)
         self._options = ApplicationOptions.of(self._configuration)
         self._prepared = preparation or Preparation(configuration)
         self._line = self._prepared.line
         try:
-            self.specification = wanted.fitted(
+            self.specification = requested.fitted(
                 self._prepared.largest_container_mib(), self._prepared.queue.container_vcores_max
             )
         except BaseException:
@@ -118,11 +118,11 @@ class YarnClusterDescriptor:
             raise
 
     def deploy(self, payload: Payload) -> YarnCluster:
-        """Bring the cluster up, and wait until its JobManager is there.
+        """Deploy the cluster and wait until its JobManager is running.
 
         Raises:
-            NoResourceError: it did not come up in time.
-            ClusterError: YARN or HDFS refused, or the JobManager ended.
+            NoResourceError: If the cluster does not start in time.
+            ClusterError: If YARN or HDFS rejects a request, or the JobManager exits.
         """
         with tempfile.TemporaryDirectory(prefix="flowyarn-yarn-") as directory:
             shipped = shipped_files(self._configuration, Path(directory))
@@ -139,8 +139,8 @@ class YarnClusterDescriptor:
             self._line.say("submitting the application")
             # Ctrl-C may interrupt up to here: nothing has to be undone yet.
             self._prepared.driver.started()
-            # An interrupt during the submission is postponed: otherwise an application could remain
-            # that nobody knows of.
+            # Defer interrupts during submission. Otherwise an application could be left running
+            # before its ID is known.
             with postponed_interrupts(self._say_interrupted) as interrupted:
                 application_id = self._prepared.driver.submit(request)
         cluster = YarnCluster(
@@ -158,7 +158,7 @@ class YarnClusterDescriptor:
         return cluster
 
     def close(self) -> None:
-        """End the JVM. Idempotent."""
+        """Stop the client's JVM. This method is idempotent."""
         self._line.clear()
         self._prepared.close()
 
@@ -168,14 +168,14 @@ class YarnClusterDescriptor:
     def __exit__(self, *raised: object) -> None:
         self.close()
 
-    # ------------------------------------------------------------------------------ the parts
+    # ------------------------------------------------------------------------------------- Helpers
 
     @property
     def _is_zookeeper_configured(self) -> bool:
         return self._configuration.get(options.HA_TYPE) == "zookeeper"
 
     def _warn_of_its_end(self) -> None:
-        """Say where YARN would start no containers any more once the tokens of today have ended."""
+        """Warn if YARN will be unable to start containers after the initial tokens expire."""
         hadoop = self._prepared.hadoop
         if not hadoop.kerberos or not self._configuration.get(options.KERBEROS_KEYTAB):
             return
@@ -194,7 +194,7 @@ class YarnClusterDescriptor:
         self._line.say("interrupted: waiting for the application's id, to take it back")
 
     def _take_back(self, cluster: YarnCluster) -> None:
-        """Nothing that nobody knows of shall be left, whoever lost patience."""
+        """Kill the application and delete its files after a failed or interrupted deployment."""
         self._line.clear()
         with suppress(FlowyarnError):
             self._prepared.resource_manager.kill(cluster.application_id)
@@ -204,7 +204,8 @@ class YarnClusterDescriptor:
     def _wait(self, cluster: YarnCluster, mode: str) -> None:
         start_up = StartUp(cluster, self._configuration, self.specification, self._line)
         start_up.wait_for_job_manager()
-        if mode == SESSION:  # with a job, the job's own progress says what it is waiting for
+        # in other modes, the job's progress line reports what it is waiting for
+        if mode == SESSION:
             missing = start_up.wait_for_task_managers()
             if missing:
                 self._line.clear()
@@ -220,7 +221,7 @@ class YarnClusterDescriptor:
         get = self._configuration.get
         name = get(options.YARN_NAME) or _NAMES[payload.mode]
         self._prepared.hadoop.pack(directory / "hadoop.zip")
-        both = {
+        common_files = {
             **environment.files,
             HADOOP_DIRECTORY: str(directory / "hadoop.zip"),
             CONFIGURATION_FILE: _written(directory / CONFIGURATION_FILE, self._cluster_conf()),
@@ -229,10 +230,10 @@ class YarnClusterDescriptor:
         hadoop = self._prepared.hadoop
         if hadoop.kerberos and (tokens := metastore_tokens(hadoop.user)):
             write_private(directory / METASTORE_TOKEN_FILE, Credentials(tuple(tokens)).to_bytes())
-            both[METASTORE_TOKEN_FILE] = str(directory / METASTORE_TOKEN_FILE)
+            common_files[METASTORE_TOKEN_FILE] = str(directory / METASTORE_TOKEN_FILE)
         conf = find_config_dir(None)
         if conf is not None and (conf / LOGGING_FILE).is_file():
-            both[LOGGING_FILE] = str(conf / LOGGING_FILE)
+            common_files[LOGGING_FILE] = str(conf / LOGGING_FILE)
         application = {
             "mode": payload.mode,
             "name": name,
@@ -253,17 +254,17 @@ class YarnClusterDescriptor:
             },
             "program": dict(payload.program),
         }
-        described = _written(directory / APPLICATION_FILE, json.dumps(application, indent=2))
-        master = {**both, APPLICATION_FILE: described, **payload.files}
+        application_path = _written(directory / APPLICATION_FILE, json.dumps(application, indent=2))
+        master = {**common_files, APPLICATION_FILE: application_path, **payload.files}
         master[CLASSES_FILE] = self._prepared.skein_classes.result()
         self._prepared.hadoop.write_site_of_master(directory / "yarn-site.jar")
         # Jars in the container's directory come before the node's configuration on the class path.
         master["yarn-site.jar"] = str(directory / "yarn-site.jar")
-        patience = get(options.YARN_HDFS_RETRY_TIMEOUT)
+        retry_timeout = get(options.YARN_HDFS_RETRY_TIMEOUT)
         environ = {
             **environment.environ,
             SHIPPED_VARIABLE: "/".join(shipped.files),
-            RETRY_TIMEOUT_VARIABLE: str(math.ceil(patience.to_seconds())),
+            RETRY_TIMEOUT_VARIABLE: str(math.ceil(retry_timeout.to_seconds())),
         }
         file_systems = get(options.KERBEROS_FILE_SYSTEMS) or []
         if self._prepared.hadoop.kerberos:
@@ -285,7 +286,7 @@ class YarnClusterDescriptor:
             user=self._prepared.hadoop.user,
             specification=self.specification,
             files=master | shipped.files,
-            task_manager_files=both | shipped.files,
+            task_manager_files=common_files | shipped.files,
             archives=frozenset({*environment.files, HADOOP_DIRECTORY})
             | shipped.archives
             | payload.archives,
@@ -319,7 +320,7 @@ class YarnClusterDescriptor:
         )
 
     def _special(self) -> dict[str, Any]:
-        """What is configured beyond what skein knows; see ApplicationRequest."""
+        """Return the configured settings that skein does not support. See `ApplicationRequest`."""
         get = self._configuration.get
         entries: dict[str, Any] = {}
         if application_type := get(options.YARN_TYPE):
@@ -332,20 +333,20 @@ class YarnClusterDescriptor:
 
     def _cluster_conf(self) -> str:
         specification = self.specification
-        own = {
+        overrides = {
             "jobmanager.memory.process.size": f"{specification.job_manager_mib}m",
             "taskmanager.memory.process.size": f"{specification.task_manager_mib}m",
             "taskmanager.numberOfTaskSlots": str(specification.slots),
             options.YARN_ATTEMPTS.key: str(self._options.attempts),
         }
         if self._configuration.get(options.KERBEROS_KEYTAB):
-            own[options.KERBEROS_PRINCIPAL.key] = principal()
+            overrides[options.KERBEROS_PRINCIPAL.key] = principal()
         # Processes of the cluster must not look for their leader in ZooKeeper.
         unused = {options.HA_TYPE.key, *self._options.unused_keys}
         values = {
             key: text for key, text in self._configuration.to_dict().items() if key not in unused
         }
-        return cluster_configuration(Configuration(values), own)
+        return cluster_configuration(Configuration(values), overrides)
 
 
 def _written(path: Path, text: str) -> str:

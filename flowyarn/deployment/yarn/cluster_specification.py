@@ -1,4 +1,4 @@
-"""How large a cluster on YARN shall be, checked and written as YARN counts."""
+"""The validated container sizes of a YARN cluster, in MiB and vcores."""
 
 from __future__ import annotations
 
@@ -10,22 +10,23 @@ from flowyarn.config import options
 from flowyarn.config.memory import MIB, task_manager_bytes
 from flowyarn.errors import ConfigurationError, NoResourceError, UsageError
 
-#: The smallest container of a JobManager (MiB): 300 for skein's JVM, and enough for a few jobs.
+#: The minimum JobManager container size in MiB: 300 for skein's JVM, plus enough for a few jobs.
 JOB_MANAGER_MIB_MIN = 512
-#: The smallest container of a TaskManager (MiB): the process with its zygote, and one slot.
+#: The minimum TaskManager container size in MiB: the process, its zygote and one slot.
 TASK_MANAGER_MIB_MIN = 256
 
 
 @dataclass(frozen=True, kw_only=True)
 class ClusterSpecification:
-    """The containers of a cluster.
+    """The sizes and number of a cluster's containers.
 
     Attributes:
-        job_manager_mib: of the JobManager's container, the JVM beside it included.
-        task_manager_mib: of each TaskManager's.
-        slots: of each TaskManager.
-        minimum_task_managers: those that are there from the start and stay.
-        memory_asked: somebody has said how much a TaskManager shall have.
+        job_manager_mib: The memory of the JobManager's container, including skein's JVM.
+        task_manager_mib: The memory of each TaskManager's container.
+        slots: The number of slots per TaskManager.
+        minimum_task_managers: The number of TaskManagers that start with the cluster and keep
+            running.
+        memory_asked: Whether the TaskManager memory was configured explicitly.
     """
 
     job_manager_mib: int
@@ -38,10 +39,10 @@ class ClusterSpecification:
 
     @classmethod
     def from_configuration(cls, configuration: Configuration) -> ClusterSpecification:
-        """What a configuration asks for.
+        """Create the specification from a configuration.
 
         Raises:
-            ConfigurationError: a container would be too small for what runs in it.
+            ConfigurationError: If the TaskManager memory is below the minimum.
         """
         slots = configuration.get(options.TASK_SLOTS)
         job_manager_mib = configuration.get(options.JOBMANAGER_MEMORY) // MIB
@@ -63,24 +64,27 @@ class ClusterSpecification:
         )
 
     def fitted(self, largest_mib: int, largest_vcores: int) -> ClusterSpecification:
-        """What a queue can give of it: what nobody asked for in numbers is cut.
+        """Return a copy that fits the largest container of the queue.
+
+        The TaskManager vcores are capped. The TaskManager memory is capped only if it was not
+        configured explicitly.
 
         Args:
-            largest_mib, largest_vcores: the largest container; 0 where that is not known.
+            largest_mib, largest_vcores: The size of the largest container, or 0 if unknown.
 
         Raises:
-            NoResourceError: a container has too much memory.
+            NoResourceError: If a container needs more memory than `largest_mib`.
         """
         task_manager_mib = self.task_manager_mib
         if largest_mib and not self.memory_asked:
             task_manager_mib = min(task_manager_mib, max(largest_mib, TASK_MANAGER_MIB_MIN))
-        for what, option, size in (
+        for role, option, size in (
             ("JobManager", "-jm", self.job_manager_mib),
             ("TaskManager", "-tm", task_manager_mib),
         ):
             if largest_mib and size > largest_mib:
                 raise NoResourceError(
-                    f"YARN gives no container of {size} MiB, which the {what} shall have",
+                    f"YARN gives no container of {size} MiB, which the {role} shall have",
                     detail=f"the largest one has {largest_mib} MiB",
                     hint=f"ask for less with {option}; `yarn-session -q` shows what nodes have",
                 )
@@ -89,10 +93,10 @@ class ClusterSpecification:
 
 
 def memory_option(text: str, option: str, least_mib: int) -> str:
-    """A size of memory from a command line, as configuration writes it; MiB without a unit.
+    """Convert a command-line memory size to a configuration value. The default unit is MiB.
 
     Raises:
-        UsageError: it is no size, or too small.
+        UsageError: If `text` is not a memory size or is less than `least_mib`.
     """
     try:
         size = parse_memory_size(f"{text}m" if text.strip().isdigit() else text)

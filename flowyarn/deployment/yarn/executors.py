@@ -1,4 +1,4 @@
-"""Executors of jobs on YARN: into a session that runs, or each into a cluster of its own."""
+"""Job executors for YARN session clusters and per-job clusters."""
 
 from __future__ import annotations
 
@@ -34,10 +34,10 @@ if TYPE_CHECKING:
 
 
 class YarnSessionExecutor:
-    """Submits jobs to the application `yarn.application.id`; `execution.target: yarn-session`."""
+    """The `yarn-session` executor, which submits jobs to the session `yarn.application.id`."""
 
     def submit(self, pipeline: Pipeline, *, attached: bool) -> JobClient:
-        """See JobExecutor."""
+        """Submit the job to the session and return its client."""
         show_errors_of_ours()
         listener = job_listener()
         listener.before(pipeline)
@@ -51,27 +51,27 @@ class YarnSessionExecutor:
         client = YarnJobClient(cluster, rest, built.graph.job_id)
         if built.graph.cancel_on_client_exit:
             client.stay_in_touch(heartbeat_interval_s(pipeline))
-        # The job is followed before its id is shown: a person who sees the id may press Ctrl-C at
-        # once.
+        # Track the job before printing its ID, because the user may press Ctrl-C as soon as the ID
+        # appears.
         followed = listener.follow(client, attached=attached, embedded=False)
-        where = f"Application id: {cluster.application_id}"
-        listener.submitted(str(client.get_job_id()), where, client.output)
+        application_line = f"Application id: {cluster.application_id}"
+        listener.submitted(str(client.get_job_id()), application_line, client.output)
         return followed
 
     def file_store(self, configuration: Mapping[str, str]) -> FileStore:
-        """Where large files of its jobs go: into the session's directory."""
+        """Return the store for large job files, which is in the session's directory."""
         return _archives(_session(configuration))
 
     def plan(self, pipeline: Pipeline) -> str:
-        """See JobExecutor."""
+        """Return the job's execution plan as JSON."""
         return build_stream_graph(pipeline).plan_json()
 
 
 def _session(configuration: Mapping[str, str]) -> YarnCluster:
-    """The session that a job is for.
+    """Return the session cluster that the configuration specifies.
 
     Raises:
-        ConfigurationError: none is named.
+        ConfigurationError: If `yarn.application.id` is not set.
     """
     from flowyarn.deployment.yarn.yarn_cluster import YarnCluster
 
@@ -89,10 +89,10 @@ def _archives(cluster: YarnCluster) -> FileStore:
 
 
 class YarnPerJobExecutor:
-    """Brings up a cluster for each job, that ends with it; `execution.target: yarn-per-job`."""
+    """The `yarn-per-job` executor, which deploys a cluster for the lifetime of each job."""
 
     def submit(self, pipeline: Pipeline, *, attached: bool) -> JobClient:
-        """See JobExecutor."""
+        """Deploy a cluster that runs the job, and return the job's client."""
         from flowyarn.deployment.yarn.cluster_descriptor import (
             PER_JOB,
             Payload,
@@ -124,8 +124,8 @@ class YarnPerJobExecutor:
         client = YarnJobClient(cluster, cluster.rest_at(address), built.graph.job_id)
         if built.graph.cancel_on_client_exit:
             client.stay_in_touch(heartbeat_interval_s(pipeline))
-        # The job is followed before its id is shown: a person who sees the id may press Ctrl-C at
-        # once.
+        # Track the job before printing its ID, because the user may press Ctrl-C as soon as the ID
+        # appears.
         followed = listener.follow(client, attached=attached, embedded=False)
         listener.submitted(
             str(client.get_job_id()),
@@ -136,12 +136,12 @@ class YarnPerJobExecutor:
         return followed
 
     def plan(self, pipeline: Pipeline) -> str:
-        """See JobExecutor."""
+        """Return the job's execution plan as JSON."""
         return build_stream_graph(pipeline).plan_json()
 
 
 def _resume_lost_job(built: BuiltJob, base: str, yarn: ResourceManager) -> None:
-    """Apply `execution.state-recovery.lost-job`, as the JobManager will, before it is deployed."""
+    """Apply `execution.state-recovery.lost-job` before deployment, as the JobManager would."""
     graph = built.graph
     if graph.savepoint_path or not is_recorded(graph):
         return
@@ -155,7 +155,7 @@ def _resume_lost_job(built: BuiltJob, base: str, yarn: ResourceManager) -> None:
 
 
 def _check_size(built: BuiltJob, pipeline: Pipeline) -> None:
-    """Refuse what a REST server would refuse: a JobManager has all of it in its memory."""
+    """Enforce the REST upload limit, because the JobManager holds the job's files in memory."""
     limit = Configuration(pipeline.configuration).get(options.REST_SERVER_MAX_CONTENT)
     size = sum(map(len, built.blobs.values()))
     if size > limit:

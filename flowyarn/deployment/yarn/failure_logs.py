@@ -1,4 +1,4 @@
-"""The last words of an application that failed: the end of its JobManager's logs."""
+"""Retrieval of the last JobManager log lines of a failed application."""
 
 from __future__ import annotations
 
@@ -14,13 +14,14 @@ _BYTES, _LINES = 4096, 12
 
 
 def last_words(user: str, report: ApplicationReport) -> str:
-    """The end of the log that tells most, or nothing where none can be read any more.
+    """Return the tail of the most relevant log, or "" if no log can be read.
 
-    Asks the NodeManager, which has a container's logs until they are aggregated.
+    The logs are read from the NodeManager, which serves a container's logs until they are
+    aggregated.
 
     Args:
-        user: on whose behalf.
-        report: of the application.
+        user: The user on whose behalf the logs are requested.
+        report: The report of the failed application.
     """
     page = urlsplit(report.logs)
     container = next((part for part in reversed(page.path.split("/")) if "container_" in part), "")

@@ -1,6 +1,6 @@
-"""What the client knows of a Hadoop cluster: the XML files in HADOOP_CONF_DIR, and its tools.
+"""The client's Hadoop setup: the XML files in HADOOP_CONF_DIR and the command-line tools.
 
-Of thousands of keys only those are read that say where things are and who one is.
+Only the keys for service addresses and user identity are interpreted.
 """
 
 from __future__ import annotations
@@ -34,12 +34,12 @@ _RM_PORT, _RM_WEB_PORT, _RM_WEB_PORT_TLS = 8032, 8088, 8090
 
 @dataclass(frozen=True)
 class HadoopConfiguration:
-    """A cluster as its configuration describes it.
+    """The configuration of a Hadoop cluster.
 
     Attributes:
-        directory: where the files are.
-        values: all keys of the files, as written.
-        user: on whose behalf HDFS and YARN are asked.
+        directory: The directory that contains the configuration files.
+        values: All properties in the files, without variable substitution.
+        user: The user on whose behalf requests are sent to HDFS and YARN.
     """
 
     directory: Path
@@ -52,15 +52,15 @@ class HadoopConfiguration:
         environ: Mapping[str, str] | None = None,
         configuration: Mapping[str, str] | None = None,
     ) -> HadoopConfiguration:
-        """The configuration in HADOOP_CONF_DIR (else YARN_CONF_DIR, HADOOP_HOME/etc/hadoop).
+        """Load the configuration from HADOOP_CONF_DIR, YARN_CONF_DIR or HADOOP_HOME/etc/hadoop.
 
         Args:
-            environ: the environment; None: this process's.
-            configuration: flowyarn's, which may say how to log in (`security.kerberos.*`).
+            environ: The environment variables, or None for `os.environ`.
+            configuration: The flowyarn configuration, for its `security.kerberos.*` login options.
 
         Raises:
-            ConfigurationError: there is none, or a file cannot be read.
-            AuthenticationError: the cluster has Kerberos, and there is no ticket.
+            ConfigurationError: If no configuration is found or a file cannot be read.
+            AuthenticationError: If the cluster uses Kerberos and no ticket is available.
         """
         environ = os.environ if environ is None else environ
         if environ.get("HADOOP_PROXY_USER"):
@@ -74,17 +74,22 @@ class HadoopConfiguration:
             path = directory / name
             if path.is_file():
                 values.update(site_files.read(path))
-        found = cls(directory, values, environ.get("HADOOP_USER_NAME") or user_name())
-        # A process with tokens needs no ticket: it is a container, whose user YARN knows.
-        if not found.kerberos or FILE_VARIABLE in environ:
-            return found
-        said = Configuration(configuration or {})
-        log_in(said.get(KERBEROS_KEYTAB), said.get(KERBEROS_PRINCIPAL), said.get(KERBEROS_CONF))
-        rules = found.get("hadoop.security.auth_to_local")
-        return replace(found, user=local_name(principal(), rules))
+        hadoop = cls(directory, values, environ.get("HADOOP_USER_NAME") or user_name())
+        # A process with delegation tokens needs no ticket. It runs in a container whose user is
+        # known to YARN.
+        if not hadoop.kerberos or FILE_VARIABLE in environ:
+            return hadoop
+        settings = Configuration(configuration or {})
+        log_in(
+            settings.get(KERBEROS_KEYTAB),
+            settings.get(KERBEROS_PRINCIPAL),
+            settings.get(KERBEROS_CONF),
+        )
+        rules = hadoop.get("hadoop.security.auth_to_local")
+        return replace(hadoop, user=local_name(principal(), rules))
 
     def get(self, key: str, default: str = "") -> str:
-        """A key's value, variables in it replaced; the default where it is not set."""
+        """Return the value of `key`, or `default` if it is not set, with variables substituted."""
         text = self.values.get(key, default)
         for _ in range(_SUBSTITUTIONS_MAX):
             match = _VARIABLE.search(text)
@@ -97,10 +102,10 @@ class HadoopConfiguration:
 
     @property
     def default_fs(self) -> str:
-        """The URL of the default file system, without a slash at its end.
+        """The URL of the default file system, without a trailing slash.
 
         Raises:
-            ConfigurationError: it is no file system that all nodes see.
+            ConfigurationError: If the default file system is local or not set.
         """
         url = self.get("fs.defaultFS", self.values.get("fs.default.name", "")).rstrip("/")
         if not url or url.startswith("file:"):
@@ -113,14 +118,14 @@ class HadoopConfiguration:
 
     @property
     def resource_manager_urls(self) -> list[str]:
-        """The web addresses of the ResourceManagers: one, or all of a pair that fails over."""
+        """The web URLs of the ResourceManagers. With high availability, there are several."""
         tls = self._yarn_has_https
         port = _RM_WEB_PORT_TLS if tls else _RM_WEB_PORT
         key = f"yarn.resourcemanager.webapp{'.https' if tls else ''}.address"
-        return [self.yarn_url(one) for one in self._resource_managers(key, port)]
+        return [self.yarn_url(address) for address in self._resource_managers(key, port)]
 
     def yarn_url(self, address: str) -> str:
-        """The URL of one of YARN's web servers, of which YARN may tell "host:port" only."""
+        """Return the URL of a YARN web server, whose address YARN may report as "host:port"."""
         if "://" in address:
             return address
         return f"{'https' if self._yarn_has_https else 'http'}://{address}"
@@ -131,26 +136,26 @@ class HadoopConfiguration:
 
     @property
     def resource_manager_addresses(self) -> list[str]:
-        """The "host:port" at which Java's clients find the ResourceManagers."""
+        """The "host:port" addresses at which Java clients connect to the ResourceManagers."""
         return self._resource_managers("yarn.resourcemanager.address", _RM_PORT)
 
     def _resource_managers(self, key: str, port: int) -> list[str]:
-        """An address of each of them."""
+        """Return the address that `key` configures for each ResourceManager."""
         suffixes = [""]
         if self.get("yarn.resourcemanager.ha.enabled").lower() == "true":
             ids = self.get("yarn.resourcemanager.ha.rm-ids").split(",")
-            suffixes = [f".{one.strip()}" for one in ids if one.strip()] or suffixes
-        found = []
+            suffixes = [f".{rm_id.strip()}" for rm_id in ids if rm_id.strip()] or suffixes
+        addresses = []
         for suffix in suffixes:
             host = self.get(f"yarn.resourcemanager.hostname{suffix}", "0.0.0.0")
             address = self.get(key + suffix) or f"{host}:{port}"
             # 0.0.0.0 is Hadoop's default, which means that no address is configured.
-            found.append(address.replace("0.0.0.0", "localhost", 1))
-        return found
+            addresses.append(address.replace("0.0.0.0", "localhost", 1))
+        return addresses
 
     @property
     def kerberos(self) -> bool:
-        """Whether users prove who they are by Kerberos."""
+        """Whether the cluster uses Kerberos authentication."""
         return self.get("hadoop.security.authentication").lower() == "kerberos"
 
     def write_site_of_master(self, path: Path) -> None:
@@ -159,14 +164,17 @@ class HadoopConfiguration:
         values = site_files.read(site) if site.is_file() else {}
         # skein requests containers with its heartbeats, whose interval is half of this value.
         values["yarn.am.liveness-monitor.expiry-interval-ms"] = "1000"
-        # skein's shutdown hook reports a final status other than SUCCEEDED only in the attempt
-        # that it takes for the last one.
+        # skein's shutdown hook reports a final status other than SUCCEEDED only in the attempt that
+        # it considers to be the last.
         values["yarn.resourcemanager.am.max-attempts"] = "1"
         with zipfile.ZipFile(path, "w") as jar:
             jar.writestr("yarn-site.xml", site_files.content(values))
 
     def pack(self, path: Path) -> None:
-        """Write an archive of the files: nodes may have others, or tell containers of none."""
+        """Write the configuration files to a ZIP archive for shipping.
+
+        Nodes may have a different configuration, or may not expose any to containers.
+        """
         with zipfile.ZipFile(path, "w", zipfile.ZIP_DEFLATED) as archive:
             for name in _FILES:
                 file = self.directory / name
@@ -174,17 +182,18 @@ class HadoopConfiguration:
                     archive.writestr(name, site_files.content(site_files.read(file)))
                 elif file.is_file():
                     archive.write(file, name)
-            # Hive's own file may have the password of the Metastore's database, so it stays here.
+            # The original hive-site.xml may contain the password of the Metastore's database, so it
+            # is not shipped.
             with suppress(ConfigurationError):
                 site = MetastoreSettings.of().as_site()
                 archive.writestr("hive-site.xml", site_files.content(site))
 
 
 def check_tools(environ: Mapping[str, str] | None = None) -> None:
-    """See that what submits to YARN is there: the `yarn` command, and Java.
+    """Check that the `yarn` command and Java are available for submitting to YARN.
 
     Raises:
-        ConfigurationError: something is missing.
+        ConfigurationError: If either is missing.
     """
     environ = os.environ if environ is None else environ
     path = environ.get("PATH")

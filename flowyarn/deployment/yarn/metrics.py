@@ -22,20 +22,20 @@ CONTENT_TYPE: Final = "text/plain; version=0.0.4; charset=utf-8"
 
 _LIVE_STATES: Final = ("NEW", "NEW_SAVING", "SUBMITTED", "ACCEPTED", "RUNNING")
 _SCRAPERS: Final = 16
-#: Less than the 10 s after which Prometheus gives up a scrape by default.
+#: Shorter than Prometheus' default scrape timeout of 10 seconds.
 _TIMEOUT: Final = "5 s"
 _ESCAPES: Final = str.maketrans({"\\": r"\\", '"': r"\"", "\n": r"\n"})
 
 
 class MergedPage:
-    """Samples from several pages. Prometheus needs those of one metric to be adjacent."""
+    """Samples from several metrics pages, grouped by metric as Prometheus requires."""
 
     def __init__(self) -> None:
         self._comments: dict[str, dict[str, str]] = {}
         self._samples: dict[str, list[str]] = {}
 
     def add_page(self, text: str, labels: Mapping[str, str]) -> None:
-        """Add the `/metrics` page of a JobManager, with more labels on each sample."""
+        """Add the `/metrics` page of a JobManager, attaching `labels` to each sample."""
         prefix = _label_text(labels)
         for line in filter(None, text.split("\n")):
             if line.startswith("#"):

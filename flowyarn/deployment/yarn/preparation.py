@@ -1,8 +1,8 @@
-"""What a deployment needs and takes seconds: begun early, waited for when it is needed.
+"""The slow parts of a deployment, which start early and run in the background.
 
-`begin` is called before a program's main() runs; the deployment of its job takes what is ready.
-What the threads here need is imported by this module: a package that two threads import at once,
-one of them by a part of it, is a deadlock.
+`begin` is called before a program's main() runs, and the deployment of its job uses the results.
+This module imports everything that its threads need. Two threads can deadlock if they import a
+package concurrently and one of them starts with a submodule.
 """
 
 from __future__ import annotations
@@ -38,24 +38,24 @@ from flowyarn.system.clock import SystemClock
 
 T = TypeVar("T")
 
-#: After an interrupt, how long background work may take to notice that it was given up (s).
+#: Seconds to wait after an interrupt for background work to notice that it was aborted.
 CLOSE_TIMEOUT_S = 5.0
-#: The results of ended jobs are deleted after this long (ms): a week.
+#: The retention time for the results of terminated jobs, in milliseconds (one week).
 RESULTS_KEPT_MS = 7 * 86_400_000
 
 _early: Preparation | None = None
 
 
 class Preparation:
-    """A JVM that starts, an environment on its way to HDFS, and old directories being swept.
+    """Background work for a deployment: JVM startup, environment upload and cleanup on HDFS.
 
     Args:
-        configuration: the effective one of the client.
-        line: where the wait and its reason are shown.
+        configuration: The client's effective configuration.
+        line: The status line that shows what the deployment is waiting for.
 
     Raises:
-        ConfigurationError: no Hadoop is configured here, or its tools are missing.
-        ClusterError: YARN cannot be reached, or does not take applications into that queue.
+        ConfigurationError: If Hadoop is not configured or its tools are missing.
+        ClusterError: If YARN is unreachable or the queue does not accept applications.
     """
 
     def __init__(self, configuration: Mapping[str, str], *, line: StatusLine | None = None) -> None:
@@ -75,9 +75,9 @@ class Preparation:
         self._begin(self._sweep, "flowyarn-sweep")
 
     def close(self) -> None:
-        """End the JVM, and give up what goes on. Idempotent.
+        """Stop the JVM, abort the background work and wait for it. This method is idempotent.
 
-        A thread that is inside HDFS's library when Python ends aborts the process.
+        The process aborts if a thread is inside the HDFS library when the interpreter exits.
         """
         self._given_up = True
         self.driver.close()
@@ -85,7 +85,7 @@ class Preparation:
             thread.join(CLOSE_TIMEOUT_S)
 
     def largest_container_mib(self) -> int:
-        """The most memory that a container of the queue can have on a node that is up."""
+        """Return the most memory, in MiB, that a container in the queue can get on a live node."""
         largest = max(
             running_node.used_mib + running_node.free_mib
             for running_node in self.resource_manager.running_nodes()
@@ -93,18 +93,18 @@ class Preparation:
         return min(largest, self.queue.container_mib_max or largest)
 
     def _start_driver(self) -> SkeinDriver | RestSubmitter:
-        """What submits the application: without a JVM, where web servers believe this user."""
+        """Create the submitter: REST if YARN authenticates the user there, or else skein's JVM."""
         tokens: list[Token] = []
         try:
-            possible = self.resource_manager.believes()
-            if possible and self.hadoop.kerberos:
+            can_use_rest = self.resource_manager.believes()
+            if can_use_rest and self.hadoop.kerberos:
                 others = self._configuration.get(options.KERBEROS_FILE_SYSTEMS) or ()
                 tokens = application_tokens(self.hadoop, self.resource_manager, others)
         except ClusterUnreachableError:
             raise
         except ClusterError:
-            possible = False
-        if not possible:
+            can_use_rest = False
+        if not can_use_rest:
             check_tools()
             return SkeinDriver.start(kerberos=self.hadoop.kerberos)
         security = self._begin(new_security, "flowyarn-skein")
@@ -114,9 +114,11 @@ class Preparation:
         name = self._configuration.get(options.YARN_QUEUE)
         queue = self.resource_manager.queue(name)
         if queue is None:
-            known = ", ".join(one.name for one in self.resource_manager.queues())
+            queue_names = ", ".join(candidate.name for candidate in self.resource_manager.queues())
             raise ClusterError(
-                f"YARN has no queue {name}", detail=f"it has: {known}", hint="name one with -qu"
+                f"YARN has no queue {name}",
+                detail=f"it has: {queue_names}",
+                hint="name one with -qu",
             )
         if queue.state != "RUNNING":
             raise ClusterError(f"queue {name} takes no applications: it is {queue.state}")
@@ -126,7 +128,7 @@ class Preparation:
         return ship_environment(self._files, self.base, self._configuration, self._say)
 
     def _ship_skein(self) -> str:
-        """The URL of skein's jar on the cluster."""
+        """Upload skein's jar if necessary and return its URL on the cluster."""
         path = classes()
         with path.open("rb") as file:
             sha256 = hashlib.file_digest(file, "sha256").hexdigest()
@@ -144,10 +146,11 @@ class Preparation:
             # cluster that shares the file system.
             report = self.resource_manager.application(application_id)
             if report is not None and report.ended:
-                # Other programs use skein too. Our own directory proves whose application this is.
+                # Other programs use skein too. The flowyarn directory shows that this application
+                # belongs to flowyarn.
                 ApplicationDirectory(filesystem(skein_base), skein_base, application_id).remove()
                 ApplicationDirectory(self._files, self.base, application_id).remove()
-        # The archives of this submission have fresh leases by then.
+        # Wait until the leases on this submission's archives have been renewed.
         self.environment.result()
         self.skein_classes.result()
         retention_ms = self._configuration.get(options.YARN_ARCHIVE_RETENTION).to_millis()
@@ -156,13 +159,13 @@ class Preparation:
             store.remove_unused(SystemClock().now_ms() - retention_ms)
 
     def _say(self, text: str) -> None:
-        """Show how something goes that somebody still waits for."""
+        """Show a progress message, or raise `ClusterError` if the deployment was aborted."""
         if self._given_up:
             raise ClusterError("the deployment was given up")
         self.line.say(text)
 
     def _begin(self, work: Callable[[], T], name: str) -> Future[T]:
-        """What `work` gives, done on a thread that dies with the process."""
+        """Run `work` on a daemon thread and return a future for its result."""
         future: Future[T] = Future()
 
         def run() -> None:
@@ -179,17 +182,17 @@ class Preparation:
 
 
 def begin(configuration: Mapping[str, str]) -> None:
-    """Begin to prepare for the job that a program will submit; what fails is told when it does."""
+    """Start preparing for the program's job. Errors are reported when the job is submitted."""
     global _early
     with suppress(FlowyarnError):
         _early = Preparation(configuration)
 
 
 def prepared(configuration: Mapping[str, str]) -> Preparation:
-    """What `begin` has begun, once; a new one where there is none. The caller closes it.
+    """Take over the preparation started by `begin`, or create one. The caller must close it.
 
     Raises:
-        FlowyarnError: see Preparation.
+        FlowyarnError: If a new `Preparation` cannot be created.
     """
     global _early
     preparation, _early = _early, None
@@ -197,7 +200,7 @@ def prepared(configuration: Mapping[str, str]) -> Preparation:
 
 
 def abandon() -> None:
-    """Give up what `begin` has begun, where no job was submitted."""
+    """Close the preparation started by `begin` if no job has used it."""
     global _early
     preparation, _early = _early, None
     if preparation is not None:

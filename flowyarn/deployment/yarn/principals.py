@@ -1,6 +1,7 @@
-"""What Hadoop calls somebody whom Kerberos calls "alice@COMPANY.COM".
+"""Mapping of Kerberos principals to Hadoop user names.
 
-Mostly "alice"; a cluster may have rules for it, in `hadoop.security.auth_to_local`.
+By default, "alice@COMPANY.COM" maps to "alice". A cluster can define other rules in
+`hadoop.security.auth_to_local`.
 """
 
 from __future__ import annotations
@@ -17,11 +18,11 @@ _JAVA_GROUP: Final = re.compile(r"\$(\d)")
 
 
 def local_name(principal: str, rules: str = "") -> str:
-    """The user's name on the cluster.
+    """Return the Hadoop user name for a Kerberos principal.
 
     Args:
         principal: "name@REALM" or "name/host@REALM".
-        rules: `hadoop.security.auth_to_local`; the first that fits holds.
+        rules: The value of `hadoop.security.auth_to_local`. The first matching rule applies.
     """
     name, _, realm = principal.partition("@")
     parts = name.split("/")

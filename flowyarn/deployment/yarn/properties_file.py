@@ -1,12 +1,12 @@
-"""The file by which later commands find the session that was started last.
+"""The properties file that lets later commands find the most recently started session.
 
-`.flowyarn-properties-$USER`, in `yarn.properties-file.location` or `system.run_directory`: for its
-owner only, and believed only where it is its owner's, for it says where programs are sent. One
-that somebody else has put there stops no command. (Flink's own `.yarn-properties-$USER` is left to
-Flink.)
+The file is `.flowyarn-properties-$USER` in `yarn.properties-file.location` or
+`system.run_directory`, and only its owner can access it. Because it determines where programs are
+submitted, it is trusted only if the current user or root owns it. A file owned by another user is
+ignored and does not fail the command. Flink's own `.yarn-properties-$USER` is not used.
 
-What the session was started with (`-D`) stands there too, and holds for what is sent to it, as in
-Flink: a default parallelism, say, or where its directory on HDFS is.
+The file also stores the session's `-D` options, such as the default parallelism or its HDFS
+directory. As in Flink, these options apply to the jobs that are submitted to the session.
 """
 
 from __future__ import annotations
@@ -31,11 +31,11 @@ _ID_KEY, _PROPERTIES_KEY = "applicationID", "dynamicProperties"
 
 @dataclass(frozen=True)
 class LastSession:
-    """What the file says.
+    """The contents of the properties file.
 
     Attributes:
-        application_id: of the session.
-        properties: the configuration keys that its command line set.
+        application_id: The session's YARN application ID.
+        properties: The configuration options that were set on the session's command line.
     """
 
     application_id: str
@@ -43,16 +43,17 @@ class LastSession:
 
 
 def properties_file(configuration: Mapping[str, str]) -> Path:
-    """Where the file of this user is."""
+    """Return the path of the current user's properties file."""
     directory = Configuration(configuration).get(options.YARN_PROPERTIES_LOCATION)
     return Path(directory or run_directory(), f".flowyarn-properties-{user_name()}")
 
 
 def read_properties(path: Path) -> LastSession | None:
-    """The session that the file names; None where there is no file of this user's.
+    """Return the recorded session, or None if the file is missing or owned by another user.
 
     Raises:
-        ClusterError: it is a link, others may write it, or it names nothing.
+        ClusterError: If the file is a symbolic link, is writable by other users, or does not
+            specify a session.
     """
     try:
         if (owner := path.lstat().st_uid) not in (os.getuid(), 0):
@@ -73,20 +74,20 @@ def read_properties(path: Path) -> LastSession | None:
         if status.st_mode & 0o022:
             raise _not_believed(path, "others may write it")
         lines = [line.partition("=") for line in file]
-    said = {key.strip(): value.strip() for key, _, value in lines}
-    if not said.get(_ID_KEY):
+    entries = {key.strip(): value.strip() for key, _, value in lines}
+    if not entries.get(_ID_KEY):
         raise _not_believed(path, f"it has no {_ID_KEY}")
     try:
-        return LastSession(said[_ID_KEY], json.loads(said.get(_PROPERTIES_KEY, "{}")))
+        return LastSession(entries[_ID_KEY], json.loads(entries.get(_PROPERTIES_KEY, "{}")))
     except ValueError as error:
         raise _not_believed(path, f"its {_PROPERTIES_KEY} cannot be read") from error
 
 
 def write_properties(path: Path, session: LastSession) -> None:
-    """Let later commands find this session.
+    """Write the properties file so that later commands can find the session.
 
     Raises:
-        ConfigurationError: the file cannot be written there.
+        ConfigurationError: If the file cannot be written.
     """
     partial = path.with_name(f"{path.name}.{os.getpid()}")
     flags = os.O_WRONLY | os.O_CREAT | os.O_EXCL | os.O_NOFOLLOW | os.O_CLOEXEC
@@ -109,7 +110,7 @@ def write_properties(path: Path, session: LastSession) -> None:
 
 
 def forget(path: Path, application_id: str) -> None:
-    """Remove the file where it still names this application."""
+    """Delete the properties file if it still refers to `application_id`."""
     with suppress(ClusterError, OSError):
         properties = read_properties(path)
         if properties is not None and properties.application_id == application_id:

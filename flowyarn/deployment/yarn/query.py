@@ -1,4 +1,4 @@
-"""What YARN has to give, as `yarn-session -q` shows it."""
+"""The report of YARN's available resources that `yarn-session -q` prints."""
 
 from __future__ import annotations
 
@@ -9,24 +9,24 @@ from flowyarn.deployment.yarn.resource_manager import Node, Queue, ResourceManag
 
 
 def describe_resources(configuration: Mapping[str, str]) -> str:
-    """Nodes and queues as text.
+    """Query YARN and return a report of its nodes and queues.
 
     Args:
-        configuration: flowyarn's.
+        configuration: The flowyarn configuration.
 
     Raises:
-        ConfigurationError: no Hadoop is configured here.
-        ClusterUnreachableError: no ResourceManager answers.
+        ConfigurationError: If this machine has no Hadoop configuration.
+        ClusterUnreachableError: If no ResourceManager responds.
     """
     manager = ResourceManager(HadoopConfiguration.load(configuration=configuration))
     return resources_text(manager.nodes(), manager.queues())
 
 
 def resources_text(nodes: Sequence[Node], queues: Sequence[Queue]) -> str:
-    """The tables of nodes and queues, and their sums."""
-    running = [one for one in nodes if one.state == "RUNNING"]
+    """Format the nodes and queues as tables, followed by the cluster totals."""
+    running = [node for node in nodes if node.state == "RUNNING"]
     rows = [["node", "state", "memory MiB", "free MiB", "vcores", "free", "containers"]]
-    for node in sorted(nodes, key=lambda one: (one.state != "RUNNING", one.host)):
+    for node in sorted(nodes, key=lambda node: (node.state != "RUNNING", node.host)):
         rows.append(
             [
                 node.host,
@@ -51,10 +51,10 @@ def resources_text(nodes: Sequence[Node], queues: Sequence[Queue]) -> str:
                 str(queue.applications),
             ]
         )
-    total = sum(one.used_mib + one.free_mib for one in running)
-    free = sum(one.free_mib for one in running)
-    vcores = sum(one.used_vcores + one.free_vcores for one in running)
-    largest = max((one.free_mib for one in running), default=0)
+    total = sum(node.used_mib + node.free_mib for node in running)
+    free = sum(node.free_mib for node in running)
+    vcores = sum(node.used_vcores + node.free_vcores for node in running)
+    largest = max((node.free_mib for node in running), default=0)
     return (
         f"NodeManagers in the cluster: {len(running)}\n{_table(rows)}\n\n"
         f"{_table(shares)}\n\n"

@@ -1,4 +1,4 @@
-"""The ResourceManager, asked over its REST API: no JVM, and an answer in milliseconds."""
+"""Client for the YARN ResourceManager's REST API, which avoids starting a JVM."""
 
 from __future__ import annotations
 
@@ -21,33 +21,33 @@ from flowyarn.hadoop.security.kerberos import cluster_opener, refused
 from flowyarn.hadoop.security.tokens import Token
 from flowyarn.system.standard_streams import say
 
-#: How long one answer may take (s).
+#: Timeout of one request, in seconds.
 TIMEOUT_S = 10.0
-#: How long it may take until one of two ResourceManagers is active (s). ZooKeeper notices the death
-#: of the other one after 10 s, and the new one has to read all applications.
+#: How long to wait for an active ResourceManager, in seconds. ZooKeeper detects a failed
+#: ResourceManager after 10 s, and its successor must then load all applications.
 FAILOVER_TIMEOUT_S = 60.0
 _FAILOVER_PAUSE_S = 0.5
-#: How long the `yarn` command may take to kill an application (s).
+#: Timeout of the `yarn` command that kills an application, in seconds.
 KILL_TIMEOUT_S = 60.0
 
 ENDED = ("FINISHED", "FAILED", "KILLED")
 
-#: The text that YARN adds when it has killed a container for its memory: a screen of command lines.
+#: The lengthy process tree dump that YARN appends when it kills a container for its memory usage.
 _PROCESS_TREE = re.compile(r"Dump of the process-tree for .*\n(\t\|- .*\n?)*")
 
 
 @dataclass(frozen=True)
 class ApplicationReport:
-    """What YARN knows of an application.
+    """The status of an application, as reported by YARN.
 
     Attributes:
         state: NEW, NEW_SAVING, SUBMITTED, ACCEPTED, RUNNING, FINISHED, FAILED or KILLED.
         final_status: UNDEFINED, SUCCEEDED, FAILED or KILLED.
-        diagnostics: why it waits, or how it ended.
-        logs: the URL of the log of the ApplicationMaster's container, or "".
-        host: "host:port" of the node of the ApplicationMaster, or "".
-        memory_mib: of its running containers together.
-        started_ms, finished_ms: since 1970; 0 where it has not.
+        diagnostics: The reason why the application is waiting or has ended.
+        logs: The URL of the ApplicationMaster's container log, or "".
+        host: The "host:port" of the ApplicationMaster's node, or "".
+        memory_mib: The total memory of the running containers.
+        started_ms, finished_ms: Epoch timestamps, or 0 if not yet started or finished.
     """
 
     application_id: str
@@ -67,19 +67,19 @@ class ApplicationReport:
 
     @property
     def ended(self) -> bool:
-        """Whether it is over."""
+        """Whether the application is in a terminal state."""
         return self.state in ENDED
 
 
 @dataclass(frozen=True)
 class Queue:
-    """A leaf queue and what it has.
+    """A leaf queue with its usage and limits.
 
     Attributes:
-        used_mib, free_mib: memory; free is what it could still get on this cluster now.
-        limit_mib: the most memory it ever gets on this cluster; 0 where that is not known.
-        capacity: its share of the cluster in percent, and the most it may take.
-        container_mib_max, container_vcores_max: the largest container; 0 where that is not known.
+        used_mib, free_mib: The memory in use, and the memory that the queue could still get now.
+        limit_mib: The queue's maximum memory on this cluster, or 0 if unknown.
+        capacity, max_capacity: The queue's normal and maximum share of the cluster, in percent.
+        container_mib_max, container_vcores_max: The maximum container size, or 0 if unknown.
     """
 
     name: str
@@ -111,10 +111,10 @@ class Node:
 
 
 class ResourceManager:
-    """Asks the active ResourceManager of a cluster; while none is, waits for one.
+    """A client for a cluster's active ResourceManager. Requests wait during a failover.
 
     Args:
-        hadoop: where it is, and who asks.
+        hadoop: The Hadoop configuration, which provides the addresses and the user name.
     """
 
     def __init__(
@@ -126,42 +126,42 @@ class ResourceManager:
 
     @property
     def url(self) -> str:
-        """The web address of the ResourceManager that answered last."""
+        """The URL of the ResourceManager that responded most recently."""
         return self._urls[0]
 
     def application(self, application_id: str) -> ApplicationReport | None:
-        """An application; None where the ResourceManager does not know it (any more).
+        """Return an application's report, or None if the ResourceManager has no record of it.
 
         Raises:
-            ClusterUnreachableError: no ResourceManager answers.
+            ClusterUnreachableError: If no ResourceManager responds.
         """
         answer = self.get(f"/apps/{quote(application_id)}", missing=True)
         return None if answer is None else _report(answer["app"])
 
     def has_ended(self, application_id: str) -> bool:
-        """Return whether an application has ended, or is so old that YARN has forgotten it."""
+        """Return whether an application has ended or YARN no longer has a record of it."""
         report = self.application(application_id)
         return report is None or report.ended
 
     def applications(
         self, *, states: Sequence[str] = (), user: str | None = None, tag: str | None = None
     ) -> list[ApplicationReport]:
-        """All applications that it knows, of these states and this user."""
+        """Return the applications, optionally filtered by state, user and tag."""
         query = {"states": ",".join(states)} if states else {}
         if user:
             query["user"] = user
         if tag:
             query["applicationTags"] = tag
         answer = self.get(f"/apps?{urlencode(query)}")
-        return [_report(one) for one in (answer.get("apps") or {}).get("app") or ()]
+        return [_report(app) for app in (answer.get("apps") or {}).get("app") or ()]
 
     def attempts(self, application_id: str) -> list[dict[str, Any]]:
-        """The attempts of an application, as YARN says it (`appAttempt`)."""
+        """Return an application's attempts as YARN's `appAttempt` objects."""
         answer = self.get(f"/apps/{quote(application_id)}/appattempts", missing=True) or {}
         return list((answer.get("appAttempts") or {}).get("appAttempt") or ())
 
     def containers(self, application_id: str) -> list[dict[str, Any]]:
-        """The containers of all attempts of an application, as YARN says it (`container`)."""
+        """Return the containers of all attempts of an application as YARN's `container` objects."""
         containers: list[dict[str, Any]] = []
         for attempt in self.attempts(application_id):
             path = (
@@ -173,22 +173,23 @@ class ResourceManager:
         return containers
 
     def metrics(self) -> dict[str, Any]:
-        """`clusterMetrics`: what all nodes together have."""
+        """Return the cluster-wide totals as YARN's `clusterMetrics` object."""
         metrics: dict[str, Any] = self.get("/metrics")["clusterMetrics"]
         return metrics
 
     def nodes(self) -> list[Node]:
-        """All NodeManagers."""
+        """Return all NodeManagers."""
         nodes = (self.get("/nodes").get("nodes") or {}).get("node") or ()
-        return [_node(one) for one in nodes]
+        return [_node(node) for node in nodes]
 
     def running_nodes(self) -> list[Node]:
-        """The NodeManagers that are up; while there is none, the first is waited for.
+        """Return the running NodeManagers, waiting until there is at least one.
 
-        A ResourceManager that has just taken over knows none: they register again within seconds.
+        Right after a failover the list is empty, until the NodeManagers register again a few
+        seconds later.
 
         Raises:
-            ClusterError: none came.
+            ClusterError: If no NodeManager is running after `FAILOVER_TIMEOUT_S`.
         """
         waited_s = 0.0
         while not (running := [node for node in self.nodes() if node.state == "RUNNING"]):
@@ -203,22 +204,22 @@ class ResourceManager:
         return running
 
     def queues(self) -> list[Queue]:
-        """The leaf queues, as far as the scheduler tells."""
+        """Return the leaf queues that the scheduler reports."""
         info = self.get("/scheduler")["scheduler"]["schedulerInfo"]
         metrics = self.metrics()
         total, free = int(metrics["totalMB"]), int(metrics["availableMB"])
         return [_queue(leaf, total, free) for leaf in _leaves(info)]
 
     def queue(self, name: str) -> Queue | None:
-        """A leaf queue by its name or path; None where there is none."""
-        wanted = name.removeprefix("root.")
+        """Return the leaf queue with this name or path, or None if it does not exist."""
+        relative_name = name.removeprefix("root.")
         for queue in self.queues():
-            if wanted in (queue.name, queue.path.removeprefix("root.")):
+            if relative_name in (queue.name, queue.path.removeprefix("root.")):
                 return queue
         return None
 
     def setting(self, key: str) -> str | None:
-        """A key of its own configuration; None where it does not tell."""
+        """Return a value from the ResourceManager's configuration, or None if unavailable."""
         try:
             url = f"{self.url}/conf?{urlencode({'format': 'json', 'name': key})}"
             return str(_asked(url, False, "GET", None)["property"]["value"])
@@ -228,49 +229,51 @@ class ResourceManager:
     # -------------------------------------------------------------------- submitting applications
 
     def believes(self) -> bool:
-        """Whether it takes this user for who he is, over REST. (Hadoop 3.3 and later say so.)"""
+        """Return whether REST requests are authenticated as this user (needs Hadoop 3.3+)."""
         try:
-            said = self._ask(f"/userinfo?{self._who}", missing=True)
+            response = self._ask(f"/userinfo?{self._who}", missing=True)
         except ClusterUnreachableError:
             raise
         except ClusterError:
             return False
-        return bool(said and said.get("requestedUser") == self._hadoop.user)
+        return bool(response and response.get("requestedUser") == self._hadoop.user)
 
     def new_application(self) -> str:
-        """The id for an application that is to be submitted."""
-        said = self._ask(f"/apps/new-application?{self._who}", method="POST")
-        return str(said["application-id"])
+        """Return a newly allocated application ID."""
+        response = self._ask(f"/apps/new-application?{self._who}", method="POST")
+        return str(response["application-id"])
 
     def delegation_token(self, renewer: str) -> Token:
-        """A token by which this user's containers can ask it. Needs a Kerberos ticket."""
+        """Fetch a ResourceManager delegation token for this user's containers.
+
+        Requires a Kerberos ticket.
+        """
         body = json.dumps({"renewer": renewer}).encode()
-        said = self._ask("/delegation-token", method="POST", body=body)
-        return Token.from_url_string(str(said["token"]))
+        response = self._ask("/delegation-token", method="POST", body=body)
+        return Token.from_url_string(str(response["token"]))
 
     def submit(self, context: Mapping[str, Any]) -> None:
-        """Submit an application; one that it has already is fine.
+        """Submit an application. Submitting the same application again is not an error.
 
         Args:
-            context: as YARN's Cluster Applications API wants it.
+            context: The submission context in the format of YARN's Cluster Applications API.
         """
         self._ask(f"/apps?{self._who}", method="POST", body=json.dumps(context).encode())
 
     def kill(self, application_id: str) -> None:
-        """End an application; one that has ended is fine.
+        """Kill an application. It is not an error if the application has already ended.
 
-        Over REST where YARN lets this user, else by the `yarn` command.
+        Uses the REST API if YARN permits this user to, and the `yarn` command otherwise.
 
         Raises:
-            ClusterError: it cannot be killed.
+            ClusterError: If the application cannot be killed.
         """
         try:
             self._put_killed(application_id)
         except ClusterUnreachableError:
             raise
         except ClusterError:
-            # YARN accepts this over REST only if web authentication is on. If not, the `yarn`
-            # command is used.
+            # YARN accepts the REST request only if web authentication is enabled.
             _kill_by_command(application_id)
 
     def _put_killed(self, application_id: str) -> None:
@@ -279,21 +282,21 @@ class ResourceManager:
 
     @property
     def _who(self) -> str:
-        """Says who asks, where that is believed."""
+        """The query parameter that identifies the user under simple authentication."""
         return urlencode({"user.name": self._hadoop.user})
 
-    # ------------------------------------------------------------------------------ the one door
+    # ------------------------------------------------------------------------------------ requests
 
     def get(self, path: str, *, missing: bool = False) -> Any:
-        """What stands below /ws/v1/cluster, as JSON.
+        """Send a GET request and return the parsed JSON response.
 
         Args:
-            path: with a slash before it.
-            missing: None for what is not there, instead of an error.
+            path: The path below /ws/v1/cluster, with a leading slash.
+            missing: Whether to return None instead of raising if the resource does not exist.
 
         Raises:
-            ClusterUnreachableError: no ResourceManager answers.
-            ClusterError: it does not want to.
+            ClusterUnreachableError: If no ResourceManager responds.
+            ClusterError: If the ResourceManager rejects the request.
         """
         return self._ask(path, missing=missing)
 
@@ -306,14 +309,14 @@ class ResourceManager:
             for url in list(self._urls):
                 try:
                     answer = _asked(f"{url}/ws/v1/cluster{path}", missing, method, body)
-                except _NotActiveError as why:
-                    problems.append(f"{url}: {why}")
+                except _NotActiveError as error:
+                    problems.append(f"{url}: {error}")
                     continue
                 self._urls.remove(url)
                 self._urls.insert(0, url)
                 return answer
-            # With two ResourceManagers, one will take over. If there is only one, waiting is
-            # useless: it is down, or the address is wrong.
+            # Wait only if a standby can take over. A single ResourceManager that does not respond
+            # is down or has a different address.
             if len(self._urls) == 1 or waited_s >= FAILOVER_TIMEOUT_S:
                 raise self._unreachable(problems)
             if not waited_s:
@@ -334,19 +337,19 @@ class ResourceManager:
 
 
 class _NotActiveError(Exception):
-    """Nothing answers there, or a ResourceManager that stands by."""
+    """The ResourceManager is unreachable or in standby."""
 
 
-#: A single opener for all requests, since its cookies spare further Kerberos authentications.
+#: All requests share one opener, because its cookies avoid repeated Kerberos authentication.
 _OPENER = cluster_opener()
 
 
 def _asked(url: str, missing: bool, method: str, body: bytes | None) -> Any:
-    """What the ResourceManager at that URL says, as JSON.
+    """Send a request to one ResourceManager and return the parsed JSON response.
 
     Raises:
-        _NotActiveError: another one may know.
-        ClusterError: it does not want to answer this user.
+        _NotActiveError: If the caller should try another ResourceManager.
+        ClusterError: If the ResourceManager rejects the request.
     """
     headers = {"Accept": "application/json", "Content-Type": "application/json"}
     request = urllib.request.Request(url, data=body, method=method, headers=headers)
@@ -362,14 +365,14 @@ def _asked(url: str, missing: bool, method: str, body: bytes | None) -> Any:
     except urllib.error.HTTPError as error:
         if error.code == HTTPStatus.NOT_FOUND and missing:
             return None
-        said = _message(error)
-        # A redirect without a target, or an empty 503, comes from a ResourceManager that is not
-        # active, or just changing.
+        message = _message(error)
+        # A redirect without a target or an empty 503 indicates a ResourceManager that is in standby
+        # or in transition.
         if error.code == HTTPStatus.TEMPORARY_REDIRECT or (
-            error.code == HTTPStatus.SERVICE_UNAVAILABLE and not said
+            error.code == HTTPStatus.SERVICE_UNAVAILABLE and not message
         ):
             raise _NotActiveError(f"is not the active one (HTTP status {error.code})") from error
-        raise _refused(error, said, url) from error
+        raise _refused(error, message, url) from error
     except GssError as error:
         raise refused(error) from error
     except OSError as error:
@@ -378,7 +381,7 @@ def _asked(url: str, missing: bool, method: str, body: bytes | None) -> Any:
 
 
 def _message(error: urllib.error.HTTPError) -> str:
-    """What YARN says beside a status; empty where the web server said it."""
+    """Return YARN's error message, or "" if the web server itself generated the error."""
     try:
         return str(json.loads(error.read())["RemoteException"]["message"])
     except (ValueError, KeyError, TypeError, OSError):
@@ -399,13 +402,13 @@ def _refused(error: urllib.error.HTTPError, said: str, url: str) -> ClusterError
 def _kill_by_command(application_id: str) -> None:
     command = ["yarn", "application", "-kill", application_id]
     try:
-        done = subprocess.run(
+        process = subprocess.run(
             command, capture_output=True, text=True, check=False, timeout=KILL_TIMEOUT_S
         )
     except (OSError, subprocess.TimeoutExpired) as error:
         raise ClusterError(f"{application_id} cannot be killed", detail=str(error)) from error
-    if done.returncode:
-        last = done.stderr.strip().splitlines()[-1:] or ["the command said nothing"]
+    if process.returncode:
+        last = process.stderr.strip().splitlines()[-1:] or ["the command said nothing"]
         raise ClusterError(f"{application_id} cannot be killed", detail=last[0])
 
 
@@ -442,7 +445,7 @@ def _node(one: Mapping[str, Any]) -> Node:
 
 
 def _leaves(info: Mapping[str, Any]) -> Iterator[Mapping[str, Any]]:
-    """The leaf queues of a scheduler: of the capacity scheduler, or of the fair one."""
+    """Yield the leaf queues of a capacity scheduler or fair scheduler."""
     if info.get("type") == "fairScheduler":
         info = info.get("rootQueue") or {}
     below = info.get("queues") or info.get("childQueues")
@@ -459,9 +462,9 @@ def _queue(one: Mapping[str, Any], total_mib: int, free_mib: int) -> Queue:
     used = one.get("resourcesUsed") or one.get("usedResources") or {}
     used_mib = int(used.get("memory", 0))
     capacity = float(one.get("absoluteCapacity", 100.0))
-    most = float(one.get("absoluteMaxCapacity", 100.0))
-    limit_mib = int(total_mib * most / 100)
-    if isinstance(one.get("maxResources"), Mapping):  # the fair scheduler's
+    max_capacity = float(one.get("absoluteMaxCapacity", 100.0))
+    limit_mib = int(total_mib * max_capacity / 100)
+    if isinstance(one.get("maxResources"), Mapping):  # reported by the fair scheduler
         limit_mib = min(total_mib, int(one["maxResources"].get("memory", total_mib)))
     largest = one.get("maximumAllocation") or one.get("maxContainerAllocation") or {}
     return Queue(
@@ -473,7 +476,7 @@ def _queue(one: Mapping[str, Any], total_mib: int, free_mib: int) -> Queue:
         used_vcores=int(used.get("vCores", 0)),
         applications=int(one.get("numApplications", one.get("numActiveApps", 0))),
         capacity=capacity,
-        max_capacity=most,
+        max_capacity=max_capacity,
         limit_mib=limit_mib,
         container_mib_max=int(largest.get("memory", 0)),
         container_vcores_max=int(largest.get("vCores", 0)),

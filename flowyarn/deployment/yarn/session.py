@@ -1,4 +1,4 @@
-"""A session with somebody at its terminal: commands on standard input, and its end."""
+"""Attached YARN sessions: commands on standard input, and session shutdown."""
 
 from __future__ import annotations
 
@@ -19,29 +19,30 @@ from flowyarn.system.termination import let_go_of_terminal
 
 HELP = "Available commands:\nhelp - show these commands\nstop - stop the YARN session"
 
-#: How often YARN is asked whether the application is still running (s).
+#: Interval for polling YARN for the application's status, in seconds.
 WATCH_S = 2.0
-#: How long a cluster may take to shut down before it is killed (s).
+#: How long to wait for a graceful shutdown before killing the cluster, in seconds.
 STOP_TIMEOUT_S = 30.0
 _STOP_POLL_S = 0.2
 
 
 class _Interrupted(BaseException):
-    """By one of `ending_signals`."""
+    """Raised when the process receives one of the `ending_signals`."""
 
 
 def attend(cluster: YarnCluster, announce: Callable[[], None]) -> int:
-    """Obey what is typed until the session ends; the exit code.
+    """Execute commands from standard input until the session ends, and return the exit code.
 
-    `stop`, Ctrl-C, SIGTERM and the end of the terminal end the cluster; the end of input only ends
-    the reading of it.
+    `stop`, Ctrl-C, SIGTERM and closing the terminal stop the cluster. At the end of input, the
+    session keeps running.
 
     Args:
-        cluster: the session.
-        announce: says that it is there. Whoever has heard of it may end it.
+        cluster: The session cluster.
+        announce: Reports that the session is up. Called after the signal handlers are installed,
+            because the user may stop the session right away.
 
     Raises:
-        ClusterError: the application failed or was killed meanwhile.
+        ClusterError: If the application fails or is killed.
     """
     with _interrupts():
         try:
@@ -60,10 +61,10 @@ def attend(cluster: YarnCluster, announce: Callable[[], None]) -> int:
 
 
 def stop_cluster(cluster: YarnCluster) -> None:
-    """End a cluster in good order, or kill it where that takes too long.
+    """Stop a cluster gracefully, and kill it if that fails or times out.
 
     Raises:
-        ClusterError: it cannot even be killed.
+        ClusterError: If the cluster cannot be killed either.
     """
     try:
         cluster.stop()
@@ -79,8 +80,8 @@ def stop_cluster(cluster: YarnCluster) -> None:
 
 
 def _obey(cluster: YarnCluster) -> None:
-    """Returns when the cluster is to be stopped; raises where it ended by itself."""
-    reading, wondering = True, False
+    """Execute commands until a stop is requested. Raise if the application ends first."""
+    reading, warned = True, False
     pending = b""
     if os.isatty(0):
         say("`stop` or Ctrl-C ends the session and its jobs")
@@ -105,11 +106,11 @@ def _obey(cluster: YarnCluster) -> None:
         except ClusterError as error:
             # A ResourceManager may be restarting, or a ticket may have expired; the session itself
             # still runs.
-            if not wondering:
+            if not warned:
                 say(f"{error}\n{cluster.application_id} is asked after again and again")
-            wondering = True
+            warned = True
             continue
-        wondering = False
+        warned = False
         if report is None or report.ended:
             raise cluster.gone(report)
 
@@ -126,21 +127,25 @@ def _ended_within(cluster: YarnCluster, limit_s: float) -> bool:
 
 @contextlib.contextmanager
 def _interrupts() -> Iterator[None]:
-    """`ending_signals` raise; a second SIGINT or SIGTERM ends this process at once."""
+    """Make the `ending_signals` raise. A second SIGINT or SIGTERM terminates the process."""
 
     def handle(signum: int, frame: FrameType | None) -> None:
         let_go_of_terminal(signum)
-        for one in before:
-            # SIGHUP often comes twice when a terminal is closed: from the system, and from the
-            # shell. So the second one is ignored.
-            signal.signal(one, signal.SIG_IGN if one == signal.SIGHUP else signal.SIG_DFL)
+        for ending_signal in previous_handlers:
+            # Closing a terminal often sends SIGHUP twice, from the kernel and from the shell.
+            # Ignore the second signal.
+            signal.signal(
+                ending_signal, signal.SIG_IGN if ending_signal == signal.SIGHUP else signal.SIG_DFL
+            )
         raise _Interrupted
 
-    before = {one: signal.getsignal(one) for one in ending_signals()}
-    for one in before:
-        signal.signal(one, handle)
+    previous_handlers = {
+        ending_signal: signal.getsignal(ending_signal) for ending_signal in ending_signals()
+    }
+    for ending_signal in previous_handlers:
+        signal.signal(ending_signal, handle)
     try:
         yield
     finally:
-        for one, handler in before.items():
-            signal.signal(one, handler)
+        for ending_signal, handler in previous_handlers.items():
+            signal.signal(ending_signal, handler)

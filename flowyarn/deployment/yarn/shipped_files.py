@@ -1,7 +1,7 @@
-"""What `yarn.ship-files` and `yarn.ship-archives` name, as containers get it.
+"""Resolution of `yarn.ship-files` and `yarn.ship-archives` into container files.
 
-A file lands in the container's directory under its name; a directory keeps its name too, and
-travels as an archive; an archive is unpacked into a directory of its whole name, as Flink does.
+Files and directories keep their names in the container's working directory. Directories are shipped
+as archives. As in Flink, an archive is unpacked into a directory with the archive's full file name.
 """
 
 from __future__ import annotations
@@ -33,35 +33,39 @@ _OTHERS = frozenset(
 
 @dataclass(frozen=True)
 class ShippedFiles:
-    """Files of the user's for every container.
+    """The user's files that are shipped to every container.
 
     Attributes:
-        files: name in the container -> path or URL.
-        archives: names of those that are unpacked.
+        files: The path or URL of each file, by its name in the container.
+        archives: The names of the files to unpack.
     """
 
     files: dict[str, str] = field(default_factory=dict)
     archives: frozenset[str] = frozenset()
 
     def check_names(self, own: Collection[str]) -> None:
-        """Refuse names that others have in a container: flowyarn's `own`, YARN's and skein's.
+        """Check that no file name collides with `own` or with a file of YARN or skein.
+
+        Args:
+            own: The names of flowyarn's files in a container.
 
         Raises:
-            ConfigurationError: one has such a name.
+            ConfigurationError: If a shipped file has a reserved name.
         """
-        taken = sorted(self.files.keys() & {*own, *_OTHERS})
-        if taken:
+        conflicts = sorted(self.files.keys() & {*own, *_OTHERS})
+        if conflicts:
             raise ConfigurationError(
-                f"{taken[0]} cannot be shipped: containers have something else of that name",
+                f"{conflicts[0]} cannot be shipped: containers have something else of that name",
                 hint="give the file or directory another name",
             )
 
 
 def shipped_files(configuration: Configuration, work: Path) -> ShippedFiles:
-    """What a configuration names; directories are packed into the directory `work`.
+    """Return the configured files to ship, packing directories into archives in `work`.
 
     Raises:
-        ConfigurationError: it does not exist, is no archive, or two have one name.
+        ConfigurationError: If a file does not exist, an archive has an unsupported format, or two
+            files have the same name.
     """
     files: dict[str, str] = {}
     archives: set[str] = set()
@@ -87,7 +91,7 @@ def shipped_files(configuration: Configuration, work: Path) -> ShippedFiles:
 
 
 def _existing(text: str, key: str) -> Path | None:
-    """The local path of what is named; None for a URL."""
+    """Return the absolute path of a local file, which must exist, or None for a remote URL."""
     if "://" in text and not text.startswith("file://"):
         return None
     path = Path(text.removeprefix("file://")).expanduser().absolute()

@@ -1,11 +1,11 @@
-"""skein as the client uses it: a JVM that submits an application, and is gone afterwards.
+"""Application submission through skein's driver, a short-lived JVM on the client.
 
-The only module of the client's side that imports skein; what skein raises becomes ours here. The
-JVM takes seconds to start: `SkeinDriver.start` begins that, and only `submit` waits for it.
+This module converts skein's exceptions to flowyarn errors. The JVM takes seconds to start, so
+`SkeinDriver.start` launches it in the background and `submit` waits for it.
 
-skein uploads its jar of 8 MB with every application. Here it is given one of a few hundred bytes,
-whose manifest leads to the real one; that lies on the cluster's file system, where the request has
-it from, and the nodes' caches.
+skein normally uploads its 8 MB jar with every application. It receives a stub jar of a few hundred
+bytes instead, whose manifest points to the real jar. The request references a copy of the real jar
+on the cluster's file system, which the nodes cache.
 """
 
 from __future__ import annotations
@@ -33,18 +33,17 @@ from flowyarn.hadoop.security.kerberos import refused
 from flowyarn.system.standard_streams import say
 from flowyarn_engine.entrypoint.yarn.supervisor import NO_SIGNAL_HANDLERS
 
-#: Options for JVMs with little to do: less compilation, one thread for garbage collection, shared
-#: classes.
+#: Options for mostly idle JVMs: less compilation, a single GC thread, and class data sharing.
 _FRUGAL = "-XX:TieredStopAtLevel=1 -XX:+UseSerialGC -XX:-UsePerfData -Xshare:auto"
 _JAVA_OPTIONS = f"{_FRUGAL} -Xmx256m"
-#: Options for the JVM of the ApplicationMaster, which follow the user's. The template of skein's
-#: web page needs access to java.util. Java 8 reads only the second variable.
+#: JVM options for the ApplicationMaster, appended to the user's. The template of skein's web UI
+#: needs access to java.util. Java 8 reads only the second variable.
 _MASTER_JAVA_OPTIONS = {
     "JDK_JAVA_OPTIONS": f"{_FRUGAL} --add-opens=java.base/java.util=ALL-UNNAMED",
     "JAVA_TOOL_OPTIONS": NO_SIGNAL_HANDLERS,
 }
-#: How long to wait for a driver's end after its pipe was closed (s). It does not end if a forked
-#: process holds the pipe, too.
+#: How long to wait for the driver to exit after closing its pipe, in seconds. The driver does not
+#: exit if a forked process also holds the pipe open.
 CLOSE_TIMEOUT_S = 5.0
 #: The number of lines of the driver's log that an error shows.
 _LOG_LINES = 5
@@ -54,25 +53,24 @@ TASK_MANAGER_SERVICE = "taskmanager"
 #: The name of skein's jar in the JobManager's container, whose class path includes `./*`.
 CLASSES_FILE = "skein.jar"
 
-#: The longest line of a jar's manifest, without the end of the line.
+#: The maximum line length in a jar manifest, excluding the line terminator.
 _MANIFEST_LINE_BYTES = 70
 
 
 @dataclass(frozen=True, kw_only=True)
 class ApplicationRequest:
-    """An application to be submitted.
+    """An application to submit.
 
     Attributes:
-        files: name in the container of the JobManager -> local path or URL; what is an archive by
-            its name is unpacked.
-        task_manager_files: the same for TaskManagers.
-        master_script, task_manager_script: what their shells run.
-        environ: environment variables of all containers.
+        files: The local path or URL of each file, by its name in the JobManager's container.
+        task_manager_files: The same mapping for TaskManager containers.
+        master_script, task_manager_script: The shell scripts that the containers run.
+        environ: The environment variables of all containers.
         master_environ, task_manager_environ: The user's additional variables.
         validity_interval_ms: How long a failed attempt counts. Only REST can set it.
         view_acl, modify_acl: The ACLs. If both are None, every user has access.
-        special: what skein cannot ask for, as YARN's REST interface calls it.
-        archives: those names of `files` that are unpacked whatever their source is called.
+        special: Submission context fields that skein cannot set, by their names in YARN's REST API.
+        archives: The names of the files to unpack, regardless of their source's suffix.
     """
 
     name: str
@@ -100,9 +98,9 @@ class ApplicationRequest:
 
 
 class SkeinDriver:
-    """A JVM of skein's that starts in the background.
+    """A skein driver JVM that starts in the background.
 
-    Use it as a context manager, or `close` it: its JVM dies with this process at the latest.
+    Use it as a context manager or call `close`. Otherwise the JVM exits with this process.
     """
 
     def __init__(self, kerberos: bool = False) -> None:
@@ -114,14 +112,14 @@ class SkeinDriver:
 
     @classmethod
     def start(cls, *, kerberos: bool = False) -> SkeinDriver:
-        """Begin to start a JVM; see `hadoop.check_tools` for what it needs.
+        """Start the JVM in the background. See `hadoop.check_tools` for the prerequisites.
 
         Args:
-            kerberos: it has to prove who its user is.
+            kerberos: Whether the JVM must authenticate with Kerberos.
         """
         if os.environ.get("LC_ALL") in ("C", "POSIX"):
-            # Without this, Java would not find files whose names are not ASCII. (Where LC_ALL is
-            # not set, Python has changed LC_CTYPE for the same reason.)
+            # Otherwise Java cannot find files with non-ASCII names. If LC_ALL is not set, Python
+            # has already changed LC_CTYPE for the same reason.
             os.environ["LC_ALL"] = "C.UTF-8"
         driver = cls(kerberos)
         threading.Thread(target=driver._start, name="flowyarn-skein", daemon=True).start()
@@ -137,7 +135,9 @@ class SkeinDriver:
 
                 class Client(skein.Client):  # type: ignore[misc]
                     def __del__(self) -> None:
-                        """`_end` closes it; skein's own complains of one that never started."""
+                        """Skip skein's finalizer, which fails if startup failed. `_end` closes the
+                        client.
+                        """
 
                 java_options = os.environ.get("SKEIN_DRIVER_JAVA_OPTIONS", _JAVA_OPTIONS)
                 if self._kerberos:
@@ -150,14 +150,14 @@ class SkeinDriver:
                     java_options=java_options,
                 )
             self._client.set_result(client)
-        # Any exception is raised where the driver is needed.
+        # `started` reports the exception to the thread that needs the driver.
         except BaseException as error:
             self._client.set_exception(error)
 
     def _give_ticket(self, core: Any) -> str:
-        """Have the JVM find the ticket; gives what options it needs for that.
+        """Make the Kerberos ticket available to the JVM and return the required JVM options.
 
-        Java reads no other caches than files, and no KRB5_CONFIG.
+        Java reads only file-based credential caches and ignores KRB5_CONFIG.
         """
         path = Path(self._directory.name, "ticket")
         try:
@@ -175,11 +175,11 @@ class SkeinDriver:
         return f" -Djava.security.krb5.conf={conf}" if conf else ""
 
     def submit(self, request: ApplicationRequest) -> str:
-        """Submit an application; its id.
+        """Submit an application and return its ID.
 
         Raises:
-            ConfigurationError: the JVM cannot be started here, or something special is wanted.
-            ClusterError: YARN or HDFS refused the application.
+            ConfigurationError: If the JVM cannot be started, or `request.special` is not empty.
+            ClusterError: If YARN or HDFS rejects the application.
         """
         if request.special:
             raise ConfigurationError(
@@ -207,7 +207,7 @@ class SkeinDriver:
             raise refusal(str(error).strip() or self._log_tail(), request) from error
 
     def close(self) -> None:
-        """End the JVM; one that is still starting ends by itself. Idempotent."""
+        """Stop the JVM, without waiting for it if it is still starting. Idempotent."""
         if not self._closed:
             self._closed = True
             self._client.add_done_callback(self._end)
@@ -225,13 +225,13 @@ class SkeinDriver:
     def __exit__(self, *raised: object) -> None:
         self.close()
 
-    # ---------------------------------------------------------------------- the one door of errors
+    # ------------------------------------------------------------------------------ startup errors
 
     def started(self) -> Any:
-        """Wait until the JVM is up, which takes seconds; gives skein's client of it.
+        """Wait until the JVM has started, which takes seconds, and return its skein client.
 
         Raises:
-            ConfigurationError, ClusterError: it cannot be started here.
+            ConfigurationError, ClusterError: If the JVM cannot be started.
         """
         try:
             return self._client.result()
@@ -264,7 +264,7 @@ class SkeinDriver:
 
 
 def new_security() -> Any:
-    """A key and a certificate for one application, as skein has them."""
+    """Return a `skein.Security` with a new key and certificate for one application."""
     with _quiet():
         import skein
 
@@ -272,7 +272,7 @@ def new_security() -> Any:
 
 
 def refusal(text: str, request: ApplicationRequest) -> ClusterError:
-    """What YARN or HDFS said of an application, as an error that tells what to do."""
+    """Convert a rejection message from YARN or HDFS into an actionable error."""
     first = _telling_line(text)
     if "queue" in text.lower():
         return ClusterError(
@@ -292,14 +292,14 @@ def refusal(text: str, request: ApplicationRequest) -> ClusterError:
 
 
 def classes() -> Path:
-    """skein's jar on this machine, which a request brings as CLASSES_FILE."""
+    """Return the local path of skein's jar, which a request ships as `CLASSES_FILE`."""
     spec = importlib.util.find_spec("skein")
     assert spec is not None and spec.submodule_search_locations
     return Path(spec.submodule_search_locations[0], "java", "skein.jar")
 
 
 def _leading_jar(directory: Path) -> Path:
-    """A jar without content, by which a JVM on this machine finds skein's."""
+    """Create a stub jar whose manifest puts the local skein jar on the class path."""
     line = f"Class-Path: {classes().as_uri()}"
     size = _MANIFEST_LINE_BYTES
     lines = [line[:size]]
@@ -311,13 +311,13 @@ def _leading_jar(directory: Path) -> Path:
 
 
 def _telling_line(text: str) -> str:
-    """What of skein's error and its Java stack trace says something."""
+    """Return the first informative line of a skein error with a Java stack trace."""
     lines = [line for line in text.splitlines() if line.strip() and not line.startswith("\t")]
     return next((line for line in lines if not line.endswith(":")), "".join(lines[:1]))[:500]
 
 
 def _file(request: ApplicationRequest) -> Callable[[str, str], Any]:
-    """For `specification`: files as skein brings them to HDFS."""
+    """Return a `file` callback for `specification` that leaves uploading to skein."""
     import skein
 
     def file(name: str, source: str) -> Any:
@@ -334,18 +334,20 @@ def _file(request: ApplicationRequest) -> Callable[[str, str], Any]:
 def specification(
     request: ApplicationRequest, security: Any, file: Callable[[str, str], Any]
 ) -> Any:
-    """The request in skein's words.
+    """Convert a request to a `skein.ApplicationSpec`.
 
     Args:
-        security: skein's, with the application's key.
-        file: gives skein's File of a name in the container, and what it has it from.
+        security: The `skein.Security` with the application's key.
+        file: Creates a `skein.File` from a name in the container and its source.
     """
     import skein
 
-    wanted = request.specification
+    cluster_spec = request.specification
     service = skein.Service(
         resources=skein.Resources(
-            memory=wanted.task_manager_mib, vcores=wanted.task_manager_vcores, gpus=request.gpus
+            memory=cluster_spec.task_manager_mib,
+            vcores=cluster_spec.task_manager_vcores,
+            gpus=request.gpus,
         ),
         script=request.task_manager_script,
         instances=0,
@@ -359,7 +361,9 @@ def specification(
     for name, java_options in _MASTER_JAVA_OPTIONS.items():
         master_environ[name] = f"{master_environ.get(name, '')} {java_options}".strip()
     master = skein.Master(
-        resources=skein.Resources(memory=wanted.job_manager_mib, vcores=wanted.job_manager_vcores),
+        resources=skein.Resources(
+            memory=cluster_spec.job_manager_mib, vcores=cluster_spec.job_manager_vcores
+        ),
         script=request.master_script,
         files={name: file(name, source) for name, source in request.files.items()},
         env=master_environ,
@@ -391,7 +395,7 @@ def specification(
 
 
 def _end(client: Any) -> None:
-    """End a client's JVM and its connection."""
+    """Close a skein client's connection and stop its JVM."""
     process, client._proc = client._proc, None
     client.close()
     if process is not None:
@@ -405,7 +409,7 @@ def _end(client: Any) -> None:
 
 @contextlib.contextmanager
 def _quiet() -> Iterator[None]:
-    """Without the warnings of skein's libraries, which no user of ours can heed."""
+    """Suppress warnings from skein and its dependencies, which users cannot act on."""
     with warnings.catch_warnings():
         warnings.simplefilter("ignore")
         yield

@@ -1,4 +1,4 @@
-"""Waiting until a cluster is up, with the reason for the wait on one line."""
+"""Waits for a cluster to start and shows its progress on a status line."""
 
 from __future__ import annotations
 
@@ -21,18 +21,18 @@ from flowyarn.deployment.yarn.yarn_cluster import YarnCluster
 from flowyarn.errors import ClusterError, FlowyarnError, NoResourceError
 from flowyarn.hadoop.application_directory import JobManagerAddress
 
-#: How often YARN is asked while a cluster starts (s).
+#: Interval for polling YARN during cluster startup, in seconds.
 POLL_S = 0.2
 
 
 class StartUp:
-    """The wait for one cluster; its limit is `yarn.deployment.timeout`, for all of it together.
+    """Waits for one cluster to start. All phases share one `yarn.deployment.timeout`.
 
     Args:
-        cluster: what is waited for.
-        configuration: the effective one of the client.
-        wanted: what was asked for.
-        line: shows the reason.
+        cluster: The cluster to wait for.
+        configuration: The client's effective configuration.
+        wanted: The requested resources.
+        line: The status line that shows the reason for the wait.
     """
 
     def __init__(
@@ -49,11 +49,11 @@ class StartUp:
         self._deadline_s = time.monotonic() + self._limit.to_seconds()
 
     def wait_for_job_manager(self) -> JobManagerAddress:
-        """Until the JobManager is up; where it is.
+        """Wait until the JobManager is up and return its address.
 
         Raises:
-            NoResourceError: not in time.
-            ClusterError: the application ended.
+            NoResourceError: If the deployment times out.
+            ClusterError: If the application ends first.
         """
         while True:
             report = self._cluster.report()
@@ -63,34 +63,37 @@ class StartUp:
                 address = self._cluster.directory.read_address()
                 if address is not None:
                     return address
-            waits = report is not None and report.state == "ACCEPTED"
-            queue = self._cluster.resource_manager.queue(report.queue) if report and waits else None
-            why = reason(report, queue, self._wanted)
-            self._say(why)
+            accepted = report is not None and report.state == "ACCEPTED"
+            queue = (
+                self._cluster.resource_manager.queue(report.queue) if report and accepted else None
+            )
+            status = reason(report, queue, self._wanted)
+            self._say(status)
             if time.monotonic() > self._deadline_s:
-                raise self._too_late(why, report)
+                raise self._too_late(status, report)
             time.sleep(POLL_S)
 
     def wait_for_task_managers(self) -> str:
-        """Until the TaskManagers that were asked for are there.
+        """Wait until the requested TaskManagers have registered.
 
         Returns:
-            Why they are not, where the time or the queue was too small; else nothing.
+            An empty string on success. If the wait times out or the queue is too small, the reason
+            why TaskManagers are missing.
 
         Raises:
-            ClusterError: the cluster is gone.
+            ClusterError: If the cluster has ended.
         """
         rest = self._cluster.rest()
-        wanted = self._wanted.minimum_task_managers
-        while (there := int(rest.get("/overview")["taskmanagers"])) < wanted:
+        required = self._wanted.minimum_task_managers
+        while (registered := int(rest.get("/overview")["taskmanagers"])) < required:
             report = self._cluster.running()
             queue = self._cluster.resource_manager.queue(report.queue)
-            why = task_managers_reason(there, report, queue, self._wanted)
-            self._say(why)
-            if never := beyond_queue(there, report, queue, self._wanted):
-                return f"{why}; {never}"
+            status = task_managers_reason(registered, report, queue, self._wanted)
+            self._say(status)
+            if limit_reason := beyond_queue(registered, report, queue, self._wanted):
+                return f"{status}; {limit_reason}"
             if time.monotonic() > self._deadline_s:
-                return why
+                return status
             time.sleep(POLL_S)
         return ""
 
@@ -109,15 +112,15 @@ class StartUp:
 
 
 def _failed(report: ApplicationReport, user: str) -> ClusterError:
-    """The error of an application that ended before its JobManager was up."""
+    """Return the error for an application that ended before its JobManager was up."""
     if report.state == "KILLED":
         return ClusterError(
             f"{report.application_id} was killed while it was waited for",
             detail=first_line(report.diagnostics) or None,
         )
-    said = last_words(user, report)
+    log_excerpt = last_words(user, report)
     return ClusterError(
         f"{report.application_id} ended before its JobManager was up",
-        detail="\n".join(filter(None, (report.diagnostics, said))) or None,
+        detail="\n".join(filter(None, (report.diagnostics, log_excerpt))) or None,
         hint=f"`flow logs -yid {report.application_id}` shows its logs",
     )

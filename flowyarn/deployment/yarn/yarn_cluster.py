@@ -1,6 +1,7 @@
-"""An application on YARN that is a flowyarn cluster: where it is, how it stands, how it ends.
+"""Client-side handle of a flowyarn cluster on YARN: address, status and shutdown.
 
-Asks the ResourceManager over REST and the application's directory on HDFS: no JVM, no skein.
+Uses the ResourceManager's REST API and the application's directory on HDFS, so it needs neither a
+JVM nor skein.
 """
 
 from __future__ import annotations
@@ -37,15 +38,15 @@ from flowyarn_engine.rpc.certificates import pinned_context
 
 #: The YARN tag of every flowyarn application.
 APPLICATION_TAG = "flowyarn"
-#: How long a JobManager may take to accept a connection before YARN is asked about it (s).
+#: Timeout for connecting to a JobManager before checking its status with YARN, in seconds.
 _PROBE_S = 2.0
 
 
 def check_application_id(text: str) -> str:
-    """Gives the text back if it is an application's id.
+    """Validate a YARN application ID and return it.
 
     Raises:
-        UsageError: it is not.
+        UsageError: If `text` is not an application ID.
     """
     if not re.fullmatch(r"application_\d+_\d+", text):
         raise UsageError(
@@ -56,23 +57,23 @@ def check_application_id(text: str) -> str:
 
 
 class ApplicationGoneError(ClusterError):
-    """The application is over, or YARN knows none of that id."""
+    """The application has ended, or YARN has no application with that ID."""
 
-    #: How to resume the application's lost jobs, if it has any.
+    #: Instructions for resuming the application's lost jobs, if it has any.
     recovery = ""
 
 
 class YarnCluster:
-    """A cluster by its application id.
+    """A handle to the cluster that runs as a YARN application.
 
     Args:
-        configuration: of the client.
-        application_id: as YARN gave it.
-        hadoop: where YARN and HDFS are; None reads HADOOP_CONF_DIR.
+        configuration: The client's configuration.
+        application_id: The YARN application ID.
+        hadoop: The Hadoop configuration, or None to load it from HADOOP_CONF_DIR.
 
     Raises:
-        UsageError: that is no application id.
-        ConfigurationError: no Hadoop is configured here.
+        UsageError: If `application_id` is malformed.
+        ConfigurationError: If this machine has no Hadoop configuration.
     """
 
     def __init__(
@@ -89,7 +90,7 @@ class YarnCluster:
 
     @property
     def base(self) -> str:
-        """The URL of `.flowyarn/` of this user."""
+        """The URL of this user's `.flowyarn/` directory."""
         return flowyarn_directory(self._configuration, self.hadoop)
 
     @cached_property
@@ -98,15 +99,15 @@ class YarnCluster:
         return ApplicationDirectory(filesystem(self.base), self.base, self.application_id)
 
     def report(self) -> ApplicationReport | None:
-        """What YARN says of it now; None where it does not know it any more."""
+        """Return the application's current report, or None if YARN has no record of it."""
         return self.resource_manager.application(self.application_id)
 
     def running(self) -> ApplicationReport:
-        """What YARN says of it, where it runs or will.
+        """Return the application's report, provided that it is running or pending.
 
         Raises:
-            ApplicationGoneError: it has ended, or there is no such application.
-            ClusterError: YARN does not tell.
+            ApplicationGoneError: If the application has ended or does not exist.
+            ClusterError: If YARN cannot be queried.
         """
         report = self.report()
         if report is None or report.ended:
@@ -114,20 +115,20 @@ class YarnCluster:
         return report
 
     def gone(self, report: ApplicationReport | None) -> ApplicationGoneError:
-        """Return the error for an application that has ended, which names its lost jobs."""
+        """Return the error for an ended or unknown application, listing its lost jobs."""
         if report is None:
             message = f"YARN knows no {self.application_id}"
             details = [f"asked: {self.resource_manager.url}"]
             hint = "`yarn application -list` shows those that run"
         else:
-            how = report.state if report.state != "FINISHED" else report.final_status
-            message, details = f"{self.application_id} has ended ({how})", [report.diagnostics]
+            status = report.state if report.state != "FINISHED" else report.final_status
+            message, details = f"{self.application_id} has ended ({status})", [report.diagnostics]
             hint = (
                 "`yarn-session` starts a new session, `flow run -m yarn-cluster` a cluster of its "
                 "own"
             )
         recovery = ""
-        with suppress(FlowyarnError):  # the application's status matters more
+        with suppress(FlowyarnError):  # report the application's status even if this fails
             if lost := lost_jobs(JobRecords(self.base).read(), self.application_id.__eq__):
                 details += ["These jobs were lost with it, and have checkpoints:"]
                 details += [f"  {job}" for job in lost]
@@ -142,15 +143,15 @@ class YarnCluster:
         return error
 
     def address(self) -> JobManagerAddress:
-        """Where its JobManager is.
+        """Return the JobManager's address.
 
         Raises:
-            ClusterError: it has ended, or its JobManager is not up.
+            ClusterError: If the application has ended or its JobManager is not up.
         """
         address = self.directory.read_address()
         if address is not None:
-            # A killed application leaves its address behind. YARN is asked only then, so that
-            # commands work while the ResourceManager is down.
+            # A killed application leaves a stale address. Query YARN only if connecting fails, so
+            # that commands work while the ResourceManager is down.
             if not _accepts_connections(address.rest):
                 self.running()
             return address
@@ -168,16 +169,16 @@ class YarnCluster:
         )
 
     def rest(self) -> RestClient:
-        """A client of its REST server.
+        """Return a client for the JobManager's REST API.
 
         Raises:
-            ClusterError: see `address`.
-            AuthenticationError: its token cannot be read.
+            ClusterError: If the application has ended or its JobManager is not up.
+            AuthenticationError: If the cluster's token cannot be read.
         """
         return self.rest_at(self.address())
 
     def rest_at(self, address: JobManagerAddress) -> RestClient:
-        """A client of the REST server at an address."""
+        """Return a client for the JobManager's REST API at `address`."""
         timeout_s = self._configuration.get(options.CLIENT_TIMEOUT).to_seconds()
         credentials = self.directory.read_credentials()
         if credentials is None:
@@ -187,25 +188,25 @@ class YarnCluster:
                 hint="run as the user who started the cluster",
             )
         token, authority = credentials
-        if address.rest.startswith("http:"):  # without TLS, as the user has configured it
+        if address.rest.startswith("http:"):  # the user has disabled TLS
             return RestClient(address.rest, trusted_token=token, timeout_s=timeout_s)
-        proof = ServerVerification(partial(pinned_context, authority), token)
-        return RestClient(address.rest, proofs=[proof], timeout_s=timeout_s)
+        verification = ServerVerification(partial(pinned_context, authority), token)
+        return RestClient(address.rest, proofs=[verification], timeout_s=timeout_s)
 
     def result(self, job_id: str) -> JobResult | None:
-        """How a job ended, also after the application has; None where that is not known."""
+        """Return a job's stored result, or None. Results outlive the application."""
         return self.directory.read_result(job_id)
 
     def stop(self) -> None:
-        """End the cluster and its jobs, in good order: the application SUCCEEDED.
+        """Stop the cluster and its jobs gracefully, so that the application ends as SUCCEEDED.
 
         Raises:
-            ClusterError: it cannot be reached.
+            ClusterError: If the cluster is unreachable.
         """
         self.rest().delete("/cluster")
 
     def remove_files(self) -> None:
-        """Remove what an application that was killed may have left on HDFS, skein's too."""
+        """Delete the flowyarn and skein files that a killed application left on HDFS."""
         self.directory.remove()
         base = skein_directory(self.hadoop)
         ApplicationDirectory(filesystem(base), base, self.application_id).remove()
@@ -221,11 +222,11 @@ def _accepts_connections(url: str) -> bool:
 
 
 def failed_calls_of_ended(configuration: Mapping[str, str], job_id: str) -> bytes | None:
-    """What a job's functions failed on whose application has ended; None where nothing is known.
+    """Return the stored failed calls of a job whose application has ended, or None.
 
     Args:
-        configuration: of the client.
-        job_id: the job's id, or the beginning of one.
+        configuration: The client's configuration.
+        job_id: The job ID or a prefix of it.
     """
     base = staging_directory(configuration)
     return None if base is None else read_failed_calls(filesystem(base), base, job_id)
@@ -241,11 +242,11 @@ def staging_directory(configuration: Mapping[str, str]) -> str | None:
 
 
 def flowyarn_directory(configuration: Configuration, hadoop: HadoopConfiguration) -> str:
-    """The URL of `.flowyarn/` of this user."""
+    """Return the URL of this user's `.flowyarn/` directory."""
     staging = configuration.get(options.YARN_STAGING)
     return base_url(hadoop.default_fs, hadoop.user, staging)
 
 
 def skein_directory(hadoop: HadoopConfiguration) -> str:
-    """The URL of `.skein/` of this user, where skein keeps what it uploads for an application."""
+    """Return the URL of this user's `.skein/` directory, which holds skein's uploads."""
     return f"{hadoop.default_fs}/user/{hadoop.user}/.skein"

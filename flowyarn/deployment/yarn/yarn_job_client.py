@@ -1,4 +1,4 @@
-"""A job on YARN: it may outlive its JobManager, and its result outlives its application."""
+"""Job client for YARN, where jobs can outlive a JobManager and results an application."""
 
 from __future__ import annotations
 
@@ -21,18 +21,18 @@ from flowyarn.errors import (
 
 T = TypeVar("T")
 
-#: If a JobManager does not answer although YARN says that it runs, the client gives up after this
-#: long (s). The next attempt of an application needs some ten seconds.
+#: How long to retry an unreachable JobManager while YARN reports the application as running, in
+#: seconds. A new application attempt takes about ten seconds to start.
 LOST_LIMIT_S = 120.0
 
 
 class YarnJobClient(RestJobClient):
-    """See JobClient.
+    """A `JobClient` that follows its job across JobManager restarts on YARN.
 
     Args:
-        cluster: the application.
-        rest: its REST server, now.
-        job_id: 32 hex digits.
+        cluster: The cluster that runs the job.
+        rest: A client for the current JobManager's REST API.
+        job_id: The job ID, as 32 hex digits.
     """
 
     def __init__(
@@ -63,18 +63,18 @@ class YarnJobClient(RestJobClient):
         try:
             return super()._wait_for_result()
         except (ClusterError, JobNotFoundError) as error:
-            # The application has ended with its job. The job's result is stored beside the
-            # application's directory.
+            # The application has ended together with its job. The job's result is stored next to
+            # the application's directory.
             result = self._cluster.result(str(self._job_id))
             if result is None:
                 raise self._explained(error) from error
             return self._result(result.result)
 
     def _with_retry(self, ask: Callable[[], T]) -> T:
-        """Ask again while YARN says that the application runs: it may get another JobManager."""
+        """Retry a request while the application runs, because a new JobManager may start."""
         waited = 0.0
         while True:
-            asked_s = time.monotonic()
+            started_s = time.monotonic()
             try:
                 return ask()
             except ClusterUnreachableError as error:
@@ -82,31 +82,31 @@ class YarnJobClient(RestJobClient):
                     raise self._lost(error) from error
                 self._follow(error)
             self._sleep(POLL_LAST_S)
-            waited += POLL_LAST_S + time.monotonic() - asked_s
+            waited += POLL_LAST_S + time.monotonic() - started_s
 
     def _follow(self, error: ClusterUnreachableError) -> None:
-        """Go where the JobManager is now.
+        """Point the REST client at the current JobManager.
 
         Raises:
-            ClusterUnreachableError: the application is over.
+            ClusterUnreachableError: If the application has ended.
         """
         try:
             report = self._cluster.report()
-            over = report is None or report.ended
-            address = None if over else self._cluster.directory.read_address()
+            ended = report is None or report.ended
+            address = None if ended else self._cluster.directory.read_address()
         except FlowyarnError:
-            return  # YARN does not answer either: the caller decides how long to wait
-        if over:
+            return  # YARN is also unavailable; the caller decides how long to wait
+        if ended:
             raise error
         if address is not None:
             self._rest.url = address.rest
 
     def _explained(self, error: FlowyarnError) -> FlowyarnError:
-        """What YARN says of the application tells more, unless it says that it runs."""
+        """Return a more specific error based on the application's status, or else `error`."""
         try:
             self._cluster.running()
         except ClusterUnreachableError:
             pass
-        except ClusterError as why:
-            return why
+        except ClusterError as cluster_error:
+            return cluster_error
         return error

@@ -1,4 +1,4 @@
-"""Avro messages whose schemas are in a schema registry: Confluent's, or one that speaks like it."""
+"""Avro messages whose schemas are stored in a Confluent-compatible schema registry."""
 
 from __future__ import annotations
 
@@ -17,16 +17,21 @@ __all__ = ["ConfluentRegistryAvroDeserializationSchema", "ConfluentRegistryAvroS
 
 
 class ConfluentRegistryAvroDeserializationSchema(AvroDeserializationSchema):
-    """Makes generic records (dicts) of one schema, whichever schema each was written with.
+    """Deserializes Avro messages to generic records (dicts), using a schema registry.
 
-    The registry knows that one. What differs is resolved as Avro says: new fields get the defaults
-    of the reader's schema, others are left out, an `int` becomes a `long`.
+    The writer schema of each message is looked up in the registry. Differences from the reader
+    schema follow Avro's schema resolution rules: missing fields get the reader schema's defaults,
+    extra fields are dropped, and an `int` is promoted to a `long`.
+
+    Args:
+        schema: The reader schema, which all produced records have.
+        registry: The registry that stores the writer schemas.
     """
 
     def __init__(self, schema: AvroSchema, registry: SchemaRegistry) -> None:
         super().__init__(schema)
         self._registry = registry
-        #: The first bytes of a message -> the schemas to read it with: the writer's and ours.
+        #: Message header -> (writer schema, reader schema).
         self._schemas: dict[bytes, tuple[Any, Any]] = {}
 
     def __getstate__(self) -> dict[str, Any]:
@@ -36,21 +41,27 @@ class ConfluentRegistryAvroDeserializationSchema(AvroDeserializationSchema):
     def for_generic(  # type: ignore[override]
         schema: AvroSchema, url: str, registry_configs: Mapping[str, Any] | None = None
     ) -> ConfluentRegistryAvroDeserializationSchema:
-        """Read messages as records of `schema`.
+        """Create a deserialization schema that reads messages as generic records.
 
         Args:
-            schema: of the records.
-            url: of the registry.
-            registry_configs: see `SchemaRegistry`.
+            schema: The reader schema, which all produced records have.
+            url: The registry URL, or several comma-separated URLs that are tried in order.
+            registry_configs: Options for Confluent's registry client. See `SchemaRegistry`.
+
+        Returns:
+            A deserialization schema that produces dicts.
+
+        Raises:
+            ConfigurationError: If the registry client is not installed or an option is invalid.
         """
         registry = SchemaRegistry(url, registry_configs)
         return ConfluentRegistryAvroDeserializationSchema(schema, registry)
 
     def _read(self, messages: list[bytes]) -> list[Any]:
         schemas = self._schemas
-        for head in {message[:HEAD_BYTES] for message in messages} - schemas.keys():
-            written = self._registry.avro_schema(id_in(head))
-            schemas[head] = written, self._ours(written)
+        for header in {message[:HEAD_BYTES] for message in messages} - schemas.keys():
+            writer_schema = self._registry.avro_schema(id_in(header))
+            schemas[header] = writer_schema, self._ours(writer_schema)
         read, stream = fastavro_library().schemaless_reader, io.BytesIO
         return [
             read(stream(message[HEAD_BYTES:]), *schemas[message[:HEAD_BYTES]])
@@ -58,14 +69,22 @@ class ConfluentRegistryAvroDeserializationSchema(AvroDeserializationSchema):
         ]
 
     def _ours(self, written: Any) -> Any:
-        """What records become that were written with a schema; None: they stay as they are."""
-        ours = self._schema.parsed
-        # With a reader's schema fastavro would compare the two, which takes time.
-        return None if written == ours else ours
+        """Return the reader schema for a writer schema, or None to read records as written."""
+        reader_schema = self._schema.parsed
+        # Given a reader schema, fastavro compares it with the writer schema, which is slow.
+        return None if written == reader_schema else reader_schema
 
 
 class ConfluentRegistryAvroSerializationSchema(AvroSerializationSchema):
-    """Makes Avro messages, and registers their schema with the first one."""
+    """Serializes records to Avro messages, using a schema registry.
+
+    The schema is registered when the first record is serialized.
+
+    Args:
+        subject: The subject to register the schema under.
+        schema: The Avro schema of the records.
+        registry: The registry to register the schema in.
+    """
 
     def __init__(self, subject: str, schema: AvroSchema, registry: SchemaRegistry) -> None:
         super().__init__(schema)
@@ -79,13 +98,19 @@ class ConfluentRegistryAvroSerializationSchema(AvroSerializationSchema):
         url: str,
         registry_configs: Mapping[str, Any] | None = None,
     ) -> ConfluentRegistryAvroSerializationSchema:
-        """Write records of `schema`.
+        """Create a serialization schema that writes generic records.
 
         Args:
-            subject: under which the registry keeps it; `<topic>-value` by custom.
-            schema: of the records.
-            url: of the registry.
-            registry_configs: see `SchemaRegistry`.
+            subject: The subject to register the schema under, by convention `<topic>-value`.
+            schema: The Avro schema of the records.
+            url: The registry URL, or several comma-separated URLs that are tried in order.
+            registry_configs: Options for Confluent's registry client. See `SchemaRegistry`.
+
+        Returns:
+            A serialization schema whose messages start with the ID of the registered schema.
+
+        Raises:
+            ConfigurationError: If the registry client is not installed or an option is invalid.
         """
         registry = SchemaRegistry(url, registry_configs)
         return ConfluentRegistryAvroSerializationSchema(subject, schema, registry)

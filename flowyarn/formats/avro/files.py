@@ -1,7 +1,7 @@
-"""Avro files and messages, by fastavro (`pip install flowyarn[avro]`). PyFlink's module.
+"""Avro formats for files and messages, compatible with PyFlink's Avro module.
 
-A generic record is a dict. Files are read block by block; they are compressed inside and not cut
-into splits.
+Requires fastavro (`pip install flowyarn[avro]`). A generic record is a dict. Avro files are
+compressed internally. They are read block by block and are not divided into splits.
 """
 
 from __future__ import annotations
@@ -47,11 +47,11 @@ __all__ = [
 
 
 class AvroInputFormat(FileSource):
-    """A source of the generic records of an Avro file or directory (`env.create_input`).
+    """A source that reads generic records from Avro files, for use with `env.create_input`.
 
     Args:
-        path: of the file or directory.
-        schema: what the records are read as; the file's own schema may be an older one.
+        path: The file or directory to read.
+        schema: The reader schema. A file may have been written with an older schema.
     """
 
     def __init__(self, path: str, schema: AvroSchema) -> None:
@@ -59,10 +59,12 @@ class AvroInputFormat(FileSource):
 
 
 class AvroReaderFormat(StreamFormat):
-    """Reads Avro files as generic records. (PyFlink has only `AvroInputFormat` for that.)
+    """A stream format that reads Avro files as generic records.
+
+    This class is a flowyarn extension. PyFlink offers only `AvroInputFormat`.
 
     Args:
-        schema: what the records are read as; None: as each file has them.
+        schema: The reader schema, or None to read each file with its own schema.
     """
 
     def __init__(self, schema: AvroSchema | None) -> None:
@@ -70,10 +72,13 @@ class AvroReaderFormat(StreamFormat):
 
     @staticmethod
     def for_generic_record(schema: AvroSchema) -> AvroReaderFormat:
-        """For `FileSource.for_record_stream_format`.
+        """Create a format that reads Avro files as generic records (dicts).
 
         Args:
-            schema: what the records are read as; a file's own schema may be an older one.
+            schema: The reader schema. A file may have been written with an older schema.
+
+        Returns:
+            A format to pass to `FileSource.for_record_stream_format`.
         """
         return AvroReaderFormat(schema)
 
@@ -85,7 +90,7 @@ class AvroReaderFormat(StreamFormat):
 
 
 class _AvroReader(FileSplitReader):
-    """Its position is the number of Avro blocks before it."""
+    """Reader for one Avro file. The split position is the number of Avro blocks already read."""
 
     def __init__(
         self, split: FileSplit, context: SourceReaderContext, schema: AvroSchema | None
@@ -99,7 +104,7 @@ class _AvroReader(FileSplitReader):
     def fetch(self) -> Block:
         path = self.split.path
         fastavro = fastavro_library()
-        unlike = fastavro.read.SchemaResolutionError
+        resolution_error = fastavro.read.SchemaResolutionError
         try:
             with reading(path):
                 if self._blocks is None:
@@ -110,7 +115,7 @@ class _AvroReader(FileSplitReader):
                         self._count += 1
                 block = next(self._blocks, None)
                 rows = None if block is None else list(block)
-        except (ValueError, KeyError, TypeError, IndexError, EOFError, unlike) as error:
+        except (ValueError, KeyError, TypeError, IndexError, EOFError, resolution_error) as error:
             raise InputError(f"{path} cannot be read as Avro: {error}") from error
         if rows is None:
             return Block(None, self._count, finished=True)
@@ -124,11 +129,18 @@ class _AvroReader(FileSplitReader):
 
 
 class AvroBulkWriters:
-    """Where writers of Avro files are made."""
+    """Creates bulk writer factories for Avro files."""
 
     @staticmethod
     def for_generic_record(schema: AvroSchema) -> BulkWriterFactory:
-        """For `FileSink.for_bulk_format`: records are dicts of that schema."""
+        """Create a factory for writers that write generic records (dicts) to Avro files.
+
+        Args:
+            schema: The Avro schema of the records.
+
+        Returns:
+            A writer factory to pass to `FileSink.for_bulk_format`.
+        """
         return _AvroWriterFactory(schema)
 
 
@@ -151,7 +163,7 @@ class _AvroWriterFactory(BulkWriterFactory):
         writer.flush()
 
     def get_row_type(self) -> TypeInformation:
-        """Records are written as the objects they are."""
+        """Return the generic record type, so that records reach the writer unconverted."""
         return GenericRecordAvroTypeInfo(self._schema)
 
 

@@ -1,6 +1,6 @@
-"""Records as messages of Avro: the record alone, without a schema before it.
+"""Serialization of records as plain Avro messages, without an embedded schema.
 
-The schemas of `avro_registry` are made from these.
+The schema registry variants in `flowyarn.formats.avro.confluent` extend these classes.
 """
 
 from __future__ import annotations
@@ -25,26 +25,45 @@ from flowyarn.formats.json.columnar import is_plain
 if TYPE_CHECKING:
     import pyarrow as pa
 
-#: Exceptions of fastavro for bytes that are no record, beside its `SchemaResolutionError`.
+#: Exceptions that fastavro raises for corrupt data, in addition to `SchemaResolutionError`.
 _CORRUPT: Final = (ValueError, KeyError, TypeError, IndexError, EOFError, OverflowError)
 
 
 class AvroDeserializationSchema(DeserializationSchema):
-    """Makes generic records (dicts) of Avro messages; see `for_generic`."""
+    """Deserializes Avro messages to generic records (dicts).
+
+    Create an instance with `for_generic`.
+
+    Args:
+        schema: The exact Avro schema that the messages were written with.
+    """
 
     def __init__(self, schema: AvroSchema) -> None:
         self._schema = schema
 
     @staticmethod
     def for_generic(schema: AvroSchema) -> AvroDeserializationSchema:
-        """Messages were written with this very schema."""
+        """Create a deserialization schema that reads messages as generic records.
+
+        Args:
+            schema: The exact Avro schema that the messages were written with.
+
+        Returns:
+            A deserialization schema that produces dicts.
+        """
         return AvroDeserializationSchema(schema)
 
     def deserialize(self, message: bytes) -> Any:
-        """The record of a message.
+        """Deserialize one Avro message.
+
+        Args:
+            message: The Avro-encoded record.
+
+        Returns:
+            The decoded record.
 
         Raises:
-            InputError: the bytes are no record of the schema.
+            InputError: If the message is not a valid record of the schema.
         """
         return self._records([message])[0]
 
@@ -52,7 +71,7 @@ class AvroDeserializationSchema(DeserializationSchema):
         return self._records(messages) if self._is_own() else super().deserialize_all(messages)
 
     def _is_own(self) -> bool:
-        """Whether no subclass of the user's has something to say to each message."""
+        """Return True unless a subclass overrides `deserialize`."""
         return type(self).deserialize is AvroDeserializationSchema.deserialize
 
     def _records(self, messages: list[bytes]) -> list[Any]:
@@ -73,30 +92,52 @@ class AvroDeserializationSchema(DeserializationSchema):
 
 
 class AvroSerializationSchema(SerializationSchema):
-    """Makes Avro messages of generic records (dicts), Rows or tuples; see `for_generic`."""
+    """Serializes generic records (dicts), Rows or tuples to Avro messages.
+
+    Create an instance with `for_generic`.
+
+    Args:
+        schema: The Avro schema of the records.
+    """
 
     def __init__(self, schema: AvroSchema) -> None:
         self._schema = schema
         self._names = [field["name"] for field in schema.parsed.get("fields", ())]
         self._check = number_check(schema.parsed)
-        self._head = b""  # the first bytes of each message
+        self._head = b""  # prefix of every message
 
     @staticmethod
     def for_generic(schema: AvroSchema) -> AvroSerializationSchema:
-        """Write records of this schema."""
+        """Create a serialization schema that writes generic records.
+
+        Args:
+            schema: The Avro schema of the records.
+
+        Returns:
+            A serialization schema that accepts dicts, Rows and tuples.
+        """
         return AvroSerializationSchema(schema)
 
     def serialize(self, element: Any) -> bytes:
-        """The message of a record.
+        """Serialize one record to an Avro message.
+
+        Args:
+            element: A dict, Row or tuple. Tuples and Rows without field names are matched to the
+                schema's fields by position.
+
+        Returns:
+            The Avro-encoded record.
 
         Raises:
-            TypeMismatchError: a number does not fit into its type in the schema.
+            TypeMismatchError: If a number is out of range for its type in the schema.
         """
         return self._messages([element])[0]
 
     def serialize_all(self, elements: Sequence[Any]) -> list[bytes]:
-        own = type(self).serialize is AvroSerializationSchema.serialize
-        return self._messages(elements) if own else super().serialize_all(elements)
+        uses_default_serialize = type(self).serialize is AvroSerializationSchema.serialize
+        return (
+            self._messages(elements) if uses_default_serialize else super().serialize_all(elements)
+        )
 
     def _messages(self, elements: Sequence[Any]) -> list[bytes]:
         records = list(elements)
@@ -123,10 +164,14 @@ class AvroSerializationSchema(SerializationSchema):
 
 
 class AvroRowDeserializationSchema(AvroDeserializationSchema):
-    """Makes Rows of Avro messages. PyFlink's class.
+    """Deserializes Avro messages to Rows, like the PyFlink class of the same name.
+
+    Args:
+        record_class: The name of a Java record class in PyFlink. Not supported, so it must be None.
+        avro_schema_string: The Avro schema as a JSON string. Required.
 
     Raises:
-        ConfigurationError: no schema was given, or a Java class.
+        ConfigurationError: If `record_class` is set, or `avro_schema_string` is missing or invalid.
     """
 
     def __init__(
@@ -139,7 +184,16 @@ class AvroRowDeserializationSchema(AvroDeserializationSchema):
         return list(map(_to_row, super()._records(messages)))
 
     def deserialize_columns(self, messages: list[bytes]) -> pa.RecordBatch | None:
-        """The records as columns, where their fields are texts, numbers and booleans."""
+        """Deserialize messages to Arrow columns, if all fields are strings, numbers or booleans.
+
+        Args:
+            messages: The Avro-encoded records.
+
+        Returns:
+            A batch with one row per message, or None if the messages must be deserialized as Rows.
+            The result is None if a field is not a string, `int`, `long`, `double` or boolean, if a
+            message is corrupt, or if a subclass overrides `deserialize`.
+        """
         plain = isinstance(self._type, RowTypeInfo) and is_plain(self._type)
         if not plain or not self._is_own():
             return None
@@ -162,10 +216,16 @@ class AvroRowDeserializationSchema(AvroDeserializationSchema):
 
 
 class AvroRowSerializationSchema(AvroSerializationSchema):
-    """Makes Avro messages of Rows with the names of the schema. PyFlink's class.
+    """Serializes Rows to Avro messages, like the PyFlink class of the same name.
+
+    The field names of the Rows must match those of the schema.
+
+    Args:
+        record_class: The name of a Java record class in PyFlink. Not supported, so it must be None.
+        avro_schema_string: The Avro schema as a JSON string. Required.
 
     Raises:
-        ConfigurationError: no schema was given, or a Java class.
+        ConfigurationError: If `record_class` is set, or `avro_schema_string` is missing or invalid.
     """
 
     def __init__(
@@ -187,5 +247,5 @@ def _given(record_class: str | None, text: str | None) -> AvroSchema:
 
 def _to_row(value: Any) -> Any:
     if isinstance(value, dict):
-        return Row(**{name: _to_row(one) for name, one in value.items()})
+        return Row(**{name: _to_row(field_value) for name, field_value in value.items()})
     return value

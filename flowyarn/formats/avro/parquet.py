@@ -1,7 +1,8 @@
-"""Generic Avro records (dicts) in Parquet files.
+"""Reading and writing generic Avro records (dicts) in Parquet files.
 
-Columns are typed by the Avro schema. A union of several types, which Parquet does not have, is a
-group with one member a type (`member0`, `member1` ...), of which one is set: parquet-avro's form.
+Column types are derived from the Avro schema. Parquet has no unions, so a union of several types is
+stored as in parquet-avro. It becomes a group with one member per type (`member0`, `member1`, ...),
+of which only one is set.
 """
 
 from __future__ import annotations
@@ -46,9 +47,9 @@ _ARROW_NAMES: Final = {
 
 
 class _Column:
-    """What follows from the Avro schema of a value: its Arrow type, and how it enters and leaves.
+    """The Arrow type for an Avro schema, with functions that convert values to and from Arrow.
 
-    `encode` and `decode` are None where Arrow knows the value as it is.
+    `encode` and `decode` are None if the values need no conversion.
     """
 
     def __init__(self, schema: Any) -> None:
@@ -60,7 +61,7 @@ class _Column:
         if isinstance(schema, dict):
             kind = schema["type"]
         if kind == "union":
-            self._union([_Column(one) for one in schema if one != "null"], schema)
+            self._union([_Column(member) for member in schema if member != "null"], schema)
         elif kind == "record":
             self._record({field["name"]: _Column(field["type"]) for field in schema["fields"]})
         elif kind in ("array", "map"):
@@ -98,7 +99,7 @@ class _Column:
             self.encode, self.decode = _nullable(only.encode), _nullable(only.decode)
             return
         names = [f"member{index}" for index in range(len(members))]
-        kinds = [one for one in schema if one != "null"]
+        kinds = [member for member in schema if member != "null"]
         self.type = pa.struct(
             [(name, column.type) for name, column in zip(names, members, strict=True)]
         )
@@ -135,8 +136,8 @@ def _nullable(convert: Convert | None) -> Convert | None:
 
 
 def _each_field(fields: dict[str, _Column], way: str) -> Convert:
-    converts = [(name, getattr(column, way) or _same) for name, column in fields.items()]
-    return lambda record: {name: convert(record.get(name)) for name, convert in converts}
+    converters = [(name, getattr(column, way) or _same) for name, column in fields.items()]
+    return lambda record: {name: convert(record.get(name)) for name, convert in converters}
 
 
 class AvroParquetFormat(StreamFormat):
@@ -149,7 +150,7 @@ class AvroParquetFormat(StreamFormat):
         return _AvroParquetReader(split, context, self._schema)
 
     def is_splittable(self, path: str) -> bool:
-        """Yes, by row groups."""
+        """Return True, because Parquet files can be split at row group boundaries."""
         return True
 
     def get_produced_type(self) -> TypeInformation:
@@ -160,19 +161,21 @@ class _AvroParquetReader(ParquetReader):
     def __init__(self, split: FileSplit, context: SourceReaderContext, schema: AvroSchema) -> None:
         names = [field["name"] for field in schema.parsed["fields"]]
         # The declared type is a dummy: `make_batch` converts columns by the Avro schema.
-        anything = Types.ROW_NAMED(names, [Types.PRIMITIVE_ARRAY(Types.BYTE())] * len(names))
-        super().__init__(split, context, ParquetColumnarRowInputFormat(anything))
+        placeholder_type = Types.ROW_NAMED(
+            names, [Types.PRIMITIVE_ARRAY(Types.BYTE())] * len(names)
+        )
+        super().__init__(split, context, ParquetColumnarRowInputFormat(placeholder_type))
         self._decode = _Column(schema.parsed).decode
 
     def make_batch(self, batch: pa.RecordBatch, names: list[str | None]) -> RecordBatch:
-        """The records as dicts."""
+        """Convert an Arrow batch to a batch of dicts."""
         assert self._decode is not None
         rows = list(map(self._decode, batch.to_pylist()))
         return RecordBatch(rows, None, type_info=self.context.output_type, private=True)
 
 
 class AvroParquetWriterFactory(BulkWriterFactory):
-    """Writes generic records."""
+    """Factory for writers that write generic records to Parquet files."""
 
     by_rows = True
 
@@ -192,7 +195,7 @@ class AvroParquetWriterFactory(BulkWriterFactory):
         writer.finish()
 
     def get_row_type(self) -> TypeInformation:
-        """Records are written as the objects they are."""
+        """Return the generic record type, so that records reach the writer unconverted."""
         return GenericRecordAvroTypeInfo(self._schema)
 
 
@@ -219,7 +222,7 @@ class _AvroParquetWriter(BulkWriter):
         self.write_columns(pa.RecordBatch.from_pylist(encoded, self._schema))
 
     def write_columns(self, batch: pa.RecordBatch) -> None:
-        """Write encoded records, now or with those that follow."""
+        """Buffer encoded records, and write them once there are enough for a row group."""
         self._waiting.append(batch)
         self._rows += batch.num_rows
         if self._rows >= ROW_GROUP_ROWS:

@@ -1,6 +1,7 @@
-"""Rows in files of Avro, whose schema is made of the table's columns as that of messages is.
+"""Reading and writing table rows in Avro files.
 
-Each file says how it was written: columns are found by their names in it.
+The Avro schema is derived from the table's columns, in the same way as for messages. When reading,
+columns are matched by name against the writer schema stored in each file.
 """
 
 from __future__ import annotations
@@ -24,21 +25,20 @@ from flowyarn.records.data_types import DataTypes, RowField
 
 
 class AvroRowFormat(StreamFormat):
-    """Reads Rows.
+    """A stream format that reads Avro files as Rows.
 
-    Raises (when the job runs):
-        InputError: a value does not fit its column.
+    Reading raises `InputError` at run time if a value does not match its column's type.
     """
 
     def __init__(self, fields: Sequence[RowField]) -> None:
         self._fields = tuple(fields)
 
     def open(self, split: FileSplit, context: SourceReaderContext) -> SplitReader[FileSplit]:
-        maker, row_type = AvroToRowConverter(self._fields), self.get_produced_type()
+        converter, row_type = AvroToRowConverter(self._fields), self.get_produced_type()
 
         def convert(records: RecordBatch) -> RecordBatch:
             try:
-                rows = maker.rows(records.rows())
+                rows = converter.rows(records.rows())
             except ValueError as error:
                 raise InputError(f"{split.path} does not fit the table: {error}") from error
             return RecordBatch.from_rows(rows, type_info=row_type, private=True)
@@ -50,7 +50,7 @@ class AvroRowFormat(StreamFormat):
 
 
 class AvroRowWriters(RowDataBulkWriterFactory):
-    """Makes writers of Rows."""
+    """Factory for writers that write Rows to Avro files."""
 
     by_rows = True
 

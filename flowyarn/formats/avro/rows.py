@@ -1,7 +1,8 @@
-"""Rows as messages of Avro, whose schema is made of the table's columns, as Flink makes it.
+"""Conversion between table rows and Avro messages.
 
-With `avro-confluent` each message says in a schema registry which one it was written with: columns
-are found by their names in it.
+The Avro schema is derived from the table's columns, as in Flink. With `avro-confluent`, each
+message references its writer schema in a schema registry, and columns are matched against that
+schema by name.
 """
 
 from __future__ import annotations
@@ -31,7 +32,7 @@ from flowyarn.formats.avro.schema import AvroSchema
 from flowyarn.formats.schema_registry import SchemaRegistry
 from flowyarn.records.data_types import EXACT, DataType, DataTypes, RowField, RowType
 
-#: The namespace of Avro schemas that are made from tables, as in Flink.
+#: The namespace of Avro schemas that are derived from tables, as in Flink.
 _NAMESPACE: Final = "org.apache.flink.avro.generated"
 _PLAIN: Final = {
     "BOOLEAN": "boolean",
@@ -58,10 +59,10 @@ Change = Callable[[Any], Any] | None
 
 
 def schema_of(fields: Sequence[RowField], name: str = "record") -> dict[str, Any]:
-    """The schema of rows.
+    """Return the Avro record schema for a list of row fields.
 
     Raises:
-        SqlError: Avro has no such type.
+        SqlError: If a field's name or type cannot be represented in Avro.
     """
     columns = []
     for field in fields:
@@ -78,7 +79,7 @@ def schema_of(fields: Sequence[RowField], name: str = "record") -> dict[str, Any
 
 
 def _schema(kind: DataType, name: str) -> Any:
-    """The schema of a type; `name` is for a record in it."""
+    """Return the Avro schema for a data type. A nested record is named `name`."""
     schema: Any
     if isinstance(kind, RowType):
         fields = zip(kind.names, kind.field_types(), strict=True)
@@ -113,9 +114,10 @@ def _schema(kind: DataType, name: str) -> Any:
 
 
 def _from_avro(kind: DataType) -> Callable[[Any], Any]:
-    """What makes a column's value of fastavro's, whose writer may have had another type.
+    """Return a function that converts a fastavro value to a column value.
 
-    It raises TypeError or ValueError for values that are none of the column's type.
+    The value may have been written with a different type. The function raises TypeError or
+    ValueError if the value cannot be converted to the column's type.
     """
     if kind.name == "TIMESTAMP":
         return _time
@@ -123,10 +125,10 @@ def _from_avro(kind: DataType) -> Callable[[Any], Any]:
         return lambda value: _instant(_time(value))
     if kind.name == "ARRAY":
         element = _from_avro(kind.parameters[0])
-        return lambda values: [_unless_null(element, one) for one in values]
+        return lambda values: [_unless_null(element, item) for item in values]
     if kind.name == "MAP":
-        change = _from_avro(kind.parameters[1])
-        return lambda pairs: {key: _unless_null(change, one) for key, one in pairs.items()}
+        convert = _from_avro(kind.parameters[1])
+        return lambda pairs: {key: _unless_null(convert, item) for key, item in pairs.items()}
     if isinstance(kind, RowType):
         fields = zip(kind.names, kind.field_types(), strict=True)
         return AvroToRowConverter([RowField(*field) for field in fields]).row
@@ -138,7 +140,7 @@ def _from_avro(kind: DataType) -> Callable[[Any], Any]:
 
 
 def _time(value: Any) -> datetime.datetime:
-    """A time without zone; of a plain number it is milliseconds since the epoch, as in Flink."""
+    """Convert to a naive datetime. An integer is milliseconds since the epoch, as in Flink."""
     if type(value) is int:
         return _EPOCH + datetime.timedelta(milliseconds=value)
     return cast(datetime.datetime, value).replace(tzinfo=None)
@@ -207,7 +209,7 @@ def _unless_null(change: Callable[[Any], Any], value: Any) -> Any:
 
 
 class AvroToRowConverter:
-    """Makes Rows of fastavro's dicts. A field that these do not have is NULL."""
+    """Converts fastavro records (dicts) to Rows. Missing fields become NULL."""
 
     def __init__(self, fields: Sequence[RowField]) -> None:
         self._fields = [
@@ -216,12 +218,12 @@ class AvroToRowConverter:
         self._make = row_maker([field.name for field in fields])
 
     def row(self, record: Mapping[str, Any]) -> Row:
-        """One Row."""
+        """Convert one record to a Row."""
         [row] = self.rows([record])
         return row
 
     def rows(self, records: Sequence[Mapping[str, Any]]) -> list[Row]:
-        """Many Rows."""
+        """Convert a sequence of records to Rows."""
         columns = [self._column(*field, records) for field in self._fields]
         rows: list[Row] = self._make(list(zip(*columns, strict=True)))
         return rows
@@ -243,11 +245,12 @@ class AvroToRowConverter:
 
 
 class AvroRowDecoder(DeserializationSchema):
-    """Makes Rows of messages.
+    """Deserializes Avro messages to table rows.
 
     Args:
-        fields: the columns.
-        registry: knows the schemas of messages; None: they have that of the columns.
+        fields: The table's columns.
+        registry: The registry that stores the writer schemas. If None, messages must have been
+            written with the schema derived from `fields`.
     """
 
     def __init__(self, fields: Sequence[RowField], registry: SchemaRegistry | None) -> None:
@@ -279,7 +282,7 @@ class AvroRowDecoder(DeserializationSchema):
 
 
 class _AsWritten(ConfluentRegistryAvroDeserializationSchema):
-    """Records as their writers had them, whatever they called their schema."""
+    """Decodes each record with its writer schema, regardless of that schema's name."""
 
     def _ours(self, written: Any) -> Any:
         return None
@@ -289,16 +292,16 @@ class _AsWritten(ConfluentRegistryAvroDeserializationSchema):
 
 
 def _to_avro(kind: DataType) -> Change:
-    """What makes fastavro's value of a column's."""
+    """Return a converter from column values to fastavro values, or None if none is needed."""
     if kind.name in ("TIMESTAMP", "TIMESTAMP_LTZ"):
         unit = 1000 if kind.parameters[0] <= 3 else 1
         return lambda value: _micros(value) // unit
     if kind.name == "ARRAY":
         element = _to_avro(kind.parameters[0])
-        return element and (lambda values: [_unless_null(element, one) for one in values])
+        return element and (lambda values: [_unless_null(element, item) for item in values])
     if kind.name == "MAP":
-        change = _to_avro(kind.parameters[1])
-        return change and (lambda pairs: {k: _unless_null(change, v) for k, v in pairs.items()})
+        convert = _to_avro(kind.parameters[1])
+        return convert and (lambda pairs: {k: _unless_null(convert, v) for k, v in pairs.items()})
     if isinstance(kind, RowType):
         fields = zip(kind.names, kind.field_types(), strict=True)
         return RowToAvroConverter([RowField(*field) for field in fields])
@@ -306,20 +309,20 @@ def _to_avro(kind: DataType) -> Change:
 
 
 def _micros(value: Any) -> int:
-    """Microseconds since the epoch."""
+    """Return an Instant or datetime as microseconds since the epoch."""
     if isinstance(value, Instant):
         return value.seconds * 1_000_000 + value.nanos // 1000
     return int((value.replace(tzinfo=None) - _EPOCH) // _MICROSECOND)
 
 
 class RowToAvroConverter:
-    """Makes fastavro's dicts of Rows."""
+    """Converts Rows to fastavro records (dicts)."""
 
     def __init__(self, fields: Sequence[RowField]) -> None:
         self._changes = [(field.name, _to_avro(field.data_type)) for field in fields]
 
     def __call__(self, row: Any) -> dict[str, Any]:
-        """The dict of a Row."""
+        """Convert a Row to a dict."""
         return {
             name: value if change is None or value is None else change(value)
             for (name, change), value in zip(self._changes, row, strict=True)
@@ -327,11 +330,12 @@ class RowToAvroConverter:
 
 
 class AvroRowEncoder(SerializationSchema):
-    """Makes messages of Rows.
+    """Serializes table rows to Avro messages.
 
     Args:
-        fields: the columns.
-        registry: is told the schema, for the subject; None: messages do not say it.
+        fields: The table's columns.
+        registry: The registry in which the schema is registered under `subject`. If None, messages
+            contain no schema ID.
     """
 
     def __init__(

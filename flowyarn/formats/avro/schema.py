@@ -1,4 +1,4 @@
-"""Schemas of Avro: parsed, as types, and as limits of numbers."""
+"""Avro schemas: parsing, conversion to type information, and numeric range checks."""
 
 from __future__ import annotations
 
@@ -14,10 +14,10 @@ from flowyarn.system.text import short
 
 
 def fastavro_library() -> Any:
-    """The library.
+    """Import and return the `fastavro` module.
 
     Raises:
-        ConfigurationError: it is not installed.
+        ConfigurationError: If fastavro is not installed.
     """
     try:
         import fastavro
@@ -30,7 +30,13 @@ def fastavro_library() -> Any:
 
 
 class AvroSchema:
-    """A schema of Avro: made of its JSON text."""
+    """An Avro schema.
+
+    Create an instance with `parse_string` or `parse_file`, which also validate the schema.
+
+    Args:
+        text: The schema as a JSON string.
+    """
 
     def __init__(self, text: str) -> None:
         self.text = text
@@ -41,17 +47,23 @@ class AvroSchema:
 
     @property
     def parsed(self) -> Any:
-        """The schema as fastavro wants it."""
+        """The schema in fastavro's parsed form, computed on first access."""
         if self._parsed is None:
             self._parsed = fastavro_library().parse_schema(json.loads(self.text))
         return self._parsed
 
     @staticmethod
     def parse_string(json_schema: str) -> AvroSchema:
-        """The schema in a JSON text.
+        """Parse an Avro schema from a JSON string.
+
+        Args:
+            json_schema: The schema definition.
+
+        Returns:
+            The parsed schema.
 
         Raises:
-            ConfigurationError: it is no Avro schema.
+            ConfigurationError: If the string is not a valid Avro schema.
         """
         schema = AvroSchema(json_schema)
         from fastavro.schema import SchemaParseException, UnknownType
@@ -64,11 +76,17 @@ class AvroSchema:
 
     @staticmethod
     def parse_file(file_path: str) -> AvroSchema:
-        """The schema in a file.
+        """Parse an Avro schema from a file.
+
+        Args:
+            file_path: The path of a UTF-8 file that contains the schema as JSON.
+
+        Returns:
+            The parsed schema.
 
         Raises:
-            InputError: the file cannot be read.
-            ConfigurationError: it holds no Avro schema.
+            InputError: If the file cannot be read.
+            ConfigurationError: If the file does not contain a valid Avro schema.
         """
         with open_input(file_path) as file:
             return AvroSchema.parse_string(file.read().decode())
@@ -78,7 +96,11 @@ class AvroSchema:
 
 
 class GenericRecordAvroTypeInfo(TypeInformation):
-    """A dict of the fields of an Avro record."""
+    """Type information for generic Avro records, which are dicts of field names to values.
+
+    Args:
+        schema: The Avro schema of the records.
+    """
 
     def __init__(self, schema: AvroSchema) -> None:
         self.schema = schema
@@ -105,10 +127,10 @@ _TYPES: dict[str, Callable[[], TypeInformation]] = {
 
 
 def type_of_schema(schema: Any) -> TypeInformation:
-    """The type information of what a schema describes; what has none is any object."""
+    """Return the type information for an Avro schema. Types with no equivalent are pickled."""
     if isinstance(schema, list):
-        others = [one for one in schema if one != "null"]
-        return type_of_schema(others[0]) if len(others) == 1 else Types.PICKLED_BYTE_ARRAY()
+        non_null = [member for member in schema if member != "null"]
+        return type_of_schema(non_null[0]) if len(non_null) == 1 else Types.PICKLED_BYTE_ARRAY()
     if isinstance(schema, str):
         return _TYPES.get(schema, Types.PICKLED_BYTE_ARRAY)()
     if "logicalType" in schema:
@@ -124,28 +146,29 @@ def type_of_schema(schema: Any) -> TypeInformation:
     return _TYPES.get(type_name, Types.PICKLED_BYTE_ARRAY)()
 
 
-#: Checks many values of one schema, and raises an error if one does not fit.
+#: Checks a list of values against one schema and raises an error if any is out of range.
 Check = Callable[[list[Any]], None]
 
-#: Avro's number types with a limit -> the codes of `struct` that check it.
+#: Range-limited Avro numeric type -> the `struct` format code used to check its range.
 _LIMITED: dict[str, str] = {"int": "i", "long": "q", "float": "f"}
 
 
 def number_check(schema: Any, path: str = "") -> Check:
-    """A function that raises TypeMismatchError where a number does not fit its type in the schema.
+    """Return a function that raises TypeMismatchError for numbers outside their Avro range.
 
-    fastavro would write another number, or one that is no `int`; its own validation takes eight
-    times as long as writing. Unions of several types are not looked into.
+    Without this check, fastavro would write a different number, or one that is not a valid `int`.
+    Its own validation takes eight times as long as writing. Unions of several non-null types are
+    not checked.
     """
     type_name = schema["type"] if isinstance(schema, dict) else schema
     if isinstance(schema, list):
-        others = [one for one in schema if one != "null"]
-        return number_check(others[0], path) if len(others) == 1 else _nothing_to_check
+        non_null = [item for item in schema if item != "null"]
+        return number_check(non_null[0], path) if len(non_null) == 1 else _nothing_to_check
     if type_name == "record":
         fields = {
             f["name"]: number_check(f["type"], f"{path}.{f['name']}") for f in schema["fields"]
         }
-        checked = [(name, one) for name, one in fields.items() if one is not _nothing_to_check]
+        checked = [(name, item) for name, item in fields.items() if item is not _nothing_to_check]
 
         def check_fields(records: list[Any]) -> None:
             for name, check in checked:
@@ -157,7 +180,9 @@ def number_check(schema: Any, path: str = "") -> Check:
         if check is _nothing_to_check:
             return check
         values_of = iter if type_name == "array" else dict.values
-        return lambda groups: check([one for group in groups if group for one in values_of(group)])
+        return lambda groups: check(
+            [item for group in groups if group for item in values_of(group)]
+        )
     if type_name in _LIMITED and not (isinstance(schema, dict) and "logicalType" in schema):
         return lambda numbers: _check_numbers(numbers, type_name, path)
     return _nothing_to_check
@@ -171,9 +196,9 @@ def _check_numbers(numbers: list[Any], kind: str, path: str) -> None:
     code = _LIMITED[kind]
     numbers = [number for number in numbers if number is not None]
     if not all_fit(code, numbers):
-        wrong = next(number for number in numbers if not all_fit(code, [number]))
+        invalid = next(number for number in numbers if not all_fit(code, [number]))
         raise TypeMismatchError(
-            f"{short(wrong)} in {path.lstrip('.') or 'a record'} does not fit into the Avro type "
+            f"{short(invalid)} in {path.lstrip('.') or 'a record'} does not fit into the Avro type "
             f"{kind}",
             hint="choose a type of the schema that has room for it",
         )

@@ -1,4 +1,7 @@
-"""Many lines of CSV at once as Arrow columns, where they are plain; see `json_columns`."""
+"""Vectorized parsing of simple CSV messages into Arrow columns.
+
+See `flowyarn.formats.json.columnar` for the JSON equivalent.
+"""
 
 from __future__ import annotations
 
@@ -11,12 +14,12 @@ from flowyarn.formats.json.columnar import MESSAGES_MIN
 if TYPE_CHECKING:
     import pyarrow as pa
 
-#: Types whose texts Arrow either reads as the row schema does, or refuses.
+#: Types that Arrow either parses exactly like the row-by-row parser or rejects.
 _PLAIN: Final = frozenset({BasicType.STRING, BasicType.INT, BasicType.LONG, BasicType.DOUBLE})
 
 
 def is_plain(type_info: RowTypeInfo) -> bool:
-    """Whether records of this type can be read here."""
+    """Return whether all fields of the row type support vectorized parsing."""
     return all(
         isinstance(field_type, BasicTypeInfo) and field_type._basic_type in _PLAIN
         for field_type in type_info.get_field_types()
@@ -26,7 +29,10 @@ def is_plain(type_info: RowTypeInfo) -> bool:
 def columns_of_csv(
     messages: Sequence[bytes], type_info: RowTypeInfo, delimiter: str, quote: str | None
 ) -> pa.RecordBatch | None:
-    """One row a message, in order; None where a message is not plain, or none at all."""
+    """Parse messages into a batch with one row per message, in order.
+
+    Returns None if there are too few messages, or if any is invalid or needs the row-by-row parser.
+    """
     import pyarrow as pa
     from pyarrow import csv
 
@@ -35,10 +41,10 @@ def columns_of_csv(
     if len(messages) < MESSAGES_MIN or not all(messages):
         return None
     text = b"\n".join(messages)
-    odd = b"\r" in text or text.count(b"\n") != len(messages) - 1
-    # These texts are read row by row: Arrow accepts hexadecimal numbers, and takes empty texts for
-    # missing numbers.
-    if odd or (quote and quote.encode() in text) or b"0x" in text or b"0X" in text:
+    has_line_breaks = b"\r" in text or text.count(b"\n") != len(messages) - 1
+    # Fall back to row-by-row parsing for these inputs. Arrow accepts hexadecimal numbers and treats
+    # empty strings as missing numbers.
+    if has_line_breaks or (quote and quote.encode() in text) or b"0x" in text or b"0X" in text:
         return None
     schema = arrow_schema(type_info)
     try:

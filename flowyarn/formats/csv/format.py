@@ -1,4 +1,7 @@
-"""CSV: reading and writing files by columns, and single records as lines. PyFlink's module."""
+"""CSV formats, compatible with PyFlink's CSV module.
+
+Files are read and written as columns. The row schemas convert single records to and from CSV lines.
+"""
 
 from __future__ import annotations
 
@@ -45,13 +48,17 @@ __all__ = [
 
 
 class CsvReaderFormat(StreamFormat):
-    """Reads CSV files as columns; a record is a Row with the schema's names.
+    """A stream format that reads CSV files in columnar batches.
 
-    A file is cut into splits if it has no quote character in it (values with newlines could not be
-    told from records); the others are read whole.
+    Each record is a Row with the schema's column names. A file is divided into splits only if it
+    contains no quote or escape characters, because a newline inside a value would be mistaken for
+    the end of a record. Other files are read as a single split. Remote files are not scanned for
+    these characters, so they are split only if the schema disables both.
 
-    Raises (when the job runs):
-        InputError: a line is not a record of the schema.
+    Args:
+        schema: The columns and CSV dialect of the files.
+        ignores_errors: Whether to skip lines that do not match the schema. By default, such a line
+            raises `InputError` when the job runs.
     """
 
     def __init__(self, schema: CsvSchema, ignores_errors: bool = False) -> None:
@@ -61,11 +68,18 @@ class CsvReaderFormat(StreamFormat):
 
     @staticmethod
     def for_schema(schema: CsvSchema) -> CsvReaderFormat:
-        """A format with these columns."""
+        """Create a format that reads CSV files with the given schema.
+
+        Args:
+            schema: The columns and CSV dialect of the files.
+
+        Returns:
+            A format to pass to `FileSource.for_record_stream_format`.
+        """
         return CsvReaderFormat(schema)
 
     def with_ignore_parse_errors(self) -> CsvReaderFormat:
-        """The same format, but lines that are no records of the schema are left out."""
+        """Return a copy of this format that skips lines that do not match the schema."""
         return CsvReaderFormat(self.schema, ignores_errors=True)
 
     def open(self, split: FileSplit, context: SourceReaderContext) -> SplitReader[FileSplit]:
@@ -83,18 +97,25 @@ class CsvReaderFormat(StreamFormat):
 
 
 class CsvBulkWriters:
-    """Where writers of CSV files are made."""
+    """Creates bulk writer factories for CSV files."""
 
     @staticmethod
     def for_schema(schema: CsvSchema) -> BulkWriterFactory:
-        """For `FileSink.for_bulk_format`."""
+        """Create a factory for writers that write CSV files with the given schema.
+
+        Args:
+            schema: The columns and CSV dialect of the files.
+
+        Returns:
+            A writer factory to pass to `FileSink.for_bulk_format`.
+        """
         from flowyarn.formats.csv.writer import CsvBulkWriterFactory
 
         return CsvBulkWriterFactory(schema)
 
 
 class _CsvRowSettings:
-    """What both directions of the row schemas can be told."""
+    """Options shared by the CSV row serialization and deserialization schemas."""
 
     def __init__(self, type_info: TypeInformation) -> None:
         if not isinstance(type_info, RowTypeInfo):
@@ -116,7 +137,13 @@ class _CsvRowSettings:
 
 
 class CsvRowDeserializationSchema(DeserializationSchema):
-    """Makes Rows of lines of CSV."""
+    """Deserializes CSV lines to Rows.
+
+    Create an instance with `CsvRowDeserializationSchema.Builder`.
+
+    Args:
+        settings: The row type and CSV options collected by the builder.
+    """
 
     def __init__(self, settings: _CsvRowSettings) -> None:
         self._settings = settings
@@ -125,13 +152,20 @@ class CsvRowDeserializationSchema(DeserializationSchema):
     def open(self) -> None:
         separator = self._settings.array_delimiter
         types = self._settings.type_info.get_field_types()
-        self._parsers = [parser_of(one, separator) for one in types]
+        self._parsers = [parser_of(field_type, separator) for field_type in types]
 
     def deserialize(self, message: bytes) -> Row | None:
-        """The Row of a line; None for a comment, or a corrupt line that is to be ignored.
+        """Deserialize one CSV line.
+
+        Args:
+            message: The UTF-8 encoded line.
+
+        Returns:
+            The Row, or None if the line is skipped. Comments are skipped if they are allowed, and
+            malformed lines are skipped if parse errors are ignored.
 
         Raises:
-            InputError: the line is not a record of the declared type.
+            InputError: If the line does not match the row type and parse errors are not ignored.
         """
         settings = self._settings
         if not self._parsers:
@@ -173,11 +207,25 @@ class CsvRowDeserializationSchema(DeserializationSchema):
         return row
 
     def deserialize_columns(self, messages: list[bytes]) -> pa.RecordBatch | None:
-        """The records as columns, where all lines are plain."""
+        """Deserialize CSV lines to Arrow columns, if vectorized parsing is possible.
+
+        Vectorized parsing requires `STRING`, `INT`, `LONG` or `DOUBLE` fields and well-formed lines
+        without quotes. It is not used for small batches, if an escape character, a null literal or
+        comments are configured, or if a subclass overrides `deserialize`.
+
+        Args:
+            messages: The UTF-8 encoded lines.
+
+        Returns:
+            A batch with one row per message, or None if the messages must be deserialized one at a
+            time.
+        """
         settings = self._settings
-        own = type(self).deserialize is CsvRowDeserializationSchema.deserialize
-        special = settings.escape or settings.null_literal is not None or settings.allow_comments
-        if special or not own or not is_plain(settings.type_info):
+        uses_default_deserialize = type(self).deserialize is CsvRowDeserializationSchema.deserialize
+        has_special_options = (
+            settings.escape or settings.null_literal is not None or settings.allow_comments
+        )
+        if has_special_options or not uses_default_deserialize or not is_plain(settings.type_info):
             return None
         return columns_of_csv(messages, settings.type_info, settings.delimiter, settings.quote)
 
@@ -185,71 +233,86 @@ class CsvRowDeserializationSchema(DeserializationSchema):
         return self._settings.type_info
 
     class Builder:
-        """Configures a CsvRowDeserializationSchema."""
+        """Builder for `CsvRowDeserializationSchema`."""
 
         def __init__(self, type_info: TypeInformation) -> None:
             self._settings = _CsvRowSettings(type_info)
 
         def set_field_delimiter(self, delimiter: str) -> CsvRowDeserializationSchema.Builder:
-            """What stands between fields; a comma unless said otherwise."""
+            """Set the field delimiter. The default is a comma."""
             self._settings.delimiter = delimiter
             return self
 
         def set_allow_comments(self, allow_comments: bool) -> CsvRowDeserializationSchema.Builder:
-            """Whether lines that begin with `#` are skipped."""
+            """Set whether lines that start with `#` are skipped. The default is false."""
             self._settings.allow_comments = allow_comments
             return self
 
         def set_array_element_delimiter(
             self, delimiter: str
         ) -> CsvRowDeserializationSchema.Builder:
-            """What stands between elements of arrays and nested rows; `;` unless said otherwise."""
+            """Set the delimiter for elements of arrays and nested rows. The default is `;`."""
             self._settings.array_delimiter = delimiter
             return self
 
         def disable_quote_character(self) -> CsvRowDeserializationSchema.Builder:
-            """No character stands around fields. (Flink's Java API has this method.)"""
+            """Disable quoting of fields, as in Flink's Java API."""
             self._settings.quote = None
             return self
 
         def set_quote_character(self, c: str) -> CsvRowDeserializationSchema.Builder:
-            """What stands around fields that have delimiters in them."""
+            """Set the character that encloses quoted fields. The default is a double quote."""
             self._settings.quote = c
             return self
 
         def set_escape_character(self, c: str) -> CsvRowDeserializationSchema.Builder:
-            """What takes its meaning from the next character."""
+            """Set the escape character, which makes the next character literal."""
             self._settings.escape = c
             return self
 
         def set_null_literal(self, null_literal: str) -> CsvRowDeserializationSchema.Builder:
-            """The text of an absent value."""
+            """Set the string that is read as a null value."""
             self._settings.null_literal = null_literal
             return self
 
         def set_ignore_parse_errors(
             self, ignore_parse_errors: bool
         ) -> CsvRowDeserializationSchema.Builder:
-            """Whether corrupt lines are skipped rather than fail the job."""
+            """Set whether to skip malformed lines. By default, they fail the job."""
             self._settings.ignore_parse_errors = ignore_parse_errors
             return self
 
         def build(self) -> CsvRowDeserializationSchema:
-            """The schema."""
+            """Return a deserialization schema with the current settings."""
             return CsvRowDeserializationSchema(self._settings.copy())
 
 
 class CsvRowSerializationSchema(SerializationSchema):
-    """Makes lines of CSV of Rows."""
+    """Serializes Rows to CSV lines.
+
+    Create an instance with `CsvRowSerializationSchema.Builder`.
+
+    Args:
+        settings: The row type and CSV options collected by the builder.
+    """
 
     def __init__(self, settings: _CsvRowSettings) -> None:
         self._settings = settings
 
     def serialize(self, element: Any) -> bytes:
-        """The line of a Row, with its end."""
+        """Serialize one Row to a CSV line.
+
+        Args:
+            element: The Row to serialize.
+
+        Returns:
+            The UTF-8 encoded line, including the line delimiter.
+        """
         settings = self._settings
         types = settings.type_info.get_field_types()
-        fields = [self._field(value, one) for value, one in zip(element, types, strict=True)]
+        fields = [
+            self._field(value, field_type) for value, field_type in zip(element, types, strict=True)
+        ]
         return (settings.delimiter.join(fields) + settings.line_delimiter).encode()
 
     def _field(self, value: Any, type_info: TypeInformation) -> str:
@@ -280,7 +343,7 @@ class CsvRowSerializationSchema(SerializationSchema):
         return to_java_string(value, type_info)
 
     def _quoted(self, text: str) -> str:
-        """Quoted where Jackson would: see `csv_writer`."""
+        """Quote a field if Jackson would quote it. See `flowyarn.formats.csv.writer`."""
         from flowyarn.formats.csv.writer import UNQUOTED_CHARS_MAX
 
         settings = self._settings
@@ -295,46 +358,51 @@ class CsvRowSerializationSchema(SerializationSchema):
         return quote + text.replace(quote, quote * 2) + quote
 
     class Builder:
-        """Configures a CsvRowSerializationSchema."""
+        """Builder for `CsvRowSerializationSchema`."""
 
         def __init__(self, type_info: TypeInformation) -> None:
             self._settings = _CsvRowSettings(type_info)
 
         def set_field_delimiter(self, c: str) -> CsvRowSerializationSchema.Builder:
-            """What stands between fields; a comma unless said otherwise."""
+            """Set the field delimiter. The default is a comma."""
             self._settings.delimiter = c
             return self
 
         def set_line_delimiter(self, delimiter: str) -> CsvRowSerializationSchema.Builder:
-            """What ends a line; a newline unless said otherwise."""
+            """Set the line delimiter. The default is a newline."""
             self._settings.line_delimiter = delimiter
             return self
 
         def set_array_element_delimiter(self, delimiter: str) -> CsvRowSerializationSchema.Builder:
-            """What stands between elements of arrays and nested rows; `;` unless said otherwise."""
+            """Set the delimiter for elements of arrays and nested rows. The default is `;`."""
             self._settings.array_delimiter = delimiter
             return self
 
         def disable_quote_character(self) -> CsvRowSerializationSchema.Builder:
-            """Fields are never quoted."""
+            """Disable quoting of fields."""
             self._settings.quote = None
             return self
 
         def set_quote_character(self, c: str) -> CsvRowSerializationSchema.Builder:
-            """What stands around fields that have special characters in them."""
+            """Set the character that encloses fields containing special characters.
+
+            The default is a double quote.
+            """
             self._settings.quote = c
             return self
 
         def set_escape_character(self, c: str) -> CsvRowSerializationSchema.Builder:
-            """A character that is doubled in quoted fields, as quotes are."""
+            """Set the escape character. Like the quote character, it is doubled in quoted
+            fields.
+            """
             self._settings.escape = c
             return self
 
         def set_null_literal(self, s: str) -> CsvRowSerializationSchema.Builder:
-            """The text of an absent value."""
+            """Set the string that is written for null values. The default is an empty string."""
             self._settings.null_literal = s
             return self
 
         def build(self) -> CsvRowSerializationSchema:
-            """The schema."""
+            """Return a serialization schema with the current settings."""
             return CsvRowSerializationSchema(self._settings.copy())

@@ -1,8 +1,9 @@
-"""CSV files as columns: blocks of whole records, parsed by Arrow. Nothing here runs per record.
+"""Vectorized CSV file reader. Arrow parses blocks of whole records, with no per-record Python code.
 
-A record ends with a newline that is not inside quotes. Where a block has no quotes, that is its
-last newline; else the places of the quotes tell (`last_record_end`). From the middle of a file
-nobody knows whether a newline is inside quotes, so a file with quotes is not cut into splits.
+A record ends at a newline outside quotes. In a block without quotes, the last record ends at the
+last newline. Otherwise, `last_record_end` finds the end from the positions of the quotes. A reader
+that starts in the middle of a file cannot determine whether a newline is quoted, so files with
+quotes are not divided into splits.
 """
 
 from __future__ import annotations
@@ -30,7 +31,7 @@ from flowyarn.records.batch import RecordBatch
 if TYPE_CHECKING:
     import pyarrow as pa
 
-#: An error shows this much of a corrupt line.
+#: Maximum number of characters of a malformed line to include in an error.
 SHOWN_CHARS: Final = 200
 
 _WHOLE: Final = r"^\s*[+-]?\d+\s*$"
@@ -40,39 +41,41 @@ _COMMENT = re.compile(rb"^#.*\n?", re.MULTILINE)
 
 
 def can_split(path: str, schema: CsvSchema) -> bool:
-    """Whether every newline of the file ends a record: it has no quotes (and no escapes) in it."""
-    signs = [sign.encode() for sign in (schema.quote_char, schema.escape_char) if sign is not None]
-    if not signs:
+    """Return whether the file is known to have no quotes or escapes, so newlines end records."""
+    special_chars = [
+        char.encode() for char in (schema.quote_char, schema.escape_char) if char is not None
+    ]
+    if not special_chars:
         return True
     if not is_local(path):
         # On a remote file system a search for quotes would cost as much as reading the file.
         return False
     with reading(path), open_input(path) as file:
         while data := file.read(BLOCK_BYTES):
-            if any(sign in data for sign in signs):
+            if any(char in data for char in special_chars):
                 return False
     return True
 
 
 class RecordBlocks(LineBlocks):
-    """Blocks of a split that end where a record ends."""
+    """Reads a split in blocks that end at record boundaries."""
 
     def __init__(self, split: FileSplit, schema: CsvSchema) -> None:
         super().__init__(split)
         self._schema = schema
         self._signs = [
-            sign.encode() for sign in (schema.quote_char, schema.escape_char) if sign is not None
+            char.encode() for char in (schema.quote_char, schema.escape_char) if char is not None
         ]
         self._left = b""
 
     def next(self) -> tuple[bytes, bool]:
-        """The next block of whole records, and whether it is the last."""
+        """Return the next block of whole records and whether it is the last block."""
         left, self._left = self._left, b""
         while True:
             data, finished = super().next()
-            # The rest of the last block is not counted in `position`, so it is simply put in front.
+            # The previous block's remainder is not read again, so prepend it.
             block = left + data if left else data
-            if finished or not any(sign in block for sign in self._signs):
+            if finished or not any(char in block for char in self._signs):
                 break
             cut = last_record_end(block, self._schema)
             if cut:
@@ -90,14 +93,14 @@ class RecordBlocks(LineBlocks):
 
     @property
     def consumed(self) -> int:
-        """Where the next block begins."""
+        """The byte offset at which the next block starts."""
         return self.position - len(self._left)
 
 
 def last_record_end(data: bytes, schema: CsvSchema) -> int:
-    """Behind the last newline of `data` that is not inside quotes; 0 where there is none.
+    """Return the offset after the last unquoted newline in `data`, or 0 if there is none.
 
-    `data` begins with a record.
+    `data` must start at a record boundary.
     """
     quote = schema.quote_char.encode() if schema.quote_char else b""
     escape = schema.escape_char.encode() if schema.escape_char else b""
@@ -114,7 +117,10 @@ def last_record_end(data: bytes, schema: CsvSchema) -> int:
 
 
 def _unescaped(data: bytes, cut: int, least: int, escape: bytes) -> int:
-    """The last newline at or before `cut` that is not escaped; may be before `least`."""
+    """Return the offset of the last unescaped newline at or before `cut`.
+
+    The search stops once it reaches `least`, so the result may be less than `least`.
+    """
     while escape and cut > least and cut > 0 and data[cut - 1 : cut] == escape:
         cut = data.rfind(b"\n", 0, cut)
     return cut
@@ -123,32 +129,32 @@ def _unescaped(data: bytes, cut: int, least: int, escape: bytes) -> int:
 def _quoted_ranges(
     data: bytes, quote: bytes, escape: bytes, separator: bytes
 ) -> list[tuple[int, int]]:
-    """(first quote, last quote) of every quoted value that has a newline in it."""
+    """Return the opening and closing quote offsets of each quoted value that has a newline."""
     if not quote or quote not in data:
         return []
     import numpy as np
 
     block = np.frombuffer(data, np.uint8)
-    places = np.flatnonzero(block == quote[0])
+    quote_offsets = np.flatnonzero(block == quote[0])
     if not (escape and escape in data):
-        # Usually quotes come in pairs: at the beginning and the end of a value, and two in the
-        # middle for one. Then each pair encloses a quoted value or a part of one.
-        starts, ends = places[0::2], places[1::2]
+        # Quotes usually occur in pairs, either around a value or doubled to escape a quote inside
+        # it. In that case, each pair encloses a quoted value or part of one.
+        starts, ends = quote_offsets[0::2], quote_offsets[1::2]
         allowed = np.array([separator[0], 10, 13, quote[0]], np.uint8)
         before = np.where(starts > 0, block[starts - 1], np.uint8(10))
-        behind = ends + 1
-        after = np.where(behind < len(block), block[np.minimum(behind, len(block) - 1)], 10)
+        after_ends = ends + 1
+        after = np.where(after_ends < len(block), block[np.minimum(after_ends, len(block) - 1)], 10)
         if np.isin(before, allowed).all() and np.isin(after, allowed).all():
             newlines = np.flatnonzero(block == 10)
             if len(ends) < len(starts):
                 ends = np.append(ends, len(block))
             inside = np.searchsorted(newlines, ends) > np.searchsorted(newlines, starts)
             return list(zip(starts[inside].tolist(), ends[inside].tolist(), strict=True))
-    return _walk(data, places.tolist(), escape, separator)
+    return _walk(data, quote_offsets.tolist(), escape, separator)
 
 
 def _walk(data: bytes, places: list[int], escape: bytes, separator: bytes) -> list[tuple[int, int]]:
-    """The same, value by value: a quote in the middle of a value that is not quoted is a sign."""
+    """Compute `_quoted_ranges` value by value. A quote inside an unquoted value is literal."""
     opening = separator + b"\r\n"
     ranges: list[tuple[int, int]] = []
     start = -1
@@ -188,7 +194,7 @@ class CsvReader(FileSplitReader):
         self._at_start = split.start == 0 and split.position is None
 
     def fetch(self) -> Block:
-        """The next block as columns."""
+        """Read the next block and parse it into columns."""
         if self._blocks is None:
             self._blocks = RecordBlocks(self.split, self._schema)
             self._parser = CsvParser(self._schema, self.split.path)
@@ -212,7 +218,7 @@ class CsvReader(FileSplitReader):
         return Block(batch, self._blocks.consumed, finished)
 
     def _header_bytes(self, data: bytes) -> int:
-        """How long the lines at the beginning of the file are that are no records."""
+        """Return the size in bytes of the leading comments, header and skipped first row."""
         schema = self._schema
         end = 0
         while schema.allow_comments and data.startswith(b"#", end):
@@ -242,10 +248,10 @@ class CsvReader(FileSplitReader):
 
 
 class CsvParser:
-    """Makes columns of whole CSV records.
+    """Parses blocks of whole CSV records into Arrow columns.
 
     Args:
-        path: named in errors.
+        path: The file path to include in error messages.
     """
 
     def __init__(self, schema: CsvSchema, path: str) -> None:
@@ -260,13 +266,17 @@ class CsvParser:
         self._names = schema.names
         types = {}
         for column, field in zip(schema.columns, self._result, strict=True):
-            later = column.separator is not None or column.decimal is not None
+            parse_as_string = column.separator is not None or column.decimal is not None
             wide = pa.float64() if field.type == pa.float32() else field.type
             if column.type_info == Types.INSTANT():
                 wide = pa.timestamp("ns", "UTC")
-            types[column.name] = pa.string() if later else wide
+            types[column.name] = pa.string() if parse_as_string else wide
         self._types = types
-        self._times = {name: one for name, one in types.items() if pa.types.is_timestamp(one)}
+        self._times = {
+            name: arrow_type
+            for name, arrow_type in types.items()
+            if pa.types.is_timestamp(arrow_type)
+        }
         self._parse_options = csv.ParseOptions(
             delimiter=schema.column_separator,
             quote_char=schema.quote_char or False,
@@ -275,10 +285,11 @@ class CsvParser:
         )
 
     def parse(self, data: bytes, position: int) -> pa.RecordBatch:
-        """The records in `data`, which begins at byte `position` of the file.
+        """Parse the records in `data`, which starts at byte `position` of the file.
 
         Raises:
-            InputError: a line is not a record of the schema; it is named and shown.
+            InputError: If a line does not match the schema. The error includes the line and its
+                location.
         """
         import pyarrow as pa
 
@@ -290,28 +301,28 @@ class CsvParser:
             raise self._error(data, position, error) from error
 
     def parse_what_fits(self, data: bytes) -> pa.RecordBatch:
-        """The records in `data`, without those that are none of the schema.
+        """Parse the records in `data`, skipping any that do not match the schema.
 
-        What cannot be parsed as a whole is halved, down to the single record.
+        A block that cannot be parsed is bisected until the invalid records are isolated.
         """
         import pyarrow as pa
 
         if self._schema.allow_comments and b"#" in data:
             data = _COMMENT.sub(b"", data)
-        left, parsed = [data], []
-        while left:
-            part = left.pop()
+        pending, parsed = [data], []
+        while pending:
+            part = pending.pop()
             try:
                 parsed.append(self._columns(part))
             except pa.ArrowInvalid:
                 cut = self._middle(part)
                 if cut < len(part):
-                    left += [part[cut:], part[:cut]]
+                    pending += [part[cut:], part[:cut]]
         batches = pa.Table.from_batches(parsed, self._result).combine_chunks().to_batches()
         return batches[0] if batches else pa.RecordBatch.from_pylist([], schema=self._result)
 
     def _middle(self, data: bytes) -> int:
-        """Where a record ends, near the middle; the end of `data` if it is a single one."""
+        """Return a record boundary near the middle of `data`, or its length for a single record."""
         half = len(data) // 2
         while half < len(data):
             cut = last_record_end(data[:half], self._schema)
@@ -369,21 +380,23 @@ class CsvParser:
         )
 
     def _read_with_spaces(self, data: bytes) -> pa.Table:
-        """Timestamps may have spaces around them, as in Flink; Arrow takes only numbers so."""
+        """Read `data`, allowing spaces around timestamps as Flink does. Arrow trims only
+        numbers.
+        """
         import pyarrow as pa
         import pyarrow.compute as pc
 
         table = self._read(data, {**self._types, **dict.fromkeys(self._times, pa.string())})
         for name, time_type in self._times.items():
-            texts = table[name]
+            strings = table[name]
             if self._schema.null_value is None:
-                texts = pc.if_else(pc.equal(texts, ""), None, texts)
+                strings = pc.if_else(pc.equal(strings, ""), None, strings)
             index = self._names.index(name)
-            table = table.set_column(index, name, pc.utf8_trim_whitespace(texts).cast(time_type))
+            table = table.set_column(index, name, pc.utf8_trim_whitespace(strings).cast(time_type))
         return table
 
     def _error(self, data: bytes, position: int, error: Exception) -> InputError:
-        """Find the line that cannot be parsed."""
+        """Find the first line that cannot be parsed and return an error that describes it."""
         import pyarrow as pa
 
         lines = data.splitlines(keepends=True)
@@ -395,8 +408,8 @@ class CsvParser:
             try:
                 self._columns(b"".join(lines[:middle]))
                 low = middle
-            except pa.ArrowInvalid as found:
-                high, reason = middle, str(found)
+            except pa.ArrowInvalid as parse_error:
+                high, reason = middle, str(parse_error)
         offset = position + sum(map(len, lines[: high - 1]))
         text = lines[high - 1].decode(errors="replace").rstrip("\r\n")
         if len(text) > SHOWN_CHARS:
@@ -409,18 +422,18 @@ class CsvParser:
 
 
 def _without_further_columns(data: bytes, schema: CsvSchema) -> bytes:
-    """Records with as many columns as the schema has, at most: Arrow cannot leave others out."""
-    between = re.escape(schema.column_separator)
-    value = rf"[^{between}\r\n]*"
+    """Remove the columns beyond those in the schema, because Arrow cannot ignore them."""
+    separator = re.escape(schema.column_separator)
+    value = rf"[^{separator}\r\n]*"
     if schema.quote_char is not None:
         quote = re.escape(schema.quote_char)
         value = f"(?:{quote}[^{quote}]*{quote})*{value}"
-    record = f"^({value}(?:{between}{value}){{0,{len(schema) - 1}}})(?:{between}{value})*"
+    record = f"^({value}(?:{separator}{value}){{0,{len(schema) - 1}}})(?:{separator}{value})*"
     return re.sub(record.encode(), rb"\1", data, flags=re.MULTILINE)
 
 
 def _split_arrays(texts: pa.Array, separator: str, list_type: pa.DataType) -> pa.Array:
-    """Texts as lists of what stands between separators; the empty text is an empty list."""
+    """Split strings into lists at `separator`. An empty string becomes an empty list."""
     import pyarrow as pa
     import pyarrow.compute as pc
 
@@ -433,13 +446,18 @@ def _split_arrays(texts: pa.Array, separator: str, list_type: pa.DataType) -> pa
         parts = pc.split_pattern(texts, separator)
         if pc.any(pc.equal(texts, "")).as_py():
             lists = parts.to_pylist()
-            parts = pa.array([None if one is None else [] if one == [""] else one for one in lists])
+            parts = pa.array(
+                [
+                    None if elements is None else [] if elements == [""] else elements
+                    for elements in lists
+                ]
+            )
     wide = pa.list_(pa.float64()) if list_type.value_type == pa.float32() else list_type
     return cast_column(parts.cast(wide), list_type)
 
 
 def _instants(array: pa.Array, kind: pa.DataType) -> pa.Array:
-    """Moments with a zone in the form that columns have of Instants."""
+    """Convert zoned timestamps to the (seconds, nanos) structs used for Instant columns."""
     import numpy as np
     import pyarrow as pa
 
@@ -450,20 +468,23 @@ def _instants(array: pa.Array, kind: pa.DataType) -> pa.Array:
 
 
 def _big_numbers(texts: pa.Array, column: CsvColumn) -> pa.Array:
-    """Texts as decimals, rounded half up as Flink does; unbounded numbers stay texts."""
+    """Convert strings to decimals, rounding half up as Flink does.
+
+    Numbers without a declared precision are validated and remain strings.
+    """
     import pyarrow as pa
     import pyarrow.compute as pc
 
     texts = pc.if_else(pc.equal(texts, ""), None, texts)
     if column.decimal is None:
-        whole = column.type_info == Types.BIG_INT()
-        numbers = pc.match_substring_regex(texts, _WHOLE if whole else _DECIMAL)
+        is_integer = column.type_info == Types.BIG_INT()
+        numbers = pc.match_substring_regex(texts, _WHOLE if is_integer else _DECIMAL)
         if pc.any(pc.invert(numbers)).as_py():
-            wrong = texts.filter(pc.invert(numbers))[0].as_py()
-            raise pa.ArrowInvalid(f"column {column.name}: invalid number {wrong!r}")
+            invalid_value = texts.filter(pc.invert(numbers))[0].as_py()
+            raise pa.ArrowInvalid(f"column {column.name}: invalid number {invalid_value!r}")
         return texts
     precision, scale = column.decimal
-    # Further decimal places are read first and then rounded; 256 bits hold 76 digits.
+    # Parse with extra decimal places, then round. A 256-bit decimal holds 76 digits.
     wide = pc.cast(texts, pa.decimal256(76, max(scale, 18) + 18))
     rounded = pc.round(wide, scale, round_mode="half_towards_infinity")
     return rounded.cast(pa.decimal256(76, scale)).cast(pa.decimal128(precision, scale))

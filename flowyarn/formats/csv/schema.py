@@ -1,4 +1,4 @@
-"""What a CSV file looks like. Users import these from `formats.csv`."""
+"""The schema of a CSV file and its builder. Users import both from `formats.csv`."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ if TYPE_CHECKING:
 
 
 def type_info_of(column_type: ColumnType) -> TypeInformation:
-    """The type information of a column's type, which may be a DataType."""
+    """Convert a column type, which may be a `DataType`, to type information."""
     if isinstance(column_type, TypeInformation):
         return column_type
     return column_type.to_type_info()
@@ -23,12 +23,12 @@ def type_info_of(column_type: ColumnType) -> TypeInformation:
 
 @dataclass(frozen=True)
 class CsvColumn:
-    """A column.
+    """A column of a CSV schema.
 
     Attributes:
-        separator: between the elements of an array; None for a column that is none; "" for an
-            array whose text is one element.
-        decimal: precision and scale, where declared: values are rounded to it.
+        separator: The separator between array elements, or `None` if the column is not an array.
+            With "", the whole field is a single element.
+        decimal: The declared precision and scale to which values are rounded, or `None`.
     """
 
     name: str
@@ -39,9 +39,32 @@ class CsvColumn:
 
 @dataclass(frozen=True)
 class CsvSchema:
-    """The columns of a CSV file, and the signs by which they are told apart.
+    """The columns of a CSV file and its format settings, such as separators and quoting.
 
-    Make one by `CsvSchema.builder()`.
+    Create a schema with `CsvSchema.builder()`.
+
+    Args:
+        columns: The columns, in file order.
+        column_separator: The character between columns.
+        quote_char: The character that encloses quoted values, or `None` to disable quoting.
+        escape_char: The escape character, or `None` to disable escaping.
+        line_separator: The string written after each line.
+        null_value: The string that represents null. With `None`, null is written as an empty field.
+        allow_comments: Whether lines that start with `#` are skipped.
+        use_header: Whether files have a header line.
+        strict_headers: Whether the header must list the column names in order.
+        skip_first_data_row: Whether the first line after the header, if any, is skipped.
+        allow_further_columns: Whether input lines may have extra trailing columns. Not supported
+            with `escape_char`.
+        further_line_end: An ASCII character that ends an input record in addition to the newline,
+            or `None`. Not supported with quoting.
+
+    Example:
+        >>> from flowyarn.datastream.formats.csv import CsvSchema
+        >>> builder = CsvSchema.builder().set_column_separator("|")
+        >>> schema = builder.add_number_column("id").add_string_column("name").build()
+        >>> schema.names
+        ['id', 'name']
     """
 
     columns: tuple[CsvColumn, ...]
@@ -54,18 +77,16 @@ class CsvSchema:
     use_header: bool = False
     strict_headers: bool = False
     skip_first_data_row: bool = False
-    #: Whether lines that are read may have columns behind these. Not with `escape_char`.
     allow_further_columns: bool = False
-    #: A character of ASCII that ends a record that is read, as a newline does. Not with quotes.
     further_line_end: str | None = None
 
     @staticmethod
     def builder() -> CsvSchemaBuilder:
-        """Begin a schema without columns."""
+        """Return a builder for a schema, initially without columns."""
         return CsvSchemaBuilder()
 
     def get_type_info(self) -> RowTypeInfo:
-        """Types.ROW_NAMED of the columns: what a record is."""
+        """Return the record type, a `Types.ROW_NAMED` with one field per column."""
         return Types.ROW_NAMED(self.names, [column.type_info for column in self.columns])
 
     @property
@@ -74,7 +95,7 @@ class CsvSchema:
         return [column.name for column in self.columns]
 
     def size(self) -> int:
-        """How many columns there are."""
+        """Return the number of columns."""
         return len(self.columns)
 
     def __len__(self) -> int:
@@ -85,7 +106,7 @@ class CsvSchema:
 
 
 class CsvSchemaBuilder:
-    """Configures a CsvSchema."""
+    """A builder for a `CsvSchema`. Columns appear in the order in which they are added."""
 
     def __init__(self) -> None:
         self._columns: list[CsvColumn] = []
@@ -93,19 +114,20 @@ class CsvSchemaBuilder:
         self._array_separator = ";"
 
     def build(self) -> CsvSchema:
-        """The schema.
+        """Return the configured schema.
 
         Raises:
-            ConfigurationError: there is no column, or one sign has two meanings.
+            ConfigurationError: If there are no columns, or if the column separator, quote character
+                and escape character are not distinct.
         """
         if not self._columns:
             raise ConfigurationError("a CSV schema needs at least one column")
         schema = CsvSchema(tuple(self._columns), **self._settings)
-        signs = [schema.column_separator, schema.quote_char, schema.escape_char]
-        given = [sign for sign in signs if sign is not None]
-        if len(set(given)) < len(given):
+        special_chars = [schema.column_separator, schema.quote_char, schema.escape_char]
+        enabled_chars = [char for char in special_chars if char is not None]
+        if len(set(enabled_chars)) < len(enabled_chars):
             raise ConfigurationError(
-                f"column separator, quote and escape character must differ: {given}"
+                f"column separator, quote and escape character must differ: {enabled_chars}"
             )
         return schema
 
@@ -114,7 +136,7 @@ class CsvSchemaBuilder:
         return self
 
     def _add(self, column: CsvColumn) -> CsvSchemaBuilder:
-        if any(column.name == one.name for one in self._columns):
+        if any(column.name == existing.name for existing in self._columns):
             raise ConfigurationError(f"the CSV schema has a column {column.name!r} already")
         self._columns.append(column)
         return self
@@ -122,51 +144,105 @@ class CsvSchemaBuilder:
     def add_array_column(
         self, name: str, separator: str = ";", element_type: ColumnType | None = None
     ) -> CsvSchemaBuilder:
-        """A column whose text is several values with a separator between them."""
+        """Add an array column, whose fields contain several values joined by a separator.
+
+        Args:
+            name: The column name.
+            separator: The separator between the elements.
+            element_type: The element type, as a `TypeInformation` or `DataType`. Defaults to
+                STRING.
+
+        Raises:
+            ConfigurationError: If a column with this name already exists.
+        """
         element = Types.STRING() if element_type is None else type_info_of(element_type)
         return self._add(CsvColumn(name, Types.LIST(element), separator))
 
     def add_boolean_column(self, name: str) -> CsvSchemaBuilder:
-        """A column of `true` and `false`."""
+        """Add a boolean column, with the values `true` and `false`.
+
+        Args:
+            name: The column name.
+
+        Raises:
+            ConfigurationError: If a column with this name already exists.
+        """
         return self._add(CsvColumn(name, Types.BOOLEAN()))
 
     def add_number_column(
         self, name: str, number_type: ColumnType | None = None
     ) -> CsvSchemaBuilder:
-        """A column of numbers; BIGINT unless said otherwise."""
+        """Add a numeric column.
+
+        Args:
+            name: The column name.
+            number_type: The numeric type, as a `TypeInformation` or `DataType`. Defaults to BIGINT.
+
+        Raises:
+            ConfigurationError: If a column with this name already exists.
+        """
         type_info = Types.LONG() if number_type is None else type_info_of(number_type)
         parameters = getattr(number_type, "parameters", ())
         decimal = tuple(parameters) if type_info == Types.BIG_DEC() and parameters else None
         return self._add(CsvColumn(name, type_info, decimal=decimal))
 
     def add_string_column(self, name: str) -> CsvSchemaBuilder:
-        """A column of text."""
+        """Add a string column.
+
+        Args:
+            name: The column name.
+
+        Raises:
+            ConfigurationError: If a column with this name already exists.
+        """
         return self._add(CsvColumn(name, Types.STRING()))
 
     def add_column(self, name: str, column_type: ColumnType) -> CsvSchemaBuilder:
-        """A column of any basic type, a date, a time or a timestamp (ISO 8601)."""
+        """Add a column of any basic type, or of dates, times or timestamps in ISO 8601 format.
+
+        Args:
+            name: The column name.
+            column_type: The column type, as a `TypeInformation` or `DataType`.
+
+        Raises:
+            ConfigurationError: If a column with this name already exists.
+        """
         return self._add(CsvColumn(name, type_info_of(column_type)))
 
     def add_columns_from(self, schema: CsvSchema) -> CsvSchemaBuilder:
-        """The columns of another schema."""
+        """Add all columns of another schema.
+
+        Args:
+            schema: The schema to copy the columns from. Its other settings are not copied.
+
+        Raises:
+            ConfigurationError: If a column with the same name already exists.
+        """
         for column in schema.columns:
             self._add(column)
         return self
 
     def clear_columns(self) -> CsvSchemaBuilder:
-        """Begin anew with the columns."""
+        """Remove all columns added so far."""
         self._columns.clear()
         return self
 
     def set_allow_comments(self, allow: bool = True) -> CsvSchemaBuilder:
-        """Whether lines that begin with `#` are left out."""
+        """Set whether lines that start with `#` are skipped as comments. Disabled by default.
+
+        Args:
+            allow: Whether to skip these lines.
+        """
         return self._set(allow_comments=allow)
 
     def set_any_property_name(self, name: str) -> CsvSchemaBuilder:
-        """Refused.
+        """Raise an error, because fields that are not in the schema cannot be collected.
+
+        Args:
+            name: Unused.
 
         Raises:
-            ConfigurationError: a line has the columns of the schema and no others.
+            ConfigurationError: Always.
         """
         raise ConfigurationError(
             "CsvSchemaBuilder.set_any_property_name is not supported",
@@ -174,16 +250,27 @@ class CsvSchemaBuilder:
         )
 
     def disable_array_element_separator(self) -> CsvSchemaBuilder:
-        """Arrays have one element: the whole text."""
+        """Disable splitting in the array columns added so far, so each field is one element."""
         return self.set_array_element_separator("")
 
     def remove_array_element_separator(self, index: int) -> CsvSchemaBuilder:
-        """The array column at this position has one element: the whole text."""
+        """Disable splitting in one array column, so each of its fields is one element.
+
+        Args:
+            index: The zero-based position of the array column.
+
+        Raises:
+            IndexError: If there is no column at this position.
+        """
         self._columns[index] = replace(self._columns[index], separator="")
         return self
 
     def set_array_element_separator(self, separator: str) -> CsvSchemaBuilder:
-        """What stands between the elements of all array columns there are."""
+        """Set the element separator of all array columns added so far.
+
+        Args:
+            separator: The separator between elements. An empty string disables splitting.
+        """
         self._columns = [
             column if column.separator is None else replace(column, separator=separator)
             for column in self._columns
@@ -191,47 +278,89 @@ class CsvSchemaBuilder:
         return self
 
     def set_column_separator(self, char: str) -> CsvSchemaBuilder:
-        """What stands between columns; a comma unless said otherwise."""
+        """Set the column separator. The default is a comma.
+
+        Args:
+            char: The separator character.
+
+        Raises:
+            ValueError: If `char` is not a single character.
+        """
         return self._set(column_separator=_one_char("Column separator", char))
 
     def disable_escape_char(self) -> CsvSchemaBuilder:
-        """No character escapes the next one. The default."""
+        """Disable escaping. This is the default."""
         return self._set(escape_char=None)
 
     def set_escape_char(self, char: str) -> CsvSchemaBuilder:
-        """What takes its meaning from the next character."""
+        """Set the escape character, which removes the special meaning of the next character.
+
+        Args:
+            char: The escape character.
+
+        Raises:
+            ValueError: If `char` is not a single character.
+        """
         return self._set(escape_char=_one_char("Escape char", char))
 
     def set_line_separator(self, separator: str) -> CsvSchemaBuilder:
-        r"""What ends a line that is written. When reading, `\n` and `\r\n` end one."""
+        r"""Set the line separator for writing. When reading, both `\n` and `\r\n` end a line.
+
+        Args:
+            separator: The string written after each line. The default is `\n`.
+        """
         return self._set(line_separator=separator)
 
     def set_null_value(self, null_value: str) -> CsvSchemaBuilder:
-        """The text of an absent value. (Numbers of no text are always absent.)"""
+        """Set the string that represents null. By default, empty numeric fields are null.
+
+        Args:
+            null_value: The string that is read as, and written for, a null value.
+        """
         return self._set(null_value=null_value)
 
     def disable_quote_char(self) -> CsvSchemaBuilder:
-        """No value is quoted."""
+        """Disable the quoting of values."""
         return self._set(quote_char=None)
 
     def set_quote_char(self, char: str) -> CsvSchemaBuilder:
-        """What stands around values that have separators in them."""
+        """Set the character that encloses values containing separators. The default is `"`.
+
+        Args:
+            char: The quote character.
+
+        Raises:
+            ValueError: If `char` is not a single character.
+        """
         return self._set(quote_char=_one_char("Quote char", char))
 
     def set_skip_first_data_row(self, skip: bool = True) -> CsvSchemaBuilder:
-        """Whether the first line (behind a header) is left out."""
+        """Set whether the first line after the header, if any, is skipped. Disabled by default.
+
+        Args:
+            skip: Whether to skip the first data row when reading.
+        """
         return self._set(skip_first_data_row=skip)
 
     def set_strict_headers(self, strict: bool = True) -> CsvSchemaBuilder:
-        """Whether the names in the header must be those of the schema, in order."""
+        """Set whether the header is validated against the schema. Disabled by default.
+
+        Args:
+            strict: Whether the header must list the schema's column names in order.
+        """
         return self._set(strict_headers=strict)
 
     def set_use_header(self, use: bool = True) -> CsvSchemaBuilder:
-        """Whether the first line is a header (and written as one)."""
+        """Set whether files have a header line. Disabled by default.
+
+        Args:
+            use: Whether the first line is treated as a header when reading, and a header is written
+                when writing.
+        """
         return self._set(use_header=use)
 
     def size(self) -> int:
-        """How many columns there are so far."""
+        """Return the number of columns added so far."""
         return len(self._columns)
 
     def __len__(self) -> int:

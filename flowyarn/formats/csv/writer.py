@@ -1,8 +1,9 @@
-"""Columns as CSV text, written as Flink (that is, Jackson) writes it. Nothing runs per record.
+"""Vectorized CSV writer that produces the same output as Flink, which uses Jackson.
 
-A text is quoted where it is longer than 24 characters or has a character that sorts before or with
-the largest of the special ones (separator, quote, escape, line end): Jackson's quick test, kept so
-that files compare equal. Inside it quotes, and escapes, are doubled.
+A string is quoted if it is longer than 24 characters, or if it contains a character less than or
+equal to the largest special character (separator, quote, escape or line ending). This is Jackson's
+quick check, reproduced so that the files are identical. Quote and escape characters inside a quoted
+string are doubled.
 """
 
 from __future__ import annotations
@@ -18,19 +19,19 @@ from flowyarn.io.filesystems import copy_all
 if TYPE_CHECKING:
     import pyarrow as pa
 
-#: Texts longer than this are quoted without a search for special characters.
+#: Strings longer than this are quoted even if they contain no special characters.
 UNQUOTED_CHARS_MAX: Final = 24
 
 
 def needs_quotes_from(schema: CsvSchema) -> str:
-    """The first character that is harmless: texts with smaller ones are quoted."""
+    """Return the lowest safe character. Strings that contain a lower character are quoted."""
     special = [schema.column_separator, "\r", *schema.line_separator]
-    special += [sign for sign in (schema.quote_char, schema.escape_char) if sign is not None]
+    special += [char for char in (schema.quote_char, schema.escape_char) if char is not None]
     return chr(max(map(ord, special)) + 1)
 
 
 class CsvBulkWriterFactory(RowDataBulkWriterFactory):
-    """Writes records of a schema's columns."""
+    """A factory for writers of CSV files with a given schema."""
 
     def __init__(self, schema: CsvSchema) -> None:
         super().__init__(schema.get_type_info())
@@ -40,7 +41,7 @@ class CsvBulkWriterFactory(RowDataBulkWriterFactory):
         return CsvBulkWriter(stream, self._schema)
 
     def join(self, files: Iterable[BinaryIO], stream: BinaryIO) -> None:
-        """Write the lines of all files into one; its header once."""
+        """Concatenate the files into `stream`, keeping only the first file's header."""
         header = len(_header(self._schema))
         for index, file in enumerate(files):
             if index:
@@ -55,7 +56,7 @@ def _header(schema: CsvSchema) -> bytes:
 
 
 class CsvBulkWriter(BulkWriter):
-    """Writes one file."""
+    """A writer for a single CSV file."""
 
     def __init__(self, stream: BinaryIO, schema: CsvSchema) -> None:
         self._stream = stream
@@ -70,14 +71,13 @@ class CsvBulkWriter(BulkWriter):
         if not batch.num_rows:
             return
         schema = self._schema
-        texts = [
+        fields = [
             self._texts(column, array)
             for column, array in zip(schema.columns, batch.columns, strict=True)
         ]
-        lines = pc.binary_join_element_wise(*texts, schema.column_separator)
+        lines = pc.binary_join_element_wise(*fields, schema.column_separator)
         lines = pc.binary_join_element_wise(lines, "", schema.line_separator)
-        # An Arrow column stores its texts one behind the other, so its buffer is the file's
-        # content.
+        # Arrow stores the strings of a column contiguously, so the data buffer is the file content.
         lines = lines.cast(pa.large_string())
         _, offsets, data = lines.buffers()
         first, last = (
@@ -93,17 +93,17 @@ class CsvBulkWriter(BulkWriter):
 
         if column.separator is not None:
             parts = array.cast(pa.list_(pa.string()))
-            texts = pc.binary_join(parts, column.separator)
-            texts = self._quoted(texts)
+            strings = pc.binary_join(parts, column.separator)
+            strings = self._quoted(strings)
         elif pa.types.is_floating(array.type):
-            texts = java_floats(array)
+            strings = java_floats(array)
         elif pa.types.is_string(array.type) and column.decimal is None:
-            texts = self._quoted(array)
+            strings = self._quoted(array)
         else:
-            texts = array.cast(pa.string())
-        if texts.null_count:
-            texts = pc.fill_null(texts, self._schema.null_value or "")
-        return texts
+            strings = array.cast(pa.string())
+        if strings.null_count:
+            strings = pc.fill_null(strings, self._schema.null_value or "")
+        return strings
 
     def _quoted(self, texts: pa.Array) -> pa.Array:
         import pyarrow.compute as pc
@@ -122,27 +122,28 @@ class CsvBulkWriter(BulkWriter):
         return pc.if_else(unsafe, pc.binary_join_element_wise(quote, inner, quote, ""), texts)
 
     def finish(self) -> None:
-        """A CSV file has no end of its own."""
+        """Do nothing, because CSV files have no footer."""
 
 
 def java_floats(array: pa.Array) -> pa.Array:
-    """Numbers as Java prints them: `1.0`, `1.0E10`."""
+    """Format floating-point numbers as Java does, for example `1.0` and `1.0E10`."""
     import pyarrow as pa
     import pyarrow.compute as pc
 
-    texts = array.cast(pa.string())
+    strings = array.cast(pa.string())
     size = pc.abs(array)
-    # In this range Java writes plain decimals, as Arrow does; only whole numbers lack the ".0".
+    # In this range, both Java and Arrow use plain decimal notation. Arrow only omits the ".0" of
+    # whole numbers.
     common = pc.or_(
         pc.and_(pc.greater_equal(size, 0.001), pc.less(size, 1e7)), pc.equal(array, 0.0)
     )
-    whole = pc.and_(common, pc.invert(pc.match_substring(texts, ".")))
-    texts = pc.if_else(whole, pc.binary_join_element_wise(texts, ".0", ""), texts)
+    whole = pc.and_(common, pc.invert(pc.match_substring(strings, ".")))
+    strings = pc.if_else(whole, pc.binary_join_element_wise(strings, ".0", ""), strings)
     rare = pc.fill_null(pc.invert(common), False)
     if pc.any(rare).as_py():
         from flowyarn.common.java_format import java_float
 
         single = pa.types.is_float32(array.type)
         values = [java_float(value, single) for value in array.filter(rare).to_pylist()]
-        texts = pc.replace_with_mask(texts, rare, pa.array(values, pa.string()))
-    return texts
+        strings = pc.replace_with_mask(strings, rare, pa.array(values, pa.string()))
+    return strings

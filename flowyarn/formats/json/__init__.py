@@ -1,1 +1,1 @@
-"""JSON files and messages."""
+"""The JSON format for files and messages."""

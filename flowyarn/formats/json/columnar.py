@@ -1,7 +1,7 @@
-"""Many JSON objects at once as Arrow columns: ten times as fast as one by one.
+"""Vectorized parsing of JSON objects into Arrow columns, ten times as fast as row by row.
 
-Arrow's parser is stricter than `JsonRowDeserializationSchema`, which takes "1" for a number and a
-number for a text. So whatever it does not like is left to that one: here all is plain, or nothing.
+Arrow's parser is stricter than `JsonRowDeserializationSchema`, which accepts "1" as a number and a
+number as a string. If Arrow rejects any message, the whole batch falls back to that schema.
 """
 
 from __future__ import annotations
@@ -14,17 +14,17 @@ from flowyarn.common.typeinfo import BasicType, BasicTypeInfo, RowTypeInfo
 if TYPE_CHECKING:
     import pyarrow as pa
 
-#: Types whose values Arrow either reads as the schema does, or refuses.
+#: Types whose values Arrow either parses exactly as the deserialization schema does, or rejects.
 _PLAIN: Final = frozenset(
     {BasicType.STRING, BasicType.INT, BasicType.LONG, BasicType.DOUBLE, BasicType.BOOLEAN}
 )
 
-#: With fewer messages, Arrow's fixed costs are higher than those of Python's `json`.
+#: The minimum batch size. Below it, Arrow's fixed overhead makes Python's `json` faster.
 MESSAGES_MIN: Final = 50
 
 
 def is_plain(type_info: RowTypeInfo) -> bool:
-    """Whether records of this type can be read here."""
+    """Return whether vectorized parsing supports this row type."""
     return all(
         isinstance(field_type, BasicTypeInfo) and field_type._basic_type in _PLAIN
         for field_type in type_info.get_field_types()
@@ -32,7 +32,11 @@ def is_plain(type_info: RowTypeInfo) -> bool:
 
 
 def columns_of_json(messages: Sequence[bytes], type_info: RowTypeInfo) -> pa.RecordBatch | None:
-    """One row a message, in order; None where a message is not plain, or none at all."""
+    """Parse the messages into a batch with one row per message, in order.
+
+    Returns:
+        The batch, or `None` if there are too few messages or Arrow cannot parse one of them.
+    """
     import pyarrow as pa
     from pyarrow import json
 
@@ -66,9 +70,10 @@ def columns_of_json(messages: Sequence[bytes], type_info: RowTypeInfo) -> pa.Rec
 
 
 def _are_objects(messages: Sequence[bytes], text: bytes) -> bool:
-    """Whether each message begins as an object does, and ends so: it has one at least.
+    """Return whether every message starts with `{` and ends with `}`.
 
-    As many rows as messages are one each then. `text` is all of them, a line each.
+    Such a message contains at least one object. If the row count equals the message count, each
+    message therefore contains exactly one object. `text` is the messages joined by newlines.
     """
     if text.count(b"\n") == len(messages) - 1:
         ends_meet = text.count(b"}\n{") == len(messages) - 1

@@ -1,7 +1,7 @@
-"""Many flat records at once as JSON objects: column by column, without a Python call for each.
+"""Vectorized encoding of flat records as JSON objects, without a Python call per record.
 
-Every text is the one that `JsonRowSerializationSchema.serialize` makes. What could differ, or is an
-error, is left to it.
+The output is identical to that of `JsonRowSerializationSchema.serialize`. Records that could be
+encoded differently, or are invalid, fall back to that method.
 """
 
 from __future__ import annotations
@@ -18,21 +18,27 @@ from flowyarn.common.types import Row
 _PLAIN: Final = frozenset({str, int, float, bool, type(None)})
 
 _quoted: Final = json.JSONEncoder(ensure_ascii=False).encode
-#: Encodes a list with a line break between the values. No encoded value contains one, so the text
-#: can be split again.
+#: Encodes a list with a newline between the values. Encoded values never contain a newline, so the
+#: result can be split into values again.
 _lines: Final = json.JSONEncoder(ensure_ascii=False, separators=("\n", ":")).encode
 _values: Final = attrgetter("_values")
 
 
 def objects_of(records: Sequence[Any], names: Sequence[str]) -> list[bytes] | None:
-    """The object of each record; None where one is no Row of plain values with these names."""
+    """Encode each record as a JSON object with the keys in `names`.
+
+    Returns:
+        The objects, or `None` unless every record is a `Row` with one primitive value per name.
+    """
     if not records or not names or len({*names}) < len(names) or {*map(type, records)} != {Row}:
         return None
     try:
         columns = list(zip(*map(_values, records), strict=True))
     except ValueError:  # the records have different numbers of values
         return None
-    if len(columns) != len(names) or not all(_PLAIN.issuperset(map(type, one)) for one in columns):
+    if len(columns) != len(names) or not all(
+        _PLAIN.issuperset(map(type, column)) for column in columns
+    ):
         return None
     parts: list[Iterable[str]] = []
     for name, column in zip(names, columns, strict=True):

@@ -1,4 +1,4 @@
-"""Files with a JSON object in each line, behind `JsonReaderFormat` and `JsonBulkWriters`."""
+"""Reader and writer of JSON Lines files for `JsonReaderFormat` and `JsonBulkWriters`."""
 
 from __future__ import annotations
 
@@ -27,7 +27,7 @@ if TYPE_CHECKING:
 
 
 class JsonLineReader(FileSplitReader):
-    """Reads one split. Lines without text are no records."""
+    """A reader for one split of a JSON Lines file. Blank lines are skipped."""
 
     def __init__(
         self, split: FileSplit, context: SourceReaderContext, schema: JsonRowDeserializationSchema
@@ -59,15 +59,15 @@ class JsonLineReader(FileSplitReader):
         return RecordBatch.from_rows(rows, type_info=self._type, private=True) if rows else None
 
     def _error(self, data: bytes, begin: int) -> InputError | None:
-        """Find the first line that cannot be read."""
+        """Return an error for the first line that cannot be deserialized, or `None`."""
         for line in data.splitlines(keepends=True):
             try:
                 if not line.isspace():
                     self._schema.deserialize(line)
             except InputError as error:
-                where = line_at(self.split.path, begin)
+                location = line_at(self.split.path, begin)
                 return InputError(
-                    f"{self.split.path}: {where} is not a record of the declared type",
+                    f"{self.split.path}: {location} is not a record of the declared type",
                     detail=f"{error.detail}\nexpected: {self._type}",
                     hint="correct the line, declare the fields as they are, or call "
                     "ignore_parse_errors() on the schema's builder",
@@ -81,7 +81,7 @@ class JsonLineReader(FileSplitReader):
 
 
 class JsonWriterFactory(BulkWriterFactory):
-    """Writes a JSON object a line."""
+    """A factory for writers that write one JSON object per line."""
 
     by_rows = True
 
@@ -92,12 +92,12 @@ class JsonWriterFactory(BulkWriterFactory):
         return _JsonWriter(stream, self._schema)
 
     def join(self, files: Iterable[BinaryIO], stream: BinaryIO) -> None:
-        """Write one file after the other."""
+        """Concatenate the files into `stream`."""
         for file in files:
             copy_all(file, stream)
 
     def get_row_type(self) -> TypeInformation:
-        """The schema's."""
+        """Return the row type of the serialization schema."""
         return self._schema.get_type()
 
 

@@ -1,4 +1,4 @@
-"""JSON: records as objects, and files with one a line. PyFlink's module of that name."""
+"""JSON serialization schemas and the JSON Lines file format, as in PyFlink's `formats.json`."""
 
 from __future__ import annotations
 
@@ -51,14 +51,24 @@ Convert = Callable[[Any], Any]
 
 
 class JsonReaderFormat(StreamFormat):
-    """Reads files with a JSON object in each line. (PyFlink has no such class.)"""
+    """A format that reads JSON Lines files, which have one JSON object per line.
+
+    This class does not exist in PyFlink.
+
+    Args:
+        schema: The schema that deserializes each line.
+    """
 
     def __init__(self, schema: JsonRowDeserializationSchema) -> None:
         self.schema = schema
 
     @staticmethod
     def for_schema(schema: JsonRowDeserializationSchema) -> JsonReaderFormat:
-        """For `FileSource.for_record_stream_format`: each line is what the schema makes of it."""
+        """Return a format for use with `FileSource.for_record_stream_format`.
+
+        Args:
+            schema: The schema that deserializes each line.
+        """
         return JsonReaderFormat(schema)
 
     def open(self, split: FileSplit, context: SourceReaderContext) -> SplitReader[FileSplit]:
@@ -67,7 +77,11 @@ class JsonReaderFormat(StreamFormat):
         return JsonLineReader(split, context, self.schema)
 
     def is_splittable(self, path: str) -> bool:
-        """Yes: no object has a newline in it."""
+        """Return `True`, because the objects in a JSON Lines file contain no newlines.
+
+        Args:
+            path: The file path. Unused.
+        """
         return True
 
     def get_produced_type(self) -> TypeInformation:
@@ -75,18 +89,38 @@ class JsonReaderFormat(StreamFormat):
 
 
 class JsonBulkWriters:
-    """Where writers of such files are made. (PyFlink has no such class.)"""
+    """Creates writer factories for JSON Lines files. This class does not exist in PyFlink."""
 
     @staticmethod
     def for_schema(schema: JsonRowSerializationSchema) -> BulkWriterFactory:
-        """For `FileSink.for_bulk_format`."""
+        """Return a writer factory for use with `FileSink.for_bulk_format`.
+
+        Args:
+            schema: The schema that serializes each record to one line.
+        """
         from flowyarn.formats.json.files import JsonWriterFactory
 
         return JsonWriterFactory(schema)
 
 
 class JsonRowDeserializationSchema(DeserializationSchema):
-    """Makes Rows of JSON objects."""
+    """Deserializes JSON objects into `Row` records.
+
+    Create a schema with `JsonRowDeserializationSchema.builder()`.
+
+    Args:
+        type_info: The row type of the records.
+        fail_on_missing_field: Whether a missing field is an error. If false, the field is `None`.
+        ignore_parse_errors: Whether invalid messages are skipped instead of raising an error.
+
+    Example:
+        >>> from flowyarn.common import Types
+        >>> from flowyarn.datastream.formats.json import JsonRowDeserializationSchema
+        >>> row_type = Types.ROW_NAMED(["id", "name"], [Types.INT(), Types.STRING()])
+        >>> schema = JsonRowDeserializationSchema.builder().type_info(row_type).build()
+        >>> list(schema.deserialize(b'{"id": 1, "name": "Ada"}'))
+        [1, 'Ada']
+    """
 
     def __init__(
         self, type_info: RowTypeInfo, fail_on_missing_field: bool, ignore_parse_errors: bool
@@ -106,10 +140,17 @@ class JsonRowDeserializationSchema(DeserializationSchema):
             self._parse = _parse_with_texts
 
     def deserialize(self, message: bytes) -> Row | None:
-        """The Row of an object; None for corrupt text that is to be ignored.
+        """Deserialize a JSON object into a `Row`.
+
+        Args:
+            message: The encoded JSON object.
+
+        Returns:
+            The row, or `None` if the message is invalid and parse errors are ignored.
 
         Raises:
-            InputError: the text is no JSON, or not of the declared type.
+            InputError: If the message is not valid JSON or does not match the declared type, unless
+                parse errors are ignored.
         """
         if self._convert is None:
             self.open()
@@ -126,9 +167,21 @@ class JsonRowDeserializationSchema(DeserializationSchema):
             ) from error
 
     def deserialize_columns(self, messages: list[bytes]) -> pa.RecordBatch | None:
-        """The records as columns, where all of them are plain."""
-        own = type(self).deserialize is JsonRowDeserializationSchema.deserialize
-        if self._fail_on_missing_field or not own or not is_plain(self._type):
+        """Deserialize a batch of messages into Arrow columns, if possible.
+
+        Vectorized parsing supports only STRING, INT, LONG, DOUBLE and BOOLEAN fields. It is not
+        used for small batches, with `fail_on_missing_field`, or if a subclass overrides
+        `deserialize`.
+
+        Args:
+            messages: The encoded JSON objects.
+
+        Returns:
+            A batch with one row per message, or `None` if the messages must be deserialized one at
+            a time.
+        """
+        is_default_method = type(self).deserialize is JsonRowDeserializationSchema.deserialize
+        if self._fail_on_missing_field or not is_default_method or not is_plain(self._type):
             return None
         return columns_of_json(messages, self._type)
 
@@ -137,11 +190,11 @@ class JsonRowDeserializationSchema(DeserializationSchema):
 
     @staticmethod
     def builder() -> JsonRowDeserializationSchema.Builder:
-        """Begin a schema."""
+        """Return a builder for a deserialization schema."""
         return JsonRowDeserializationSchema.Builder()
 
     class Builder:
-        """Configures a JsonRowDeserializationSchema."""
+        """A builder for a `JsonRowDeserializationSchema`."""
 
         def __init__(self) -> None:
             self._type: TypeInformation | None = None
@@ -149,31 +202,43 @@ class JsonRowDeserializationSchema(DeserializationSchema):
             self._ignore_parse_errors = False
 
         def type_info(self, type_info: TypeInformation) -> JsonRowDeserializationSchema.Builder:
-            """The type of the records: Types.ROW_NAMED."""
+            """Set the record type.
+
+            Args:
+                type_info: A row type, created with `Types.ROW_NAMED`.
+            """
             self._type = type_info
             return self
 
         def json_schema(self, json_schema: str) -> JsonRowDeserializationSchema.Builder:
-            """The type of the records, as a JSON schema."""
+            """Derive the record type from a JSON schema.
+
+            Args:
+                json_schema: A JSON schema that describes an object.
+
+            Raises:
+                ConfigurationError: If the schema is not valid JSON, does not describe an object, or
+                    uses an unsupported type.
+            """
             self._type = type_of_json_schema(json_schema)
             return self
 
         def fail_on_missing_field(self) -> JsonRowDeserializationSchema.Builder:
-            """A field that is not there is an error; without this it is None."""
+            """Treat a missing field as an error. By default, a missing field is `None`."""
             self._fail_on_missing_field = True
             return self
 
         def ignore_parse_errors(self) -> JsonRowDeserializationSchema.Builder:
-            """Corrupt texts are skipped; without this they fail the job."""
+            """Skip invalid messages. By default, they fail the job."""
             self._ignore_parse_errors = True
             return self
 
         def build(self) -> JsonRowDeserializationSchema:
-            """The schema.
+            """Return the configured schema.
 
             Raises:
-                ConfigurationError: no type was given, or none of a row; or both ways of treating
-                    errors were asked for.
+                ConfigurationError: If no row type is set, or if both `fail_on_missing_field` and
+                    `ignore_parse_errors` are enabled.
             """
             if not isinstance(self._type, RowTypeInfo):
                 raise ConfigurationError(
@@ -190,7 +255,21 @@ class JsonRowDeserializationSchema(DeserializationSchema):
 
 
 class JsonRowSerializationSchema(SerializationSchema):
-    """Makes JSON objects of Rows."""
+    """Serializes `Row` records as JSON objects.
+
+    Create a schema with `JsonRowSerializationSchema.builder()`.
+
+    Args:
+        type_info: The row type of the records. Its field names become the JSON keys.
+
+    Example:
+        >>> from flowyarn.common import Row, Types
+        >>> from flowyarn.datastream.formats.json import JsonRowSerializationSchema
+        >>> row_type = Types.ROW_NAMED(["id", "name"], [Types.INT(), Types.STRING()])
+        >>> builder = JsonRowSerializationSchema.builder().with_type_info(row_type)
+        >>> builder.build().serialize(Row(1, "Ada"))
+        b'{"id":1,"name":"Ada"}'
+    """
 
     def __init__(self, type_info: RowTypeInfo) -> None:
         self._type = type_info
@@ -203,7 +282,18 @@ class JsonRowSerializationSchema(SerializationSchema):
         self._convert = _to_json(self._type)
 
     def serialize(self, element: Any) -> bytes:
-        """The object of a Row, without spaces."""
+        """Serialize a `Row` as a compact JSON object.
+
+        Args:
+            element: The row to serialize.
+
+        Returns:
+            The UTF-8 encoded object, without whitespace between tokens.
+
+        Raises:
+            TypeMismatchError: If a map in the row has `None` as a key.
+            TypeError: If a value cannot be represented in JSON.
+        """
         if self._convert is None:
             self.open()
             assert self._convert is not None
@@ -214,36 +304,40 @@ class JsonRowSerializationSchema(SerializationSchema):
         return super().serialize_all(elements) if encoded is None else encoded
 
     def _is_flat(self) -> bool:
-        own = type(self).serialize is JsonRowSerializationSchema.serialize
-        return own and all(
+        is_default_method = type(self).serialize is JsonRowSerializationSchema.serialize
+        return is_default_method and all(
             _to_json(field_type) is _scalar_to_json for field_type in self._type.get_field_types()
         )
 
     def get_type(self) -> RowTypeInfo:
-        """The declared type."""
+        """Return the declared row type."""
         return self._type
 
     @staticmethod
     def builder() -> JsonRowSerializationSchema.Builder:
-        """Begin a schema."""
+        """Return a builder for a serialization schema."""
         return JsonRowSerializationSchema.Builder()
 
     class Builder:
-        """Configures a JsonRowSerializationSchema."""
+        """A builder for a `JsonRowSerializationSchema`."""
 
         def __init__(self) -> None:
             self._type: TypeInformation | None = None
 
         def with_type_info(self, type_info: TypeInformation) -> JsonRowSerializationSchema.Builder:
-            """The type of the records: Types.ROW_NAMED."""
+            """Set the record type.
+
+            Args:
+                type_info: A row type, created with `Types.ROW_NAMED`.
+            """
             self._type = type_info
             return self
 
         def build(self) -> JsonRowSerializationSchema:
-            """The schema.
+            """Return the configured schema.
 
             Raises:
-                ConfigurationError: no row type was given.
+                ConfigurationError: If no row type is set.
             """
             if not isinstance(self._type, RowTypeInfo):
                 raise ConfigurationError(
@@ -254,7 +348,7 @@ class JsonRowSerializationSchema(SerializationSchema):
 
 
 class _Number(float):
-    """A number with a fraction that still knows its text, for decimals."""
+    """A float that retains its JSON literal, so that it can be converted to an exact decimal."""
 
     __slots__ = ("text",)
 
@@ -270,7 +364,7 @@ _decode = json.JSONDecoder(parse_float=_Number).decode
 
 
 def _parse_with_texts(message: bytes) -> Any:
-    """`json.loads`, but numbers with a fraction know their text; that makes them slow."""
+    """Parse JSON like `json.loads`, but retain the literals of floats, which is slower."""
     return _decode(message.decode(json.detect_encoding(message), "surrogatepass"))
 
 
@@ -283,8 +377,9 @@ def _has_decimals(type_info: TypeInformation) -> bool:
     return type_info == Types.BIG_DEC() if element is None else _has_decimals(element)
 
 
-#: Marks the digits of a decimal that no float can represent, since `json` writes no other numbers.
-#: It is half of a surrogate pair, which no encodable text contains.
+#: Delimits the digits of a decimal that no float can represent, because `json` can only write
+#: integers and floats as numbers. The marker is a lone surrogate, which no encodable string
+#: contains.
 _DIGITS: Final = "\ud800"
 _EXACT: Final = re.compile(f'"{_DIGITS}([^"{_DIGITS}]*){_DIGITS}"')
 
@@ -305,7 +400,7 @@ _encoder = json.JSONEncoder(separators=(",", ":"), ensure_ascii=False, default=_
 
 
 def encode(value: Any) -> str:
-    """A value as JSON, without spaces; decimal numbers have all their digits."""
+    """Encode a value as compact JSON, preserving all digits of decimals."""
     text = _encoder.encode(value)
     return _EXACT.sub(r"\1", text) if _DIGITS in text else text
 
@@ -325,7 +420,7 @@ def _nullable(convert: Convert) -> Convert:
 
 
 def _from_json(type_info: TypeInformation, strict: bool) -> Convert:
-    """How a JSON value becomes one of that type."""
+    """Return a function that converts a parsed JSON value to the given type."""
     if _is_bytes(type_info):
         return lambda value: base64.b64decode(value, validate=True)
     if isinstance(type_info, RowTypeInfo):
@@ -336,7 +431,7 @@ def _from_json(type_info: TypeInformation, strict: bool) -> Convert:
         return lambda values: [convert(value) for value in _of(list, values)]
     if isinstance(type_info, MapTypeInfo):
         value_of = _nullable(_from_json(type_info._value_type_info, strict))
-        return lambda values: {key: value_of(one) for key, one in _of(dict, values).items()}
+        return lambda values: {key: value_of(item) for key, item in _of(dict, values).items()}
     if isinstance(type_info, BasicTypeInfo):
         return _BASIC[type_info._basic_type](type_info)
     return parser_of(type_info)
@@ -362,7 +457,10 @@ def _row_from_json(type_info: RowTypeInfo, strict: bool) -> Convert:
             missing = [name for name in names if name not in value]
             if missing:
                 raise ValueError(f"there is no field {', '.join(missing)}")
-        values = [None if (item := value.get(name)) is None else one(item) for name, one in fields]
+        values = [
+            None if (item := value.get(name)) is None else convert_field(item)
+            for name, convert_field in fields
+        ]
         return make([values])[0]
 
     return convert
@@ -421,7 +519,7 @@ _BASIC: dict[BasicType, Callable[[TypeInformation], Convert]] = {
 
 
 def _to_json(type_info: TypeInformation) -> Convert:
-    """How a value of that type becomes what `json.dumps` takes."""
+    """Return a function that prepares a value of the given type for JSON encoding."""
     if _is_bytes(type_info):
         return lambda value: base64.b64encode(bytes(value)).decode()
     if isinstance(type_info, RowTypeInfo):
@@ -432,7 +530,7 @@ def _to_json(type_info: TypeInformation) -> Convert:
             )
         ]
         return lambda row: {
-            name: one(value) for (name, one), value in zip(fields, row, strict=True)
+            name: item(value) for (name, item), value in zip(fields, row, strict=True)
         }
     element = _element(type_info)
     if element is not None:
@@ -440,7 +538,7 @@ def _to_json(type_info: TypeInformation) -> Convert:
         return lambda values: [convert(value) for value in values]
     if isinstance(type_info, MapTypeInfo):
         value_of = _nullable(_to_json(type_info._value_type_info))
-        return lambda values: {_key(key): value_of(one) for key, one in values.items()}
+        return lambda values: {_key(key): value_of(item) for key, item in values.items()}
     return _scalar_to_json
 
 
@@ -454,19 +552,20 @@ def _key(key: Any) -> str:
 
 def _scalar_to_json(value: Any) -> Any:
     if isinstance(value, Instant):
-        at = datetime.datetime.fromtimestamp(value.seconds, datetime.UTC)
+        timestamp = datetime.datetime.fromtimestamp(value.seconds, datetime.UTC)
         fraction = f".{value.nanos:09d}".rstrip("0") if value.nanos else ""
-        return f"{at:%Y-%m-%dT%H:%M:%S}{fraction}Z"
+        return f"{timestamp:%Y-%m-%dT%H:%M:%S}{fraction}Z"
     if isinstance(value, datetime.datetime | datetime.date | datetime.time):
         return value.isoformat()
     return value
 
 
 def type_of_json_schema(text: str) -> RowTypeInfo:
-    """The row type that a JSON schema describes.
+    """Return the row type that a JSON schema describes.
 
     Raises:
-        ConfigurationError: it is no JSON schema of an object, or has something without a type here.
+        ConfigurationError: If the schema is not valid JSON, does not describe an object, or uses an
+            unsupported type.
     """
     try:
         schema = json.loads(text)
@@ -488,7 +587,10 @@ def _type_of(schema: Any, where: str) -> TypeInformation:
         kinds = others[0] if len(others) == 1 else None
     if kinds == "object" and "properties" in schema:
         names = list(schema["properties"])
-        types = [_type_of(one, f"{where}.{name}") for name, one in schema["properties"].items()]
+        types = [
+            _type_of(field_schema, f"{where}.{name}")
+            for name, field_schema in schema["properties"].items()
+        ]
         return Types.ROW_NAMED(names, types)
     if kinds == "array" and isinstance(schema.get("items"), dict):
         return Types.OBJECT_ARRAY(_type_of(schema["items"], f"{where}[]"))

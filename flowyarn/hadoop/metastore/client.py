@@ -1,7 +1,7 @@
-"""A client of the Hive Metastore, which knows what tables there are and where their files lie.
+"""Client for the Hive Metastore, which stores table definitions and file locations.
 
-It works with the releases 2.3 to 4.0, by their Thrift interface, and needs no package.
-`hive-site.xml` says where the server is, and whether it wants Kerberos.
+The client uses the Thrift interface of Hive 2.3 to 4.0 and needs no additional package.
+`hive-site.xml` specifies the server address and whether Kerberos is required.
 """
 
 from __future__ import annotations
@@ -51,16 +51,16 @@ TOKEN_KIND: Final = "HIVE_DELEGATION_TOKEN"
 
 #: The default port in Hive's documentation.
 PORT: Final = 9083
-#: How long a silent server may take to answer (s), as in Hive's clients.
+#: The response timeout in seconds, the same as in Hive's clients.
 _ANSWER_TIMEOUT_S: Final = 600
 _CONNECT_TIMEOUT_S: Final = 10
 
 _READ_BYTES: Final = 1 << 16
-#: The client's capability for insert-only tables: with it the server describes them, so that the
-#: error can name the reason.
+#: The client capability for insert-only tables. It makes the server return such tables, so that
+#: flowyarn's error can explain why they are not supported.
 _INSERT_ONLY: Final = 2
 _ALL: Final = -1
-#: Such a server closes the connection of a client that does not log in.
+#: A server that requires Kerberos closes the connection of an unauthenticated client.
 _KERBEROS_HINT: Final = (
     "does it want Kerberos? hive-site.xml says so by hive.metastore.sasl.enabled"
 )
@@ -69,25 +69,25 @@ _TABLE, _PARTITION, _DATABASE = struct_of(Table), struct_of(Partition), struct_o
 
 
 class MetastoreError(ClusterError):
-    """The Metastore does not do what it was asked for."""
+    """The Metastore rejected a request."""
 
 
 class NoSuchObjectError(MetastoreError):
-    """There is no such database or table."""
+    """The database or table does not exist."""
 
 
 class AlreadyExistsError(MetastoreError):
-    """There is a database or table of that name."""
+    """A database or table with the same name already exists."""
 
 
 @dataclass(frozen=True)
 class MetastoreSettings:
-    """Where a Metastore is, and how it wants to be asked. Plain data: it travels with jobs.
+    """Connection settings for a Metastore. They are plain data, so they can be shipped with jobs.
 
     Attributes:
-        addresses: "host:port" of each server; they have the same tables.
-        principal: the server's, "hive/_HOST@REALM"; empty: there is no Kerberos.
-        warehouse: the directory of tables of which nothing else is said.
+        addresses: The "host:port" of each server. All servers have the same tables.
+        principal: The server's principal, such as "hive/_HOST@REALM". Empty without Kerberos.
+        warehouse: The default parent directory of tables.
         protection: The weakest acceptable value of `hadoop.rpc.protection`, with Kerberos.
     """
 
@@ -98,14 +98,15 @@ class MetastoreSettings:
 
     @staticmethod
     def of(directory: str | None = None, uris: str | None = None) -> MetastoreSettings:
-        """The settings in `hive-site.xml`.
+        """Read the settings from `hive-site.xml`.
 
         Args:
-            directory: where it is; None: HIVE_CONF_DIR, else HADOOP_CONF_DIR.
-            uris: take the place of its `hive.metastore.uris`.
+            directory: The directory that contains the file. If None, HIVE_CONF_DIR and then
+                HADOOP_CONF_DIR are searched.
+            uris: Overrides `hive.metastore.uris`.
 
         Raises:
-            ConfigurationError: there is no such file, or it names no server.
+            ConfigurationError: If the file does not exist or does not specify a server.
         """
         site = _hive_site(directory, needed=uris is None)
         uris = uris or _value(site, "uris")
@@ -126,9 +127,9 @@ class MetastoreSettings:
         return MetastoreSettings(addresses, principal, _value(site, "warehouse.dir"), protection)
 
     def as_site(self) -> dict[str, str]:
-        """The keys of a `hive-site.xml` that says this, and nothing else."""
+        """Return these settings as `hive-site.xml` properties."""
         return {
-            "hive.metastore.uris": ",".join([f"thrift://{one}" for one in self.addresses]),
+            "hive.metastore.uris": ",".join([f"thrift://{address}" for address in self.addresses]),
             "hive.metastore.sasl.enabled": str(bool(self.principal)).lower(),
             "hive.metastore.kerberos.principal": self.principal,
             "hive.metastore.warehouse.dir": self.warehouse,
@@ -137,28 +138,31 @@ class MetastoreSettings:
 
 
 def _value(site: Mapping[str, str], key: str) -> str:
-    """A key by its name, which Hive 3 has made shorter."""
+    """Look up a property by its full name or by the shorter name that Hive 3 introduced."""
     return site.get(f"hive.metastore.{key}", site.get(f"metastore.{key}", ""))
 
 
 def _core_site(directory: str | None) -> dict[str, str]:
-    """Return Hadoop's settings. Those next to `hive-site.xml` take precedence."""
+    """Return the Hadoop settings. The `core-site.xml` next to `hive-site.xml` takes precedence."""
     site: dict[str, str] = {}
-    for place in (os.environ.get("HADOOP_CONF_DIR"), directory or os.environ.get("HIVE_CONF_DIR")):
-        path = Path((place or "").removeprefix("file://")).expanduser() / "core-site.xml"
-        if place and path.is_file():
+    for conf_dir in (
+        os.environ.get("HADOOP_CONF_DIR"),
+        directory or os.environ.get("HIVE_CONF_DIR"),
+    ):
+        path = Path((conf_dir or "").removeprefix("file://")).expanduser() / "core-site.xml"
+        if conf_dir and path.is_file():
             site |= site_files.read(path)
     return site
 
 
 def _hive_site(directory: str | None, needed: bool) -> dict[str, str]:
-    places = (
+    conf_dirs = (
         [directory]
         if directory
         else [os.environ.get("HIVE_CONF_DIR"), os.environ.get("HADOOP_CONF_DIR")]
     )
-    for place in filter(None, places):
-        path = Path(place.removeprefix("file://")).expanduser() / "hive-site.xml"
+    for conf_dir in filter(None, conf_dirs):
+        path = Path(conf_dir.removeprefix("file://")).expanduser() / "hive-site.xml"
         if path.is_file():
             return site_files.read(path)
         if directory:
@@ -184,12 +188,12 @@ def _address(uri: str) -> str:
 
 
 def user() -> str:
-    """On whose behalf a Metastore without Kerberos is asked."""
+    """Return the user name to send to a Metastore that does not use Kerberos."""
     return os.environ.get("HADOOP_USER_NAME") or user_name()
 
 
 class _Socket:
-    """A connection in the clear."""
+    """An unencrypted connection."""
 
     def __init__(self, connection: socket.socket) -> None:
         self._connection = connection
@@ -205,16 +209,18 @@ class _Socket:
 
 
 class Metastore:
-    """Asks a Metastore. Threads may share one.
+    """A thread-safe Metastore client.
 
-    It connects when it is first asked, and again where a connection was lost. What changes nothing
-    is then asked once more, of the next server if there are several. With a keytab it logs in by
-    that, else by the container's token or the user's ticket.
+    The client connects on first use and reconnects after a lost connection. An idempotent call is
+    then retried once, on the first reachable server if there are several. The client authenticates
+    with the keytab if it has one, and otherwise with the container's delegation token or the user's
+    Kerberos ticket.
 
-    Raises (all methods):
-        ClusterUnreachableError: no server answers.
-        AuthenticationError: with Kerberos: there is no ticket or token that it takes.
-        MetastoreError: it refuses.
+    Raises:
+        ClusterUnreachableError: From any call, if no server responds.
+        AuthenticationError: From any call, if Kerberos is enabled and no ticket or token is
+            accepted.
+        MetastoreError: From any call, if the server rejects the request.
     """
 
     def __init__(self, settings: MetastoreSettings, keytab: Keytab | None = None) -> None:
@@ -225,77 +231,81 @@ class Metastore:
         self._channel: thrift.Channel | None = None
 
     def close(self) -> None:
-        """Give the connection back; the next question opens another."""
+        """Close the connection. The next call opens a new connection."""
         connection, self._connection, self._channel = self._connection, None, None
         if connection is not None:
             connection.close()
 
-    # Nobody closes a catalog, so its connection is closed with the object.
+    # Catalogs are never closed explicitly, so close the connection on garbage collection.
     def __del__(self) -> None:
         self.close()
 
-    # --------------------------------------------------------------------------------- questions
+    # ------------------------------------------------------------------------------------- queries
 
     def databases(self) -> list[str]:
-        """The names of all databases."""
+        """Return the sorted names of all databases."""
         return sorted(self.ask("get_all_databases", result=list_of(TEXT)))
 
     def database(self, name: str) -> Database:
-        """A database. Raises NoSuchObjectError if there is none."""
+        """Return a database, or raise `NoSuchObjectError` if it does not exist."""
         database: Database = self.ask("get_database", (TEXT, name), result=_DATABASE, absent=1)
         return database
 
     def tables(self, database: str) -> list[str]:
-        """The names of a database's tables and views."""
+        """Return the sorted names of the tables and views in a database."""
         return sorted(self.ask("get_all_tables", (TEXT, database), result=list_of(TEXT)))
 
     def table(self, database: str, name: str) -> Table | None:
-        """A table or view; None if there is none."""
+        """Return a table or view, or None if it does not exist."""
         request = TableRequest(database, name, Capabilities([_INSERT_ONLY]))
-        wanted = struct_of(TableRequest), request
+        argument = struct_of(TableRequest), request
         try:
-            answer: TableAnswer = self.ask(
-                "get_table_req", wanted, result=struct_of(TableAnswer), absent=2
+            response: TableAnswer = self.ask(
+                "get_table_req", argument, result=struct_of(TableAnswer), absent=2
             )
-            return answer.table
+            return response.table
         except NoSuchObjectError:
             return None
         except thrift.UnknownMethodError:  # servers before Hive 2.3 lack this method
             pass
         try:
-            old = (TEXT, database), (TEXT, name)
-            table: Table = self.ask("get_table", *old, result=_TABLE, absent=2)
+            legacy_arguments = (TEXT, database), (TEXT, name)
+            table: Table = self.ask("get_table", *legacy_arguments, result=_TABLE, absent=2)
             return table
         except NoSuchObjectError:
             return None
 
     def partitions(self, database: str, name: str, condition: str = "") -> list[Partition]:
-        """The partitions of a table.
+        """Return the partitions of a table.
 
         Args:
-            database: of the table.
-            name: the table's.
-            condition: which, in Hive's filter language: `day >= "2026-12-21"`; empty: all.
+            database: The database name.
+            name: The table name.
+            condition: A Hive partition filter, such as `day >= "2026-12-21"`. An empty string
+                selects all partitions.
         """
-        place = (TEXT, database), (TEXT, name)
-        call, given = "get_partitions", [*place, (I16, _ALL)]
+        table_arguments = (TEXT, database), (TEXT, name)
+        call, arguments = "get_partitions", [*table_arguments, (I16, _ALL)]
         if condition:
-            call, given = "get_partitions_by_filter", [*place, (TEXT, condition), (I16, _ALL)]
-        partitions: list[Partition] = self.ask(call, *given, result=list_of(_PARTITION))
+            call, arguments = (
+                "get_partitions_by_filter",
+                [*table_arguments, (TEXT, condition), (I16, _ALL)],
+            )
+        partitions: list[Partition] = self.ask(call, *arguments, result=list_of(_PARTITION))
         return partitions
 
     def partitions_named(self, database: str, name: str, names: Sequence[str]) -> list[Partition]:
-        """Some partitions of a table, by their names: `day=2026-12-21/hour=7`."""
-        given = (TEXT, database), (TEXT, name), (list_of(TEXT), names)
+        """Return the partitions with the given names, such as `day=2026-12-21/hour=7`."""
+        arguments = (TEXT, database), (TEXT, name), (list_of(TEXT), names)
         partitions: list[Partition] = self.ask(
-            "get_partitions_by_names", *given, result=list_of(_PARTITION)
+            "get_partitions_by_names", *arguments, result=list_of(_PARTITION)
         )
         return partitions
 
     # ----------------------------------------------------------------------------------- changes
 
     def create_database(self, database: Database) -> None:
-        """Make a database. Raises AlreadyExistsError if there is one of that name."""
+        """Create a database, or raise `AlreadyExistsError` if the name is in use."""
         self.ask("create_database", (_DATABASE, database), changes=True, exists=1)
 
     def drop_database(self, name: str, cascade: bool = False) -> None:
@@ -306,30 +316,30 @@ class Metastore:
         Raises:
             NoSuchObjectError: If the database does not exist.
         """
-        given = (TEXT, name), (BOOL, False), (BOOL, cascade)
-        self.ask("drop_database", *given, changes=True, absent=1)
+        arguments = (TEXT, name), (BOOL, False), (BOOL, cascade)
+        self.ask("drop_database", *arguments, changes=True, absent=1)
 
     def create_table(self, table: Table) -> None:
-        """Make a table. Raises AlreadyExistsError if there is one of that name."""
+        """Create a table, or raise `AlreadyExistsError` if the name is in use."""
         self.ask("create_table", (_TABLE, table), changes=True, exists=1, absent=4)
 
     def alter_table(self, database: str, name: str, table: Table, **context: str) -> None:
-        """Put a table in the place of one; it may have another name.
+        """Replace a table's definition, which may also rename the table.
 
         Args:
-            context: what Hive calls the environment of a change: `expected_parameter_key` ...
+            context: Properties of Hive's `EnvironmentContext`, such as `expected_parameter_key`.
         """
-        given = (TEXT, database), (TEXT, name), (_TABLE, table)
-        told = struct_of(Environment), Environment(context)
-        self.ask("alter_table_with_environment_context", *given, told, changes=True)
+        arguments = (TEXT, database), (TEXT, name), (_TABLE, table)
+        environment = struct_of(Environment), Environment(context)
+        self.ask("alter_table_with_environment_context", *arguments, environment, changes=True)
 
     def drop_table(self, database: str, name: str, with_files: bool = True) -> None:
-        """Remove a table; `with_files`: files go with it if the Metastore manages them."""
-        given = (TEXT, database), (TEXT, name), (BOOL, with_files)
-        self.ask("drop_table", *given, changes=True, absent=1)
+        """Drop a table. If `with_files` is true, also delete the files of a managed table."""
+        arguments = (TEXT, database), (TEXT, name), (BOOL, with_files)
+        self.ask("drop_table", *arguments, changes=True, absent=1)
 
     def add_partitions(self, database: str, name: str, partitions: Sequence[Partition]) -> None:
-        """Make partitions known; those that are known already stay as they are."""
+        """Register partitions. Existing partitions are left unchanged."""
         request = NewPartitions(database, name, list(partitions), True, False)
         self.ask("add_partitions_req", (struct_of(NewPartitions), request))
 
@@ -344,12 +354,12 @@ class Metastore:
         absent: int = 0,
         exists: int = 0,
     ) -> Any:
-        """Make a call of the Metastore's interface that has no method here.
+        """Call any method of the Metastore's Thrift interface.
 
         Args:
-            changes: made twice, it could do something else than once.
-            absent: the number of the error that says that something is not there.
-            exists: the same for what is there already.
+            changes: Whether the call is not idempotent and therefore must not be retried.
+            absent: The field ID of the Thrift exception to raise as `NoSuchObjectError`.
+            exists: The field ID of the Thrift exception to raise as `AlreadyExistsError`.
         """
         if not call.startswith("get"):
             reject_write(f"call {call} on the Hive Metastore")
@@ -357,16 +367,17 @@ class Metastore:
             try:
                 if not changes:
                     return self._asked(call, *arguments, result=result)
-                # The server closes idle connections, so the connection is checked before it is used
-                # again.
+                # The server closes idle connections, so test the connection before reusing it.
                 self._asked("getStatus", result=I32)
                 return thrift.call(self._opened(), call, *arguments, result=result)
             except thrift.RefusedError as error:
                 error_class = {absent: NoSuchObjectError, exists: AlreadyExistsError}.get(
                     error.number, MetastoreError
                 )
-                said = str(error).removeprefix("java.lang.RuntimeException: ") or "it says no more"
-                raise error_class(f"the Hive Metastore refuses {call}: {said}") from error
+                reason = (
+                    str(error).removeprefix("java.lang.RuntimeException: ") or "it says no more"
+                )
+                raise error_class(f"the Hive Metastore refuses {call}: {reason}") from error
             except (SaslRefusedError, GssError) as error:
                 self.close()
                 raise AuthenticationError(
@@ -381,7 +392,7 @@ class Metastore:
                 ) from error
 
     def _asked(self, call: str, *arguments: tuple[Codec, Any], result: Codec | None) -> Any:
-        """Make a call that changes nothing: once more where the connection was lost."""
+        """Make an idempotent call, and retry once if a reused connection was lost."""
         is_new = self._channel is None
         try:
             return thrift.call(self._opened(), call, *arguments, result=result)
@@ -394,7 +405,7 @@ class Metastore:
     def _opened(self) -> thrift.Channel:
         if self._channel is not None:
             return self._channel
-        tried, hint = [], "hive.metastore.uris in hive-site.xml says where it is"
+        failures, hint = [], "hive.metastore.uris in hive-site.xml says where it is"
         for address in self.settings.addresses:
             host, _, port = address.rpartition(":")
             try:
@@ -402,11 +413,11 @@ class Metastore:
                 self._connection.settimeout(_ANSWER_TIMEOUT_S)
                 self._channel = self._proved(_Socket(self._connection), host)
                 return self._channel
-            except SaslRefusedError:  # the others would say the same; `ask` closes the connection
+            except SaslRefusedError:  # every server would reject it; `ask` closes the socket
                 raise
             except OSError as error:
                 # A proxy in front of a dead server accepts the connection, and then closes it.
-                tried.append(f"{address}: {error}")
+                failures.append(f"{address}: {error}")
                 if self._connection is not None and not self.settings.principal:
                     hint = _KERBEROS_HINT
                 self.close()
@@ -414,24 +425,24 @@ class Metastore:
                 self.close()
                 raise
         raise ClusterUnreachableError(
-            "no Hive Metastore answers", detail="\n".join(tried), hint=hint
+            "no Hive Metastore answers", detail="\n".join(failures), hint=hint
         )
 
     def _proved(self, channel: thrift.Channel, host: str) -> thrift.Channel:
-        """The connection, when the server knows on whose behalf it makes directories."""
+        """Identify the user for whom the server creates directories, and return the channel."""
         if not self.settings.principal:
             groups: list[str] = []
-            given = (TEXT, user()), (list_of(TEXT), groups)
-            thrift.call(channel, "set_ugi", *given, result=list_of(TEXT))
+            arguments = (TEXT, user()), (list_of(TEXT), groups)
+            thrift.call(channel, "set_ugi", *arguments, result=list_of(TEXT))
             return channel
         token = container_credentials().of_kind(TOKEN_KIND)
         if token is not None and self._keytab is None:
             return SaslChannel(channel, DigestMd5Mechanism(token, self.settings.protection))
         service, _, rest = self.settings.principal.partition("/")
-        named = rest.partition("@")[0]
+        principal_host = rest.partition("@")[0]
         try:
-            instance = host if named == "_HOST" else named
-            ticket = GssapiMechanism(service, instance, self._keytab, self.settings.protection)
-            return SaslChannel(channel, ticket)
+            instance = host if principal_host == "_HOST" else principal_host
+            mechanism = GssapiMechanism(service, instance, self._keytab, self.settings.protection)
+            return SaslChannel(channel, mechanism)
         except GssError as error:
             raise refused(error) from error

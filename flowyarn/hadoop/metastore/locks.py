@@ -1,6 +1,7 @@
-"""Locks of tables in a Hive Metastore: only who has one changes where an Iceberg table is.
+"""Hive Metastore table locks, which guard updates of an Iceberg table's metadata location.
 
-Iceberg for Java asks for the same locks, so Spark, Flink and Trino wait for us and we for them.
+Iceberg's Java library acquires the same locks, so commits by flowyarn, Spark, Flink and Trino are
+mutually exclusive.
 """
 
 from __future__ import annotations
@@ -26,29 +27,29 @@ from flowyarn.hadoop.metastore.types import (
 
 logger = logging.getLogger(__name__)
 
-#: Numbers in the Metastore's interface: an exclusive lock, on a table, outside of transactions.
+#: Thrift enum values for an exclusive, table-level lock outside a transaction.
 _EXCLUSIVE, _OF_TABLE, _NO_TRANSACTION = 3, 2, 6
 _ACQUIRED, _WAITING = 1, 2
-#: The agent's name in locks, by which those of our dead processes are recognised.
+#: The agent name in locks. It identifies the locks left by dead flowyarn processes.
 _AGENT: Final = "flowyarn"
 _HEARTBEAT_S: Final = 3.0
-#: A lock without a heartbeat for this long belongs to a dead process (ms). The Metastore itself
-#: removes it after 300 s, if at all.
+#: The time without a heartbeat after which a lock's owner is considered dead. The Metastore itself
+#: removes such a lock only after 300 s, if at all.
 _DEAD_MS: Final = 15_000
-#: How long to wait for locks of others (s); the caller can try again later.
+#: The timeout for acquiring a lock. The caller can retry later.
 _WAIT_MAX_S: Final = 60.0
 _POLL_S: Final = 0.1
 
 
 class TableLockedError(MetastoreError):
-    """Others have the lock, or took it away."""
+    """Another client holds the table lock or has revoked it."""
 
 
 class TableLock:
-    """The right to change a table: `with TableLock(metastore, database, name) as lock:`.
+    """An exclusive table lock, used as `with TableLock(metastore, database, name) as lock:`.
 
     Raises:
-        TableLockedError: others keep theirs for a minute.
+        TableLockedError: If the lock cannot be acquired within a minute.
     """
 
     def __init__(self, metastore: Metastore, database: str, name: str) -> None:
@@ -63,13 +64,13 @@ class TableLock:
             _EXCLUSIVE, _OF_TABLE, self._database, self._name, _NO_TRANSACTION
         )
         request = LockRequest([component], user(), socket.gethostname(), _AGENT)
-        wanted = struct_of(LockRequest), request
-        answer: LockAnswer = self._metastore.ask(
-            "lock", wanted, result=struct_of(LockAnswer), changes=True
+        argument = struct_of(LockRequest), request
+        response: LockAnswer = self._metastore.ask(
+            "lock", argument, result=struct_of(LockAnswer), changes=True
         )
-        self._lock_id = answer.lock_id
+        self._lock_id = response.lock_id
         try:
-            self._wait(answer.state)
+            self._wait(response.state)
         except BaseException:
             self._unlock(self._lock_id)
             raise
@@ -81,30 +82,30 @@ class TableLock:
         self._unlock(self._lock_id)
 
     def check(self) -> None:
-        """See that the lock is still ours: right before what it is for.
+        """Verify that the lock is still held. Call this right before the guarded operation.
 
         Raises:
-            TableLockedError: it is not.
+            TableLockedError: If the lock was lost.
         """
         if self._state() != _ACQUIRED:
             raise TableLockedError(f"the lock of {self._database}.{self._name} was taken away")
 
     def _state(self) -> int:
-        given = struct_of(LockId), LockId(self._lock_id)
+        argument = struct_of(LockId), LockId(self._lock_id)
         try:
-            answer: LockAnswer = self._metastore.ask(
-                "check_lock", given, result=struct_of(LockAnswer), absent=3
+            response: LockAnswer = self._metastore.ask(
+                "check_lock", argument, result=struct_of(LockAnswer), absent=3
             )
         except NoSuchObjectError:
             return 0
-        return answer.state
+        return response.state
 
     def _wait(self, state: int) -> None:
         deadline = time.monotonic() + _WAIT_MAX_S
         while state != _ACQUIRED:
             others = self._others() if state == _WAITING else []
             if state != _WAITING or time.monotonic() > deadline:
-                owners = [f"{one.user} on {one.host} ({one.agent})" for one in others]
+                owners = [f"{lock.user} on {lock.host} ({lock.agent})" for lock in others]
                 raise TableLockedError(
                     f"{self._database}.{self._name} is locked by {', '.join(owners) or 'others'}"
                 )
@@ -112,16 +113,16 @@ class TableLock:
             state = self._state()
 
     def _others(self) -> list[Lock]:
-        """Locks of the table that others have; those of dead processes are taken away."""
-        given = struct_of(TableName), TableName(self._database, self._name)
-        locks: Locks = self._metastore.ask("show_locks", given, result=struct_of(Locks))
-        # The newest heartbeat shows the Metastore's time: the waiting process has just sent one.
-        now_ms = max([one.heartbeat_ms or 0 for one in locks.locks], default=0)
-        others = [one for one in locks.locks if one.lock_id != self._lock_id]
-        for one in others:
-            if one.agent == _AGENT and now_ms - (one.heartbeat_ms or 0) > _DEAD_MS:
-                logger.warning("taking away the lock of a dead process host=%s", one.host)
-                self._unlock(one.lock_id)
+        """Return the other locks on the table, and release the locks of dead processes."""
+        argument = struct_of(TableName), TableName(self._database, self._name)
+        locks: Locks = self._metastore.ask("show_locks", argument, result=struct_of(Locks))
+        # Use the latest heartbeat as the Metastore's current time. This process has just sent one.
+        now_ms = max([lock.heartbeat_ms or 0 for lock in locks.locks], default=0)
+        others = [lock for lock in locks.locks if lock.lock_id != self._lock_id]
+        for lock in others:
+            if lock.agent == _AGENT and now_ms - (lock.heartbeat_ms or 0) > _DEAD_MS:
+                logger.warning("taking away the lock of a dead process host=%s", lock.host)
+                self._unlock(lock.lock_id)
         return others
 
     def _unlock(self, lock_id: int) -> None:
@@ -129,17 +130,17 @@ class TableLock:
             self._metastore.ask("unlock", (struct_of(LockId), LockId(lock_id)), absent=1)
         except NoSuchObjectError:
             pass
-        except ClusterError as error:  # the lock expires by itself, as that of a dead process
+        except ClusterError as error:  # without heartbeats, the lock expires anyway
             logger.warning("a lock was not given back error=%s", error)
 
     def _stay_alive(self) -> None:
-        """Tell the Metastore now and then that the lock is needed, by a connection of its own."""
+        """Send periodic heartbeats for the lock over a separate connection."""
         metastore = Metastore(self._metastore.settings)
-        given = struct_of(LockId), LockId(self._lock_id)
+        argument = struct_of(LockId), LockId(self._lock_id)
         try:
             while not self._released.wait(_HEARTBEAT_S):
-                metastore.ask("heartbeat", given)
-        except ClusterError as error:  # `check` finds out whether the missed heartbeat matters
+                metastore.ask("heartbeat", argument)
+        except ClusterError as error:  # `check` detects whether the lock was actually lost
             logger.warning("a lock may end error=%s", error)
         finally:
             metastore.close()

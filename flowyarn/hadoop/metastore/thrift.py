@@ -1,8 +1,7 @@
-"""Thrift's binary protocol, as far as a client needs it: structs, calls and their answers.
+"""The client side of Thrift's binary protocol: structs, calls and replies.
 
-A struct is a dataclass whose fields say their numbers and types. Fields that the class does not
-know are kept as they came, and are sent back that way: so what a newer server has in a struct
-survives a change that is made here.
+A struct is a dataclass whose fields declare their IDs and types. Unknown fields are preserved as
+raw bytes and sent back unchanged, so fields added by a newer server survive a read-modify-write.
 """
 
 from __future__ import annotations
@@ -19,23 +18,24 @@ _VERSION: Final = 0x8001
 _STOP, _STRUCT = 0, 12
 _UNKNOWN_METHOD: Final = 1
 
-#: Longer texts and lists mean that the peer is no Metastore.
+#: A longer string or list indicates that the peer is not a Metastore.
 _SIZE_MAX: Final = 1 << 30
 
 
 class ThriftError(Exception):
-    """What answers does not speak this protocol."""
+    """The peer's response is not valid in Thrift's binary protocol."""
 
 
 class UnknownMethodError(Exception):
-    """The server has no such call: it is of another version."""
+    """The server does not implement the method, because it runs a different version."""
 
 
 class RefusedError(Exception):
-    """The server's answer is one of the errors that the call may have.
+    """The server responded to a call with an exception.
 
     Attributes:
-        number: of the error, as the call has them, from 1.
+        number: The exception's field ID in the method's `throws` clause, starting at 1, or 0 for a
+            Thrift application exception.
     """
 
     def __init__(self, number: int, text: str) -> None:
@@ -44,21 +44,21 @@ class RefusedError(Exception):
 
 
 class Channel(Protocol):
-    """A connection, in which bytes keep their order."""
+    """A connection that delivers bytes in order."""
 
     def send(self, data: bytes) -> None:
         """Send a whole message."""
 
     def receive(self) -> bytes:
-        """Some more bytes, at least one.
+        """Return the next available bytes, at least one.
 
         Raises:
-            OSError: the other side has closed the connection, or is silent.
+            OSError: If the peer closed the connection or the read timed out.
         """
 
 
 class _Reader:
-    """What has come of a message, and more of it when that is wanted."""
+    """A buffered message reader that receives more data on demand."""
 
     def __init__(self, receive: Callable[[], bytes]) -> None:
         self._receive = receive
@@ -66,7 +66,7 @@ class _Reader:
         self.place = 0
 
     def take(self, size: int) -> bytes:
-        """The next bytes."""
+        """Read exactly `size` bytes."""
         end = self.place + size
         while len(self._data) < end:
             self._data += self._receive()
@@ -75,11 +75,11 @@ class _Reader:
         return data
 
     def since(self, place: int) -> bytes:
-        """What was read from there on."""
+        """Return the bytes read since the offset `place`."""
         return bytes(self._data[place : self.place])
 
     def size(self) -> int:
-        """The length of a text or a collection."""
+        """Read the length of a string or a collection."""
         length: int = struct.unpack(">i", self.take(4))[0]
         if not 0 <= length <= _SIZE_MAX:
             raise ThriftError(f"a length of {length} bytes")
@@ -88,10 +88,10 @@ class _Reader:
 
 @dataclass(frozen=True)
 class Codec:
-    """How values of a type are read and written.
+    """The functions that read and write values of one Thrift type.
 
     Attributes:
-        code: the type's number in the protocol.
+        code: The Thrift type ID.
     """
 
     code: int
@@ -127,7 +127,7 @@ TEXT: Final = Codec(11, _read_text, _write_text)
 
 
 def list_of(element: Codec) -> Codec:
-    """Lists of a type."""
+    """Return the codec for lists of `element`."""
 
     def read(reader: _Reader) -> list[Any]:
         _expect(element.code, reader.take(1)[0])
@@ -157,7 +157,7 @@ def _write_texts(out: bytearray, values: Mapping[str, str]) -> None:
         _write_text(out, value)
 
 
-#: Encodes maps from texts to texts.
+#: The codec for `map<string, string>`.
 TEXTS: Final = Codec(13, _read_texts, _write_texts)
 
 
@@ -170,22 +170,22 @@ def _expect(wanted: int, code: int) -> None:
 
 
 def numbered(number: int, codec: Codec) -> Any:
-    """A field of a struct; None: it is not sent."""
+    """Declare a struct field with its ID and codec. A field that is None is not sent."""
     return field(default=None, metadata={"number": number, "codec": codec})
 
 
 @dataclass
 class Struct:
-    """A struct.
+    """Base class of Thrift structs.
 
     Attributes:
-        others: the fields that the class does not know, as they came.
+        others: The raw bytes of the fields that the class does not declare.
     """
 
     others: bytes = field(default=b"", kw_only=True, repr=False)
 
 
-#: Numbers of the fields of each class -> name and codec.
+#: Maps the `id()` of each struct class to its field names and codecs, by field ID.
 _known: dict[int, dict[int, tuple[str, Codec]]] = {}
 
 
@@ -200,25 +200,25 @@ def _numbers(kind: type[Struct]) -> dict[int, tuple[str, Codec]]:
 
 
 def struct_of(kind: type[Struct]) -> Codec:
-    """Structs of a class."""
+    """Return the codec for a struct class."""
     return Codec(_STRUCT, lambda reader: _read_struct(reader, kind), _write_struct)
 
 
 def _read_struct(reader: _Reader, kind: type[S]) -> S:
-    known, others = _numbers(kind), bytearray()
+    declared_fields, unknown_fields = _numbers(kind), bytearray()
     values: dict[str, Any] = {}
     while True:
-        begin = reader.place
+        start = reader.place
         code = reader.take(1)[0]
         if code == _STOP:
-            return kind(**values, others=bytes(others))
+            return kind(**values, others=bytes(unknown_fields))
         number = struct.unpack(">h", reader.take(2))[0]
-        name, codec = known.get(number, ("", None))
+        name, codec = declared_fields.get(number, ("", None))
         if codec is not None and codec.code == code:
             values[name] = codec.read(reader)
         else:
             _skip(reader, code)
-            others += reader.since(begin)
+            unknown_fields += reader.since(start)
 
 
 def _write_struct(out: bytearray, value: Struct) -> None:
@@ -232,7 +232,7 @@ def _write_struct(out: bytearray, value: Struct) -> None:
 
 
 def _skip(reader: _Reader, code: int, depth: int = 0) -> None:
-    """Read a value of any type."""
+    """Read and discard a value of any type."""
     if depth > 64:  # the limit of Apache Thrift
         raise ThriftError("a value that is nested too deeply")
     sizes = {2: 1, 3: 1, 4: 8, 6: 2, 8: 4, 10: 8}
@@ -257,19 +257,19 @@ def _skip(reader: _Reader, code: int, depth: int = 0) -> None:
 
 
 def call(channel: Channel, name: str, *arguments: tuple[Codec, Any], result: Codec | None) -> Any:
-    """Call a server, and wait for its answer.
+    """Call a method on the server and return its result.
 
     Args:
-        channel: the connection.
-        name: of the call.
-        arguments: the type and value of each, in order.
-        result: the answer's type; None: it is empty.
+        channel: The connection to the server.
+        name: The method name.
+        arguments: The codec and value of each argument, in order.
+        result: The codec of the result, or None for a void method.
 
     Raises:
-        RefusedError: the answer is an error.
-        UnknownMethodError: there is no such call.
-        ThriftError: the answer is none.
-        OSError: the connection is lost.
+        RefusedError: If the server responds with an exception.
+        UnknownMethodError: If the server does not implement the method.
+        ThriftError: If the response is malformed.
+        OSError: If the connection is lost.
     """
     out = bytearray(struct.pack(">HHi", _VERSION, _CALL, len(name)) + name.encode() + bytes(4))
     for number, (codec, value) in enumerate(arguments, 1):
@@ -287,7 +287,7 @@ def call(channel: Channel, name: str, *arguments: tuple[Codec, Any], result: Cod
 
 @dataclass
 class _Error(Struct):
-    """What all errors have; `kind` those of the protocol itself."""
+    """A Thrift exception. `kind` applies only to protocol-level exceptions."""
 
     message: str | None = numbered(1, TEXT)
     kind: int | None = numbered(2, I32)
@@ -299,16 +299,16 @@ def _result(reader: _Reader, kind: int, result: Codec | None) -> Any:
         if error.kind == _UNKNOWN_METHOD:
             raise UnknownMethodError(error.message)
         raise RefusedError(0, error.message or "")
-    value, refused = None, None
+    value, remote_error = None, None
     while code := reader.take(1)[0]:
         number = struct.unpack(">h", reader.take(2))[0]
         if number:
-            refused = RefusedError(number, _read_struct(reader, _Error).message or "")
+            remote_error = RefusedError(number, _read_struct(reader, _Error).message or "")
         elif result is None:
             _skip(reader, code)
         else:
             _expect(result.code, code)
             value = result.read(reader)
-    if refused is not None:
-        raise refused
+    if remote_error is not None:
+        raise remote_error
     return value

@@ -1,4 +1,4 @@
-"""What a Hive Metastore has, as its Thrift interface numbers it; only what is used here."""
+"""The subset of the Hive Metastore's Thrift structs that flowyarn uses."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ from flowyarn.hadoop.metastore.thrift import (
 
 @dataclass
 class Column(Struct):
-    """A column; `type` is as Hive writes it."""
+    """A column. `type` is a Hive type string."""
 
     name: str = numbered(1, TEXT)
     type: str = numbered(2, TEXT)
@@ -28,7 +28,7 @@ class Column(Struct):
 
 @dataclass
 class SerDe(Struct):
-    """The class that reads and writes rows, and what it is told."""
+    """The serializer/deserializer class for rows, and its parameters."""
 
     name: str | None = numbered(1, TEXT)
     library: str | None = numbered(2, TEXT)
@@ -37,7 +37,7 @@ class SerDe(Struct):
 
 @dataclass
 class Storage(Struct):
-    """Where files of a table or a partition lie, and what is in them."""
+    """The location, columns and file format of a table or partition."""
 
     columns: list[Column] | None = numbered(1, list_of(struct_of(Column)))
     location: str | None = numbered(2, TEXT)
@@ -53,7 +53,7 @@ class Storage(Struct):
 
 @dataclass
 class Table(Struct):
-    """A table or a view; `type` is MANAGED_TABLE, EXTERNAL_TABLE, VIRTUAL_VIEW ..."""
+    """A table or view. `type` is, for example, MANAGED_TABLE, EXTERNAL_TABLE or VIRTUAL_VIEW."""
 
     name: str = numbered(1, TEXT)
     database: str = numbered(2, TEXT)
@@ -69,7 +69,7 @@ class Table(Struct):
 
 @dataclass
 class Partition(Struct):
-    """A partition; `values` are those of the table's partition keys, as texts."""
+    """A partition. `values` contains the values of the table's partition keys as strings."""
 
     values: list[str] = numbered(1, list_of(TEXT))
     database: str = numbered(2, TEXT)
@@ -92,14 +92,14 @@ class Database(Struct):
 
 @dataclass
 class Capabilities(Struct):
-    """What a client says that it can: without it some tables are hidden from it."""
+    """The capabilities that a client declares. Without them, the server hides some tables."""
 
     values: list[int] = numbered(1, list_of(I32))
 
 
 @dataclass
 class TableRequest(Struct):
-    """Asks for a table."""
+    """A request for a table."""
 
     database: str = numbered(1, TEXT)
     table: str = numbered(2, TEXT)
@@ -108,14 +108,14 @@ class TableRequest(Struct):
 
 @dataclass
 class TableAnswer(Struct):
-    """A table."""
+    """The response to a `TableRequest`."""
 
     table: Table = numbered(1, struct_of(Table))
 
 
 @dataclass
 class NewPartitions(Struct):
-    """Asks for partitions to be added."""
+    """A request to add partitions."""
 
     database: str = numbered(1, TEXT)
     table: str = numbered(2, TEXT)
@@ -126,7 +126,7 @@ class NewPartitions(Struct):
 
 @dataclass
 class Environment(Struct):
-    """What else is said of a change."""
+    """Additional properties of a change (Hive's `EnvironmentContext`)."""
 
     properties: dict[str, str] | None = numbered(1, TEXTS)
 
@@ -136,7 +136,7 @@ class Environment(Struct):
 
 @dataclass
 class LockComponent(Struct):
-    """What is to be locked, and how: numbers of the interface."""
+    """The object to lock, with the lock type, level and operation as Thrift enum values."""
 
     type: int = numbered(1, I32)
     level: int = numbered(2, I32)
@@ -147,7 +147,7 @@ class LockComponent(Struct):
 
 @dataclass
 class LockRequest(Struct):
-    """Asks for a lock; `agent` says which program it is."""
+    """A request for a lock. `agent` identifies the requesting program."""
 
     components: list[LockComponent] = numbered(1, list_of(struct_of(LockComponent)))
     user: str = numbered(3, TEXT)
@@ -157,7 +157,7 @@ class LockRequest(Struct):
 
 @dataclass
 class LockAnswer(Struct):
-    """A lock, or the place in the line for it."""
+    """The ID and state of an acquired or queued lock."""
 
     lock_id: int = numbered(1, I64)
     state: int = numbered(2, I32)
@@ -165,14 +165,14 @@ class LockAnswer(Struct):
 
 @dataclass
 class LockId(Struct):
-    """Names a lock."""
+    """The identifier of a lock."""
 
     lock_id: int = numbered(1, I64)
 
 
 @dataclass
 class TableName(Struct):
-    """Asks for the locks of a table."""
+    """A request to list the locks on a table."""
 
     database: str = numbered(1, TEXT)
     table: str = numbered(2, TEXT)
@@ -180,7 +180,7 @@ class TableName(Struct):
 
 @dataclass
 class Lock(Struct):
-    """A lock that somebody has or waits for; times are in ms, by the Metastore's clock."""
+    """An acquired or queued lock. Times are in milliseconds on the Metastore's clock."""
 
     lock_id: int = numbered(1, I64)
     heartbeat_ms: int | None = numbered(8, I64)
@@ -191,6 +191,6 @@ class Lock(Struct):
 
 @dataclass
 class Locks(Struct):
-    """Some locks."""
+    """The response to `show_locks`."""
 
     locks: list[Lock] = numbered(1, list_of(struct_of(Lock)))

@@ -1,6 +1,7 @@
-"""Kerberos by MIT's library, which hdfs-native loads as well: there is no package to install.
+"""Bindings for MIT Kerberos. hdfs-native loads the same library, so no package is needed.
 
-Standard library only, and nothing of ours: scripts/hadoop uses it before flowyarn is installed.
+This module must import only the standard library, because scripts/hadoop uses it before flowyarn is
+installed.
 """
 
 from __future__ import annotations
@@ -18,10 +19,10 @@ LIBRARY: Final = "libgssapi_krb5.so.2"
 
 _CONTINUE_NEEDED: Final = 1
 _MUTUAL: Final = 2
-#: A context that also sees whether messages came in order, unchanged, and unread.
+#: Context flags for mutual authentication, sequencing, confidentiality and integrity.
 _PROTECTED: Final = _MUTUAL | 8 | 16 | 32
 _INITIATE: Final = 1
-#: The position of the bits with routine errors in a major status.
+#: The bit offset of the routine error in a major status code.
 _ERROR_SHIFT: Final = 16
 _CREDENTIALS_EXPIRED: Final = 11
 #: The types of status codes for `gss_display_status`: those of GSS-API, and those of the mechanism
@@ -32,10 +33,10 @@ _TICKET_EXPIRED: Final = -1765328352
 
 
 class GssError(OSError):
-    """Kerberos says no. An OSError, as urllib wants it of what it calls.
+    """A Kerberos failure. It is an `OSError` because urllib expects that from its handlers.
 
     Attributes:
-        expired: there is a ticket, which is too old.
+        expired: Whether the cause is an expired ticket.
     """
 
     def __init__(self, text: str, *, expired: bool = False) -> None:
@@ -45,11 +46,11 @@ class GssError(OSError):
 
 @dataclass(frozen=True)
 class Keytab:
-    """A file of keys to log in by, instead of the ticket that the process has.
+    """A keytab to log in with instead of the ticket of the process.
 
     Attributes:
-        principal: whose key is meant; empty: the first.
-        cache: the file in which the tickets are kept. MIT's library gets new ones in time.
+        principal: The principal whose key is used. If empty, the first principal is used.
+        cache: The path of the ticket cache. MIT Kerberos refreshes tickets before they expire.
     """
 
     path: str
@@ -59,11 +60,11 @@ class Keytab:
 
 @dataclass(frozen=True)
 class Ticket:
-    """Who one is to Kerberos.
+    """The identity and lifetime of a Kerberos ticket.
 
     Attributes:
-        principal: "name@REALM".
-        lifetime_s: how long the ticket is good for yet.
+        principal: The client principal, as "name@REALM".
+        lifetime_s: The remaining lifetime in seconds.
     """
 
     principal: str
@@ -97,10 +98,10 @@ _SPNEGO: Final = _oid(b"\x2b\x06\x01\x05\x05\x02")
 
 
 def ticket(keytab: Keytab | None = None) -> Ticket:
-    """The ticket that a keytab gives; without one that of this process (KRB5CCNAME).
+    """Return the ticket for `keytab`, or by default the ticket of this process (KRB5CCNAME).
 
     Raises:
-        GssError: there is none, or it is too old.
+        GssError: If the ticket is missing or has expired.
     """
     minor, name, lifetime, out = c_uint32(), c_void_p(), c_uint32(), _Buffer()
     with _credential(keytab) as credential:
@@ -117,10 +118,10 @@ def ticket(keytab: Keytab | None = None) -> Ticket:
 
 
 def copy_ticket(path: str) -> None:
-    """Copy this process's ticket to a cache file, for who reads no other type of cache (Java).
+    """Copy this process's ticket to a file cache, the only cache type that Java reads.
 
     Raises:
-        GssError: there is none, or the file cannot be written.
+        GssError: If there is no ticket or the file cannot be written.
     """
     store = _key_values(ccache=f"FILE:{path}")
     with _credential(None) as credential:
@@ -132,10 +133,10 @@ def copy_ticket(path: str) -> None:
 
 
 def authorization(host: str, keytab: Keytab | None = None) -> str:
-    """The header `Authorization` for a web server of this name that wants Kerberos (SPNEGO).
+    """Return the SPNEGO `Authorization` header value for the web server on `host`.
 
     Raises:
-        GssError: there is no ticket, or none can be got for that server.
+        GssError: If there is no ticket or no service ticket can be obtained for the server.
     """
     minor, context, out = c_uint32(), c_void_p(), _Buffer()
     flags, lifetime = c_uint32(_MUTUAL), c_uint32(0)
@@ -154,14 +155,14 @@ def authorization(host: str, keytab: Keytab | None = None) -> str:
 
 
 class SecurityContext:
-    """A conversation with a service that this process proves its user to; nobody else listens.
+    """A GSS-API security context for authenticating to a service and protecting messages.
 
     Args:
-        service: "hive@host.of.the.server".
-        keytab: to log in by; None: there is a ticket.
+        service: The host-based service name, such as "hive@host.of.the.server".
+        keytab: The keytab to log in with, or None to use the existing ticket.
 
     Attributes:
-        established: both sides have proved who they are.
+        established: Whether mutual authentication is complete.
     """
 
     def __init__(self, service: str, keytab: Keytab | None = None) -> None:
@@ -171,27 +172,32 @@ class SecurityContext:
         self.established = False
 
     def step(self, token: bytes = b"") -> bytes:
-        """What to send next, for what the service has sent.
+        """Process a handshake token from the service and return the next token to send.
 
         Raises:
-            GssError: there is no ticket, or the service is another one.
+            GssError: If there is no ticket or the service has an unexpected identity.
         """
-        minor, out, given = c_uint32(), _Buffer(), _buffer(token)
-        with _name(self._service, _HOST_BASED_SERVICE) as name, _credential(self._keytab) as own:
+        minor, out, input_buffer = c_uint32(), _Buffer(), _buffer(token)
+        with (
+            _name(self._service, _HOST_BASED_SERVICE) as name,
+            _credential(self._keytab) as credential,
+        ):
             major = _call(
                 "init_sec_context",
-                *(minor, own, byref(self._context), name, byref(_KERBEROS)),
-                *(c_uint32(_PROTECTED), c_uint32(0), None, byref(given) if token else None),
+                *(minor, credential, byref(self._context), name, byref(_KERBEROS)),
+                *(c_uint32(_PROTECTED), c_uint32(0), None, byref(input_buffer) if token else None),
                 *(None, byref(out), None, None),
             )
         self.established = major == 0
         return _taken(out)
 
     def wrap(self, data: bytes, *, hidden: bool) -> bytes:
-        """A message with a proof that it is unchanged; `hidden`: encrypted, too."""
-        out, given, state = _Buffer(), _buffer(data), c_int()
+        """Return `data` with integrity protection, and also encrypted if `hidden` is true."""
+        out, input_buffer, state = _Buffer(), _buffer(data), c_int()
         level = c_int(int(hidden)), c_uint32(0)
-        _call("wrap", c_uint32(), self._context, *level, byref(given), byref(state), byref(out))
+        _call(
+            "wrap", c_uint32(), self._context, *level, byref(input_buffer), byref(state), byref(out)
+        )
         return _taken(out)
 
     def unwrap(self, data: bytes, *, hidden: bool = False) -> bytes:
@@ -200,16 +206,16 @@ class SecurityContext:
         Raises:
             GssError: If the message was changed, or `hidden` is true and it was not encrypted.
         """
-        out, given, state, quality = _Buffer(), _buffer(data), c_int(), c_uint32()
-        found = byref(given), byref(out), byref(state), byref(quality)
-        _call("unwrap", c_uint32(), self._context, *found)
+        out, input_buffer, state, quality = _Buffer(), _buffer(data), c_int(), c_uint32()
+        arguments = byref(input_buffer), byref(out), byref(state), byref(quality)
+        _call("unwrap", c_uint32(), self._context, *arguments)
         message = _taken(out)
         if hidden and not state.value:
             raise GssError("the service has sent an unencrypted message")
         return message
 
     def close(self) -> None:
-        """Forget the keys."""
+        """Delete the security context and its session keys."""
         _library().gss_delete_sec_context(byref(c_uint32()), byref(self._context), None)
 
 
@@ -218,7 +224,7 @@ def _buffer(data: bytes) -> _Buffer:
 
 
 def _taken(out: _Buffer) -> bytes:
-    """What the library has given, which is then its own again."""
+    """Return the contents of a buffer that the library allocated, and release the buffer."""
     data = ctypes.string_at(out.value, out.length) if out.value else b""
     _library().gss_release_buffer(byref(c_uint32()), byref(out))
     return data
@@ -231,8 +237,8 @@ def _credential(keytab: Keytab | None) -> Iterator[c_void_p]:
     if keytab is not None:
         store = byref(_key_values(client_keytab=keytab.path, ccache=f"FILE:{keytab.cache}"))
     with _name(keytab.principal if keytab else "", _PRINCIPAL) as name:
-        wanted = (name, c_uint32(0), None, c_int(_INITIATE), store)
-        _call("acquire_cred_from", minor, *wanted, byref(credential), None, None)
+        arguments = (name, c_uint32(0), None, c_int(_INITIATE), store)
+        _call("acquire_cred_from", minor, *arguments, byref(credential), None, None)
     try:
         yield credential
     finally:
@@ -241,12 +247,12 @@ def _credential(keytab: Keytab | None) -> Iterator[c_void_p]:
 
 @contextmanager
 def _name(text: str, kind: _Oid) -> Iterator[c_void_p | None]:
-    """A name as GSS-API has it; None for an empty one."""
+    """Yield a GSS-API name, or None if `text` is empty."""
     if not text:
         yield None
         return
-    minor, name, given = c_uint32(), c_void_p(), _buffer(text.encode())
-    _call("import_name", minor, byref(given), byref(kind), byref(name))
+    minor, name, input_buffer = c_uint32(), c_void_p(), _buffer(text.encode())
+    _call("import_name", minor, byref(input_buffer), byref(kind), byref(name))
     try:
         yield name
     finally:
@@ -259,16 +265,18 @@ def _key_values(**values: str) -> _KeyValueSet:
 
 
 def _call(name: str, minor: c_uint32, *arguments: Any) -> int:
-    """Call the library; what it answers is 0, or 1 where a context is not complete yet."""
+    """Call `gss_<name>` and return 0, or 1 if the context is not yet established."""
     major: int = getattr(_library(), f"gss_{name}")(byref(minor), *arguments) & 0xFFFFFFFF
     if major in (0, _CONTINUE_NEEDED):
         return major
     code = ctypes.c_int32(minor.value).value
     expired = major >> _ERROR_SHIFT == _CREDENTIALS_EXPIRED or code == _TICKET_EXPIRED
-    texts = (_text(major, _GSS_CODE), _text(minor.value, _MECHANISM_CODE))
-    # The text of the mechanism (Kerberos) comes first: it is more specific.
-    said = [text for text in reversed(texts) if text not in ("", "Success", "Unknown error")]
-    raise GssError(said[0] if said else f"GSS-API status {major:#x}", expired=expired)
+    status_messages = (_text(major, _GSS_CODE), _text(minor.value, _MECHANISM_CODE))
+    # Prefer the Kerberos message, which is more specific than the GSS-API message.
+    reasons = [
+        text for text in reversed(status_messages) if text not in ("", "Success", "Unknown error")
+    ]
+    raise GssError(reasons[0] if reasons else f"GSS-API status {major:#x}", expired=expired)
 
 
 def _text(code: int, kind: int) -> str:

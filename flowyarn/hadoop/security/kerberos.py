@@ -1,4 +1,4 @@
-"""Who one is on a cluster with Kerberos, and how its web servers are told."""
+"""Kerberos login and SPNEGO authentication with a cluster's web servers."""
 
 from __future__ import annotations
 
@@ -22,19 +22,19 @@ _NEGOTIATE: Final = "negotiate"
 
 @functools.cache
 def log_in(keytab: str | None, principal: str | None, conf: str | None) -> None:
-    """Have this process, and its children, log in as `security.kerberos.*` says.
+    """Log in this process and its children as configured by `security.kerberos.*`.
 
-    Kerberos' library gets tickets by the keytab whenever one is needed, and new ones in time: there
-    is no thread of ours.
+    The Kerberos library obtains and refreshes tickets from the keytab on demand, so no renewal
+    thread is needed.
 
     Args:
-        keytab: a file; None: there is a ticket.
-        principal: whose key of it; None: the first.
-        conf: krb5.conf; None: the system's, or KRB5_CONFIG.
+        keytab: The path of the keytab, or None to use the existing ticket.
+        principal: The principal in the keytab, or None for the first principal.
+        conf: The path of krb5.conf, or None to use KRB5_CONFIG or the system's file.
 
     Raises:
-        ConfigurationError: a file is not there.
-        AuthenticationError: Kerberos does not take the key.
+        ConfigurationError: If a file is missing or unreadable.
+        AuthenticationError: If Kerberos rejects the key.
     """
     for path in filter(None, (keytab, conf)):
         if not os.access(path, os.R_OK):
@@ -45,16 +45,16 @@ def log_in(keytab: str | None, principal: str | None, conf: str | None) -> None:
         os.environ["KRB5_CONFIG"] = conf
     if keytab is None:
         return
-    # The ticket goes into a cache of its own: the user's cache may hold that of another identity.
+    # Use a separate ticket cache, because the user's cache may belong to another principal.
     directory = tempfile.mkdtemp(prefix="flowyarn-kerberos-")
     atexit.register(shutil.rmtree, directory, ignore_errors=True)
     cache = str(Path(directory, "ticket"))
     try:
         gssapi.ticket(gssapi.Keytab(keytab, principal or "", cache))
     except gssapi.GssError as error:
-        whose = f"{principal} in " if principal else ""
+        principal_prefix = f"{principal} in " if principal else ""
         raise AuthenticationError(
-            f"Kerberos does not take the key of {whose}{keytab}",
+            f"Kerberos does not take the key of {principal_prefix}{keytab}",
             detail=str(error),
             hint=f"`klist -kt {keytab}` shows whose keys it has",
         ) from error
@@ -63,10 +63,10 @@ def log_in(keytab: str | None, principal: str | None, conf: str | None) -> None:
 
 
 def principal() -> str:
-    """Whose ticket this process has: "name@REALM".
+    """Return the principal of this process's ticket, as "name@REALM".
 
     Raises:
-        AuthenticationError: there is none, or it has expired.
+        AuthenticationError: If the ticket is missing or has expired.
     """
     try:
         return gssapi.ticket().principal
@@ -75,11 +75,11 @@ def principal() -> str:
 
 
 def refused(error: gssapi.GssError) -> AuthenticationError:
-    """What Kerberos said, as an error that says what to do about it."""
+    """Convert a `GssError` to an `AuthenticationError` with a hint."""
     try:
         ticket = gssapi.ticket()
-    except gssapi.GssError as why:
-        return _without_ticket(why)
+    except gssapi.GssError as ticket_error:
+        return _without_ticket(ticket_error)
     return AuthenticationError(
         f"Kerberos does not let {ticket.principal} prove who that is",
         detail=str(error),
@@ -102,18 +102,18 @@ def _without_ticket(why: gssapi.GssError) -> AuthenticationError:
 
 
 def wants_ticket(headers: http.client.HTTPMessage) -> bool:
-    """Whether the 401 with these headers asks for Kerberos."""
-    offered = headers.get_all("WWW-Authenticate") or ()
-    return any(one.partition(" ")[0].lower() == _NEGOTIATE for one in offered)
+    """Return whether the headers of a 401 response request Kerberos authentication."""
+    challenges = headers.get_all("WWW-Authenticate") or ()
+    return any(challenge.partition(" ")[0].lower() == _NEGOTIATE for challenge in challenges)
 
 
 class NegotiateHandler(urllib.request.BaseHandler):
-    """Shows web servers that ask for it a proof by the ticket. Raises GssError where there is none.
+    """A urllib handler that responds to SPNEGO challenges. Raises `GssError` without a ticket.
 
-    A cookie of theirs spares the next question: see `cluster_opener`.
+    The server's cookie avoids further challenges (see `cluster_opener`).
 
     Args:
-        keytab: to log in by; None: there is a ticket.
+        keytab: The keytab to log in with, or None to use the existing ticket.
     """
 
     def __init__(self, keytab: gssapi.Keytab | None = None) -> None:
@@ -127,28 +127,31 @@ class NegotiateHandler(urllib.request.BaseHandler):
         text: str,
         headers: http.client.HTTPMessage,
     ) -> http.client.HTTPResponse | None:
-        """Called by urllib; None leaves the answer as it is."""
+        """Retry the request with SPNEGO, or return None to let urllib handle the 401."""
         if not wants_ticket(headers) or request.has_header("Authorization"):
             return None
         answer.read()
-        again = urllib.request.Request(
+        retry_request = urllib.request.Request(
             request.full_url,
             data=request.data,
             headers=dict(request.headers),
             method=request.get_method(),
         )
-        # The header is not sent along when the server redirects: the next server gets an
-        # authentication of its own.
+        # Do not forward the header on redirects. Each server needs its own token.
         host = urlsplit(request.full_url).hostname or ""
-        proof = gssapi.authorization(host, self._keytab)
-        again.add_unredirected_header("Authorization", proof)
-        opened: http.client.HTTPResponse = self.parent.open(again, timeout=request.timeout)
-        return opened
+        authorization = gssapi.authorization(host, self._keytab)
+        retry_request.add_unredirected_header("Authorization", authorization)
+        response: http.client.HTTPResponse = self.parent.open(
+            retry_request, timeout=request.timeout
+        )
+        return response
 
 
 def cluster_opener(keytab: gssapi.Keytab | None = None) -> urllib.request.OpenerDirector:
-    """Opens URLs of a Hadoop cluster: with Kerberos where it is asked for, and without the proxies
-    of the environment, which are for the world outside."""
+    """Return a URL opener for a Hadoop cluster that uses Kerberos when challenged.
+
+    The opener ignores the proxy environment variables, which are meant for external hosts.
+    """
     return urllib.request.build_opener(
         urllib.request.ProxyHandler({}),
         urllib.request.HTTPCookieProcessor(),

@@ -1,9 +1,10 @@
-"""Asks a NameNode for delegation tokens, in Hadoop's RPC and by a Kerberos ticket.
+"""Fetches delegation tokens from a NameNode over Hadoop RPC, using a Kerberos ticket.
 
-hdfs-native has no such call, and WebHDFS gives tokens only where web pages ask for Kerberos.
+hdfs-native does not provide this call, and WebHDFS issues tokens only if HTTP authentication uses
+Kerberos.
 
-A frame is a length of four bytes and messages, each behind its own length. Where the cluster
-protects its RPC (`hadoop.rpc.protection`), frames travel within messages of SASL.
+A frame consists of a four-byte length followed by length-prefixed messages. If the cluster protects
+its RPC (`hadoop.rpc.protection`), frames are wrapped in SASL messages.
 """
 
 from __future__ import annotations
@@ -25,28 +26,30 @@ from flowyarn.hadoop.security.kerberos import refused
 from flowyarn.hadoop.security.sasl import HANDSHAKE_STEPS_MAX, GssapiMechanism, required_protection
 from flowyarn.hadoop.security.tokens import Token
 
-#: How long a NameNode may take to answer (s).
+#: The NameNode response timeout in seconds.
 TIMEOUT_S: Final = 20.0
-#: The beginning of a connection: version 9, the usual class of service, with SASL.
+#: The connection header: version 9, default service class, SASL authentication.
 _GREETING: Final = b"hrpc\x09\x00\xdf"
 _PROTOCOL: Final = "org.apache.hadoop.hdfs.protocol.ClientProtocol"
-#: What stands for the number of a call in frames that are none.
+#: Reserved call IDs for frames that are not calls.
 _SASL_ID, _CONTEXT_ID = -33, -3
-#: No answer that is asked for here is longer; a server of another protocol would seem to send one.
+#: No expected response is longer. A larger length indicates a server with another protocol.
 _FRAME_BYTES_MAX: Final = 1 << 20
 
 
 class NameNode:
-    """A connection to one, for `contextlib.closing`. Its methods block.
+    """A blocking RPC connection to a NameNode. Use it with `contextlib.closing`.
 
     Args:
-        address: "host:port" of its RPC.
-        keytab: to log in by; None: there is a ticket.
-        site: Hadoop's configuration, which names the NameNode's principal and the protection.
+        address: The RPC address, as "host:port".
+        keytab: The keytab to log in with, or None to use the existing ticket.
+        site: The Hadoop configuration, which specifies the NameNode's principal and the RPC
+            protection.
 
     Raises:
-        OSError: it does not answer, or refuses, as one in standby does. So do the methods.
-        AuthenticationError: there is no ticket for it.
+        OSError: If the NameNode does not respond or rejects the request, as a standby does. The
+            methods also raise this error.
+        AuthenticationError: If there is no ticket for the NameNode.
     """
 
     def __init__(self, address: str, keytab: Keytab | None, site: Mapping[str, str]) -> None:
@@ -66,43 +69,53 @@ class NameNode:
             raise
 
     def new_token(self, renewer: str) -> Token:
-        """A token of who has logged in, which only `renewer` may renew."""
+        """Fetch a token for the authenticated user that only `renewer` may renew."""
         token = self._call("getDelegationToken", pb.Renewer(name=renewer), pb.OneToken).token
         if not token.identifier:
             raise ConnectionError("it makes no tokens now")
         return Token(b"", token.identifier, token.password, token.kind, token.service)
 
     def renew(self, token: Token) -> int:
-        """Let a token last for another period; gives its end, in ms since 1970."""
-        given = pb.Token(
+        """Renew a token and return its new expiration time in epoch milliseconds."""
+        token_message = pb.Token(
             identifier=token.identifier,
             password=token.password,
             kind=token.kind,
             service=token.service,
         )
-        return int(self._call("renewDelegationToken", pb.OneToken(token=given), pb.Expiry).end_ms)
+        return int(
+            self._call("renewDelegationToken", pb.OneToken(token=token_message), pb.Expiry).end_ms
+        )
 
     def close(self) -> None:
-        """End the connection."""
+        """Close the connection."""
         self._file.close()
         self._socket.close()
 
     def _log_in(self, keytab: Keytab | None, host: str, site: Mapping[str, str]) -> GssapiMechanism:
         self._socket.sendall(_GREETING)
         offered = self._negotiate(pb.Sasl(state=pb.Sasl.NEGOTIATE)).ways
-        way = next((one for one in offered if one.method == "KERBEROS"), None)
-        if way is None:
+        auth_method = next(
+            (candidate for candidate in offered if candidate.method == "KERBEROS"), None
+        )
+        if auth_method is None:
             raise ConnectionError("it does not ask for Kerberos")
-        _check_principal(f"{way.service}/{way.host}", host, site)
-        ticket = GssapiMechanism(way.service, way.host, keytab, required_protection(site))
-        said = self._negotiate(pb.Sasl(state=pb.Sasl.INITIATE, token=ticket.first(), ways=[way]))
+        _check_principal(f"{auth_method.service}/{auth_method.host}", host, site)
+        mechanism = GssapiMechanism(
+            auth_method.service, auth_method.host, keytab, required_protection(site)
+        )
+        response = self._negotiate(
+            pb.Sasl(state=pb.Sasl.INITIATE, token=mechanism.first(), ways=[auth_method])
+        )
         for _ in range(HANDSHAKE_STEPS_MAX):
-            if said.state != pb.Sasl.CHALLENGE or ticket.done:
+            if response.state != pb.Sasl.CHALLENGE or mechanism.done:
                 break
-            said = self._negotiate(pb.Sasl(state=pb.Sasl.RESPONSE, token=ticket.answer(said.token)))
-        if not ticket.done or said.state != pb.Sasl.SUCCESS:
+            response = self._negotiate(
+                pb.Sasl(state=pb.Sasl.RESPONSE, token=mechanism.answer(response.token))
+            )
+        if not mechanism.done or response.state != pb.Sasl.SUCCESS:
             raise ConnectionError("it has not proved who it is")
-        return ticket
+        return mechanism
 
     def _negotiate(self, message: pb.Sasl) -> Any:
         self._socket.sendall(self._frame(_SASL_ID, message))
@@ -143,13 +156,13 @@ class NameNode:
 
 
 def _check_principal(advertised: str, host: str, site: Mapping[str, str]) -> None:
-    """Reject a server that names another principal than the configured one, as Hadoop does.
+    """Reject a server whose principal differs from the configured principal, as Hadoop does.
 
     Otherwise the owner of any service key in the realm could impersonate the NameNode.
     """
     key = "dfs.namenode.kerberos.principal"
     names = {host.lower(), socket.getfqdn(host).lower()}
-    # A pattern, and the keys of a federation, have a suffix.
+    # The keys for a principal pattern and for federated nameservices have a suffix.
     patterns = [
         value.partition("@")[0].replace("_HOST", name)
         for setting, value in site.items()
@@ -161,10 +174,10 @@ def _check_principal(advertised: str, host: str, site: Mapping[str, str]) -> Non
 
 
 def _answer(read: Callable[[int], bytes], kind: type) -> Any:
-    """The message in the next frame.
+    """Read the next frame and return its message.
 
     Raises:
-        ConnectionError: the frame tells of an error, or is none.
+        ConnectionError: If the frame reports an error or is malformed.
     """
     (size,) = struct.unpack(">I", read(4))
     if size > _FRAME_BYTES_MAX:

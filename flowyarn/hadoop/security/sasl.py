@@ -1,4 +1,4 @@
-"""SASL as Hadoop's Thrift servers want it: by a Kerberos ticket, or by a delegation token.
+"""SASL authentication with Hadoop's Thrift servers, using a Kerberos ticket or delegation token.
 
 Both sides send `status, length, data` until each has authenticated the other, and `length, data`
 from then on. The client selects the strongest protection that the server offers, and rejects a
@@ -24,7 +24,7 @@ from flowyarn.hadoop.security.tokens import Token
 
 _START, _OK, _BAD, _ERROR, _COMPLETE = 1, 2, 3, 4, 5
 
-#: GSSAPI's bits for the protection of messages: none, against changes, against readers as well.
+#: The GSSAPI security layer bits: none, integrity and confidentiality.
 _PLAIN, _WHOLE, _HIDDEN = 1, 2, 4
 _LAYERS: Final = {b"auth-conf": _HIDDEN, b"auth-int": _WHOLE, b"auth": _PLAIN}
 #: The values of `hadoop.rpc.protection`, the weakest first.
@@ -33,14 +33,14 @@ _PROTECTIONS: Final = {"authentication": _PLAIN, "integrity": _WHOLE, "privacy":
 _HANDSHAKE_BYTES_MAX: Final = 1 << 20
 HANDSHAKE_STEPS_MAX: Final = 8
 
-#: Texts from which DIGEST-MD5 derives its keys, one for each direction.
+#: The constants from which DIGEST-MD5 derives its keys for each direction.
 _SIGNING: Final = b"Digest session key to %s signing key magic constant"
 _SEALING: Final = b"Digest H(A1) to %s sealing key magic constant"
 _WAYS: Final = (b"client-to-server", b"server-to-client")
 
-#: The longest protected message that either side takes; Java's default.
+#: The maximum size of a wrapped message that either side accepts (Java's default).
 _MESSAGE_BYTES_MAX: Final = 65_536
-#: The size of the pieces that are sent: smaller, since the protection needs room.
+#: The size of outgoing chunks, which leaves room for the wrapping overhead.
 _PIECE_BYTES: Final = 60_000
 
 
@@ -64,12 +64,12 @@ def required_protection(site: Mapping[str, str]) -> str:
 
 
 class Mechanism(ABC):
-    """A way to prove who one is.
+    """A SASL authentication mechanism.
 
     Attributes:
-        name: as SASL has it.
+        name: The SASL mechanism name.
         done: Whether the server has authenticated itself and the handshake is complete.
-        layer: how messages are protected afterwards.
+        layer: The security layer that protects messages after the handshake.
     """
 
     name: bytes
@@ -78,7 +78,7 @@ class Mechanism(ABC):
 
     @property
     def wraps(self) -> bool:
-        """Whether messages are protected at all."""
+        """Whether messages are protected by a security layer."""
         return self.layer != _PLAIN
 
     def _select_layer(self, offered: int, protection: str) -> None:
@@ -92,28 +92,28 @@ class Mechanism(ABC):
 
     @abstractmethod
     def first(self) -> bytes:
-        """What to begin with."""
+        """Return the client's initial response."""
 
     @abstractmethod
     def answer(self, challenge: bytes) -> bytes:
-        """What to say to a question of the server's."""
+        """Return the response to a server challenge."""
 
     @abstractmethod
     def wrap(self, data: bytes) -> bytes:
-        """A message in its protection."""
+        """Apply the security layer to an outgoing message."""
 
     @abstractmethod
     def unwrap(self, data: bytes) -> bytes:
-        """A message out of its protection."""
+        """Verify an incoming message and remove its security layer."""
 
 
 class GssapiMechanism(Mechanism):
-    """Kerberos.
+    """The GSSAPI (Kerberos) mechanism.
 
     Args:
-        service: the first part of the server's principal, `hive`.
-        host: of the server.
-        keytab: to log in by; None: there is a ticket.
+        service: The first component of the server's principal, such as `hive`.
+        host: The server's host name.
+        keytab: The keytab to log in with, or None to use the existing ticket.
         protection: The weakest acceptable protection; see `required_protection`.
     """
 
@@ -135,8 +135,8 @@ class GssapiMechanism(Mechanism):
     def answer(self, challenge: bytes) -> bytes:
         if not self._context.established:
             return self._context.step(challenge)
-        # The first byte has the protections that the server accepts, the next three the size of its
-        # buffer.
+        # The first byte is a bit mask of the server's security layers. The next three bytes are its
+        # buffer size.
         offer = self._context.unwrap(challenge)
         self._select_layer(offer[0] if len(offer) == 4 else 0, self._protection)
         self.done = True
@@ -151,7 +151,7 @@ class GssapiMechanism(Mechanism):
 
 
 class DigestMd5Mechanism(Mechanism):
-    """DIGEST-MD5 (RFC 2831) as Hadoop has it: the token is name and password, both in base64."""
+    """Hadoop's DIGEST-MD5 (RFC 2831), with the token's base64 identifier and password as login."""
 
     name = b"DIGEST-MD5"
 
@@ -167,25 +167,37 @@ class DigestMd5Mechanism(Mechanism):
 
     def answer(self, challenge: bytes) -> bytes:
         pairs = re.findall(rb'([\w-]+)=("[^"]*"|[^,]*)', challenge)
-        given = {key: value.strip(b'"') for key, value in pairs}
+        directives = {key: value.strip(b'"') for key, value in pairs}
         if self._server_proof is not None:
-            if not hmac.compare_digest(given.get(b"rspauth", b""), self._server_proof):
+            if not hmac.compare_digest(directives.get(b"rspauth", b""), self._server_proof):
                 raise SaslRefusedError("the server does not know the token's password")
             self.done = True
             return b""
-        if b"nonce" not in given or b"realm" not in given:
+        if b"nonce" not in directives or b"realm" not in directives:
             raise SaslRefusedError("the server's challenge has no nonce or no realm")
-        offered = {name.strip() for name in given.get(b"qop", b"auth").split(b",")}
+        offered = {name.strip() for name in directives.get(b"qop", b"auth").split(b",")}
         self._select_layer(sum(_LAYERS.get(name, 0) for name in offered), self._protection)
         quality = next(name for name, layer in _LAYERS.items() if layer == self.layer)
-        realm, nonce, own = given[b"realm"], given[b"nonce"], secrets.token_hex(16).encode()
+        realm, nonce, client_nonce = (
+            directives[b"realm"],
+            directives[b"nonce"],
+            secrets.token_hex(16).encode(),
+        )
         uri = b"null/" + realm
-        login = _md5(b":".join([self._user, realm, self._password])) + b":" + nonce + b":" + own
+        login = (
+            _md5(b":".join([self._user, realm, self._password]))
+            + b":"
+            + nonce
+            + b":"
+            + client_nonce
+        )
 
         def digest(method: bytes) -> bytes:
             request = method + b":" + uri + (b":" + b"0" * 32 if self.layer != _PLAIN else b"")
             return _hex_md5(
-                b":".join([_hex_md5(login), nonce, b"00000001", own, quality, _hex_md5(request)])
+                b":".join(
+                    [_hex_md5(login), nonce, b"00000001", client_nonce, quality, _hex_md5(request)]
+                )
             )
 
         # The server's proof differs from the client's only in the method (RFC 2831, 2.1.3).
@@ -196,19 +208,19 @@ class DigestMd5Mechanism(Mechanism):
             b"realm": b'"%s"' % realm,
             b"nonce": b'"%s"' % nonce,
             b"nc": b"00000001",
-            b"cnonce": b'"%s"' % own,
+            b"cnonce": b'"%s"' % client_nonce,
             b"digest-uri": b'"%s"' % uri,
             b"maxbuf": str(_MESSAGE_BYTES_MAX).encode(),
             b"response": digest(b"AUTHENTICATE"),
             b"qop": quality,
         }
         if self.layer == _HIDDEN:
-            parts[b"cipher"] = b'"rc4"'  # every Java supports this cipher
+            parts[b"cipher"] = b'"rc4"'  # supported by every Java version
         return b",".join([b"charset=utf-8", *[b"%s=%s" % pair for pair in parts.items()]])
 
     def _set_keys(self, key: bytes) -> None:
-        self._signing = [_md5(key + _SIGNING % way) for way in _WAYS]
-        self._ciphers = [_rc4(_md5(key + _SEALING % way)) for way in _WAYS]
+        self._signing = [_md5(key + _SIGNING % direction) for direction in _WAYS]
+        self._ciphers = [_rc4(_md5(key + _SEALING % direction)) for direction in _WAYS]
 
     def wrap(self, data: bytes) -> bytes:
         number = self._sent.to_bytes(4)
@@ -243,7 +255,7 @@ def _hex_md5(data: bytes) -> bytes:
 
 
 def _rc4(key: bytes) -> Callable[[bytes], bytes]:
-    """A cipher that goes on from message to message; the same for both directions."""
+    """Return an RC4 function that encrypts or decrypts and keeps its state across messages."""
     from cryptography.hazmat.decrepit.ciphers.algorithms import ARC4
     from cryptography.hazmat.primitives.ciphers import Cipher
 
@@ -251,15 +263,15 @@ def _rc4(key: bytes) -> Callable[[bytes], bytes]:
 
 
 class SaslChannel:
-    """A connection on which both sides have proved who they are.
+    """A mutually authenticated connection.
 
     Args:
-        inner: the connection in the clear.
-        mechanism: the proof.
+        inner: The underlying unprotected connection.
+        mechanism: The authentication mechanism.
 
     Raises:
         SaslRefusedError: If either side fails to authenticate, or the protection is too weak.
-        GssError: there is no ticket for that server.
+        GssError: If there is no ticket for the server.
     """
 
     def __init__(self, inner: Channel, mechanism: Mechanism) -> None:
@@ -298,15 +310,15 @@ class SaslChannel:
         return data
 
     def send(self, data: bytes) -> None:
-        """Send a message, in as many pieces as the server's buffer wants."""
+        """Send a message. A protected message is split into chunks that fit the server's buffer."""
         if not self._mechanism.wraps:
             self._inner.send(struct.pack(">I", len(data)) + data)
             return
-        for begin in range(0, len(data), _PIECE_BYTES):
-            piece = self._mechanism.wrap(data[begin : begin + _PIECE_BYTES])
-            self._inner.send(struct.pack(">I", len(piece)) + piece)
+        for start in range(0, len(data), _PIECE_BYTES):
+            chunk = self._mechanism.wrap(data[start : start + _PIECE_BYTES])
+            self._inner.send(struct.pack(">I", len(chunk)) + chunk)
 
     def receive(self) -> bytes:
-        """The next piece."""
+        """Return the payload of the next frame."""
         data = self._take(struct.unpack(">I", self._take(4))[0])
         return self._mechanism.unwrap(data) if self._mechanism.wraps else data

@@ -1,7 +1,8 @@
-"""Hadoop's delegation tokens: what proves who one is to a service, where there is no ticket.
+"""Hadoop delegation tokens, which authenticate a process that has no Kerberos ticket.
 
-YARN leaves those of an application in a file in each container, HADOOP_TOKEN_FILE_LOCATION. Its
-form is Hadoop's own: `HDTS`, a version, a count, and five strings a token, lengths as "vints".
+YARN writes an application's tokens to the file HADOOP_TOKEN_FILE_LOCATION in each container. The
+file uses Hadoop's own format: `HDTS`, a version, a count, and five strings per token. Lengths are
+variable-length integers ("vints").
 """
 
 from __future__ import annotations
@@ -16,9 +17,9 @@ from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Final
 
-#: The environment variable with the path of the tokens' file, for Hadoop and hdfs-native.
+#: The environment variable from which Hadoop and hdfs-native read the token file's path.
 FILE_VARIABLE: Final = "HADOOP_TOKEN_FILE_LOCATION"
-#: The environment variable of containers whose JobManager has a keytab, and sends new tokens.
+#: The environment variable set in containers whose JobManager has a keytab and sends new tokens.
 RENEWED_VARIABLE: Final = "FLOW_HADOOP_TOKENS_RENEWED"
 HDFS_KIND, RESOURCE_MANAGER_KIND = "HDFS_DELEGATION_TOKEN", "RM_DELEGATION_TOKEN"
 
@@ -28,12 +29,13 @@ _PORT: Final = re.compile(r":\d+/*$")
 
 @dataclass(frozen=True)
 class Token:
-    """One token.
+    """A delegation token.
 
     Attributes:
-        alias: the name under which Hadoop's own code looks for it.
-        kind: what it is for: HDFS_KIND, ...
-        service: which server takes it: "10.0.0.7:8020", or "ha-hdfs:NAMESERVICE".
+        alias: The name under which Hadoop's own code looks up the token.
+        kind: The token kind, such as `HDFS_KIND`.
+        service: The server that accepts the token, such as "10.0.0.7:8020" or
+            "ha-hdfs:NAMESERVICE".
     """
 
     alias: bytes
@@ -44,17 +46,17 @@ class Token:
 
     @property
     def url_string(self) -> str:
-        """As HTTP headers and parameters have it."""
+        """The URL-safe encoding used in HTTP headers and query parameters."""
         parts = (self.identifier, self.password, self.kind.encode(), self.service.encode())
         data = b"".join(_sized(part) for part in parts)
         return base64.urlsafe_b64encode(data).rstrip(b"=").decode()
 
     @classmethod
     def from_url_string(cls, text: str) -> Token:
-        """The token that a web server gave.
+        """Decode a token from the URL-safe encoding that servers return.
 
         Raises:
-            ValueError: it is none.
+            ValueError: If `text` is not a valid token.
         """
         data = io.BytesIO(base64.urlsafe_b64decode(text + "=" * (-len(text) % 4)))
         identifier, password, token_kind, service = (_read_sized(data) for _ in range(4))
@@ -63,10 +65,10 @@ class Token:
 
 @dataclass(frozen=True)
 class Credentials:
-    """A file of tokens.
+    """The contents of a token file.
 
     Attributes:
-        secrets: what stands behind the tokens there, as it is.
+        secrets: The raw bytes that follow the tokens in the file.
     """
 
     tokens: tuple[Token, ...] = ()
@@ -74,10 +76,10 @@ class Credentials:
 
     @classmethod
     def from_bytes(cls, data: bytes) -> Credentials:
-        """The file's content.
+        """Parse the contents of a token file.
 
         Raises:
-            ValueError: it has another form.
+            ValueError: If the data is not in the expected format.
         """
         file = io.BytesIO(data)
         if file.read(len(_MAGIC)) != _MAGIC:
@@ -89,43 +91,43 @@ class Credentials:
         return cls(tuple(tokens), file.read())
 
     def to_bytes(self) -> bytes:
-        """The file's content."""
+        """Serialize the credentials in the token file format."""
         parts = [_MAGIC, _number(len(self.tokens))]
         for token in self.tokens:
-            texts = (token.alias, token.identifier, token.password, token.kind.encode())
-            parts += [_sized(text) for text in (*texts, token.service.encode())]
+            token_fields = (token.alias, token.identifier, token.password, token.kind.encode())
+            parts += [_sized(value) for value in (*token_fields, token.service.encode())]
         return b"".join([*parts, self.secrets])
 
     def of_kind(self, kind: str) -> Token | None:
-        """The first token of that kind."""
+        """Return the first token of the given kind, or None."""
         return next((token for token in self.tokens if token.kind == kind), None)
 
     def replaced(self, tokens: Sequence[Token]) -> Credentials:
-        """With these tokens in place of all of their kinds."""
+        """Return a copy in which `tokens` replace all existing tokens of the same kinds."""
         kinds = {token.kind for token in tokens}
         others = [token for token in self.tokens if token.kind not in kinds]
         return replace(self, tokens=(*others, *tokens))
 
     def named(self, name_nodes: Mapping[str, str]) -> Credentials:
-        """With each NameNode's token also under the name by which clients call it.
+        """Return a copy that also lists each NameNode's token under the NameNode's host name.
 
-        Hadoop names the token by the NameNode's address, hdfs-native looks for the "host:port" of
-        the URL that it was given.
+        Hadoop identifies the token by the NameNode's IP address, but hdfs-native looks it up by the
+        "host:port" in the URL.
 
         Args:
-            name_nodes: "host:port" -> "address:port".
+            name_nodes: A mapping from "host:port" to "address:port".
         """
-        more = [
+        aliased_tokens = [
             replace(token, alias=name.encode(), service=name)
             for token in self.tokens
             for name, address in name_nodes.items()
             if token.kind == HDFS_KIND and token.service == address != name
         ]
-        return replace(self, tokens=(*self.tokens, *more))
+        return replace(self, tokens=(*self.tokens, *aliased_tokens))
 
 
 def container_credentials() -> Credentials:
-    """What YARN has left in this container; nothing where there is no file that is known here."""
+    """Return the container's credentials, which are empty if the file is missing or invalid."""
     try:
         return Credentials.from_bytes(Path(os.environ[FILE_VARIABLE]).read_bytes())
     except (KeyError, OSError, ValueError):
@@ -133,9 +135,9 @@ def container_credentials() -> Credentials:
 
 
 def replace_tokens(data: bytes) -> None:
-    """Have this process and its children use other tokens: those of a file's content.
+    """Replace the tokens of this process and its children with the serialized tokens in `data`.
 
-    They are read anew for each connection. Tokens of other kinds stay as they are.
+    The token file is reread for each connection. Tokens of other kinds are left unchanged.
     """
     if FILE_VARIABLE not in os.environ:
         return
@@ -144,7 +146,7 @@ def replace_tokens(data: bytes) -> None:
 
 
 def write_private(path: Path, data: bytes) -> None:
-    """Write a file that nobody else may read; whoever reads meanwhile finds the old or the new."""
+    """Atomically write a file that only its owner can read."""
     partial = path.with_name(f"{path.name}.partial")
     partial.unlink(missing_ok=True)
     with os.fdopen(os.open(partial, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600), "wb") as file:
@@ -153,14 +155,14 @@ def write_private(path: Path, data: bytes) -> None:
 
 
 def name_nodes(site: Mapping[str, str], others: Iterable[str] = ()) -> list[str]:
-    """The "host:port" of the NameNodes that Hadoop's configuration names, and of other URLs."""
+    """Return the "host:port" of the NameNodes in the Hadoop configuration and in `others`."""
     urls = [site.get("fs.defaultFS", ""), *others]
     rpc = [value for key, value in site.items() if "namenode.rpc-address" in key]
     return [url.removeprefix("hdfs://").strip("/") for url in (*urls, *rpc) if _PORT.search(url)]
 
 
 def addresses(names: Iterable[str]) -> dict[str, str]:
-    """ "host:port" -> "address:port", of those whose address can be found out."""
+    """Map each "host:port" to "address:port", omitting hosts that cannot be resolved."""
     resolved = {}
     for name in names:
         host, _, port = name.rpartition(":")
@@ -184,7 +186,7 @@ def _read_sized(file: io.BytesIO) -> bytes:
 
 
 def _number(value: int) -> bytes:
-    """A "vint": one byte up to 127; else a byte that says how many follow."""
+    """Encode a "vint": one byte for values up to 127, otherwise a size byte and the value."""
     if value <= 127:
         return bytes([value])
     size = (value.bit_length() + 7) // 8
@@ -196,5 +198,5 @@ def _read_number(file: io.BytesIO) -> int:
     if not first:
         raise ValueError("a file of Hadoop's tokens is cut off")
     code = int.from_bytes(first, signed=True)
-    # In Hadoop's format a first byte below -112 says how many bytes of the length follow.
+    # In Hadoop's format, a first byte below -112 encodes the number of bytes that follow.
     return code if code >= -112 else int.from_bytes(file.read(-112 - code))

@@ -97,7 +97,7 @@ def blocked_effects() -> dict[str, str]:
 
 
 def warn_about_blocked_effects(shown: BaseException | None = None) -> None:
-    """Print the blocked effects that the program has caught, except the error that is `shown`."""
+    """Print the blocked effects that the program caught, except for the error `shown`."""
     effects = {text: target for text, target in blocked_effects().items() if text not in str(shown)}
     if effects:
         lines = [f"warning: blocked: {text}" for text in effects]

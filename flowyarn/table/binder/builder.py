@@ -1,8 +1,8 @@
-"""Relations put together such that little is computed twice, or kept in vain.
+"""Construction of relations, with optimizations that avoid redundant computation and state.
 
-These are the few rules that Flink's optimizer has for nearly every query: projections one behind
-the other become one, filters go as far down as they can, and a filter of row numbers says how many
-rows have to be kept.
+These are the few rules that Flink's optimizer applies to almost every query. Consecutive
+projections are merged, and filters are pushed down as far as possible. A filter on a row number
+limits the number of rows that a Top-N query stores.
 """
 
 from __future__ import annotations
@@ -39,17 +39,17 @@ _MIRRORED: Final = {"=": "=", "<": ">", "<=": ">=", ">": "<", ">=": "<="}
 
 
 def identity(relation: Relation) -> list[tuple[str, Expression]]:
-    """All columns of a relation as they are."""
+    """Return a projection that selects all columns of a relation unchanged."""
     return list(zip(relation.names, relation.references(), strict=True))
 
 
 def project(relation: Relation, columns: Columns) -> Relation:
-    """Some columns, computed from those of a relation."""
+    """Return a relation that computes `columns` from the rows of `relation`."""
     return _calc(relation, None, columns)
 
 
 def filtered(relation: Relation, condition: Expression | None) -> Relation:
-    """The rows for which a condition is true."""
+    """Return a relation filtered by a condition, pushing the filter down where possible."""
     if condition is None:
         return relation
     if isinstance(relation, Join) and relation.kind == "INNER" and not relation.interval:
@@ -78,20 +78,23 @@ def _equality(left: Expression, right: Expression, relation: Join) -> Expression
 
 
 def _calc(relation: Relation, condition: Expression | None, columns: Columns) -> Relation:
-    """A filter and a projection, joined to those before them."""
+    """Apply a filter and a projection, merging them with a `Calc` input where possible."""
     if isinstance(relation, Calc) and _may_join(relation, condition, columns):
-        inner = tuple([one for _, one in relation.columns])
+        inner = tuple([expression for _, expression in relation.columns])
         conditions = conjuncts(relation.condition)
         if condition is not None:
             conditions += conjuncts(substitute(condition, inner))
-        columns = [(name, substitute(one, inner)) for name, one in columns]
+        columns = [(name, substitute(expression, inner)) for name, expression in columns]
         return _calc(relation.input, conjunction(conditions), columns)
     if isinstance(relation, Rank) and relation.numbered and condition is not None:
         relation, condition = _limited(relation, condition)
     if isinstance(relation, Rank) and relation.numbered and relation.last is not None:
         number = len(relation.fields) - 1
-        used = [*[one for _, one in columns], *([] if condition is None else [condition])]
-        if not any(number in references(one) for one in used):
+        used = [
+            *[expression for _, expression in columns],
+            *([] if condition is None else [condition]),
+        ]
+        if not any(number in references(expression) for expression in used):
             relation = replace(relation, numbered=False)
     if condition is None and list(columns) == identity(relation):
         return relation
@@ -99,9 +102,16 @@ def _calc(relation: Relation, condition: Expression | None, columns: Columns) ->
 
 
 def _may_join(inner: Calc, condition: Expression | None, columns: Columns) -> bool:
-    """Whether nothing would be computed twice, or differently."""
-    outer = [one for _, one in columns] + ([] if condition is None else [condition])
-    uses = Counter(one.index for part in outer for one in walk(part) if isinstance(one, Reference))
+    """Return whether merging with `inner` would neither repeat a computation nor change a
+    result.
+    """
+    outer = [expression for _, expression in columns] + ([] if condition is None else [condition])
+    uses = Counter(
+        expression.index
+        for part in outer
+        for expression in walk(part)
+        if isinstance(expression, Reference)
+    )
     for index, count in uses.items():
         inner_expression = inner.columns[index][1]
         if isinstance(inner_expression, Reference | Constant):
@@ -114,7 +124,7 @@ def _may_join(inner: Calc, condition: Expression | None, columns: Columns) -> bo
 
 
 def is_volatile(expression: Expression) -> bool:
-    """Whether an expression may have another value each time that it is computed for a row."""
+    """Return whether an expression can produce different values for the same row."""
     for part in walk(expression):
         if isinstance(part, UserCall) and not part.function.is_deterministic():
             return True
@@ -124,10 +134,10 @@ def is_volatile(expression: Expression) -> bool:
 
 
 def unsorted(relation: Relation) -> Relation:
-    """The rows of a relation for those who ask in vain for the order of a `Sort`.
+    """Remove a trailing `Sort` from a relation whose consumer ignores the row order.
 
-    ORDER BY without LIMIT means something at the end of a query only. Sorted rows come when their
-    input has ended, behind all watermarks: whoever goes by time would find them late.
+    ORDER BY without LIMIT is meaningful only at the end of a query. Sorted rows are emitted at the
+    end of the input, after all watermarks, so time-based operators would treat them as late.
     """
     if isinstance(relation, Sort):
         return unsorted(relation.input)
@@ -141,7 +151,9 @@ def unsorted(relation: Relation) -> Relation:
 
 
 def _limited(relation: Rank, condition: Expression) -> tuple[Rank, Expression | None]:
-    """Row numbers that a filter keeps: only these have to be computed."""
+    """Turn row number predicates into the range of a `Rank`, and return it with the remaining
+    filter.
+    """
     number, rest = len(relation.fields) - 1, []
     first, last = relation.first, relation.last
     for conjunct in conjuncts(condition):
@@ -158,7 +170,9 @@ def _limited(relation: Rank, condition: Expression) -> tuple[Rank, Expression | 
 
 
 def _bound(condition: Expression, column: int) -> tuple[str, int] | None:
-    """What a condition says of one column: a sign and a whole number."""
+    """Return the operator and the integer if a condition compares `column` with an integer
+    constant.
+    """
     if not isinstance(condition, Apply) or condition.function not in _MIRRORED:
         return None
     left, right = condition.arguments
@@ -167,31 +181,31 @@ def _bound(condition: Expression, column: int) -> tuple[str, int] | None:
         left, right, sign = right, left, _MIRRORED[sign]
     if not isinstance(left, Reference) or left.index != column:
         return None
-    is_whole = isinstance(right, Constant) and type(right.value) is int
-    return (sign, right.value) if is_whole else None  # type: ignore[attr-defined]
+    is_integer = isinstance(right, Constant) and type(right.value) is int
+    return (sign, right.value) if is_integer else None  # type: ignore[attr-defined]
 
 
 # ------------------------------------------------------------------------------------------- joins
 
 
 def join(kind: str, left: Relation, right: Relation, condition: Expression | None) -> Relation:
-    """Pairs of rows for which a condition over the columns of both is true."""
+    """Return the join of two relations on a condition over the columns of both."""
     left, right = unsorted(left), unsorted(right)
     width = len(left.fields)
     keys, others = split_keys(condition, width)
-    rest, of_left, of_right = [], [], []
+    rest, left_filters, right_filters = [], [], []
     for other in others:
         used = references(other)
         if used and max(used) < width and kind in ("INNER", "RIGHT", "SEMI"):
-            of_left.append(other)
+            left_filters.append(other)
         elif used and min(used) >= width and kind in ("INNER", "LEFT", "SEMI", "ANTI"):
-            of_right.append(shifted(other, -width))
+            right_filters.append(shifted(other, -width))
         else:
             rest.append(other)
-    if of_left:
-        left = filtered(left, conjunction(of_left))
-    if of_right:
-        right = filtered(right, conjunction(of_right))
+    if left_filters:
+        left = filtered(left, conjunction(left_filters))
+    if right_filters:
+        right = filtered(right, conjunction(right_filters))
     updating = left.is_updating or right.is_updating
     windowed = not updating and _same_windows(left, right, keys)
     interval = None
@@ -201,17 +215,17 @@ def join(kind: str, left: Relation, right: Relation, condition: Expression | Non
 
 
 def beside(left: Relation, right: Relation) -> Relation:
-    """All pairs of rows: what a condition over the columns of both is about."""
+    """Return the cross join of two relations, against which a join condition is bound."""
     return Join("INNER", left, right, ())
 
 
 def split_keys(
     condition: Expression | None, width: int
 ) -> tuple[list[tuple[Expression, Expression]], list[Expression]]:
-    """The parts of a join's condition: what is equal on both sides, and the rest.
+    """Split a join condition into equi-join key pairs and the remaining conjuncts.
 
     Args:
-        width: how many columns the left side has.
+        width: The number of columns of the left input.
     """
     keys, rest = [], []
     for conjunct in conjuncts(condition):
@@ -224,13 +238,13 @@ def split_keys(
 
 
 def _key(condition: Expression, width: int) -> tuple[Expression, Expression] | None:
-    """Something of the left side that has to equal something of the right side."""
+    """Return the left and right key if a condition is an equality between the two inputs."""
     if not isinstance(condition, Apply) or condition.function != "=":
         return None
     first, second = condition.arguments
     for left, right in ((first, second), (second, first)):
-        of_left, of_right = references(left), references(right)
-        if of_left and of_right and max(of_left) < width <= min(of_right):
+        left_columns, right_columns = references(left), references(right)
+        if left_columns and right_columns and max(left_columns) < width <= min(right_columns):
             return left, shifted(right, -width)
     return None
 
@@ -238,29 +252,29 @@ def _key(condition: Expression, width: int) -> tuple[Expression, Expression] | N
 def _same_windows(
     left: Relation, right: Relation, keys: list[tuple[Expression, Expression]]
 ) -> bool:
-    """Whether rows of one window are joined with rows of the same, which event time ends."""
+    """Return whether the keys match rows of the same event-time window, as in a window join."""
     if left.window is None or right.window is None or not left.window.in_event_time:
         return False
     if replace(left.window, start=right.window.start, end=right.window.end) != right.window:
         return False
     pairs = {
-        (one.index, other.index)
-        for one, other in keys
-        if isinstance(one, Reference) and isinstance(other, Reference)
+        (left_key.index, right_key.index)
+        for left_key, right_key in keys
+        if isinstance(left_key, Reference) and isinstance(right_key, Reference)
     }
-    wanted = {(left.window.start, right.window.start), (left.window.end, right.window.end)}
-    return wanted <= pairs
+    required = {(left.window.start, right.window.start), (left.window.end, right.window.end)}
+    return required <= pairs
 
 
 def _interval(left: Relation, right: Relation, conditions: list[Expression]) -> Interval | None:
-    """How near event times of both sides are to each other, if conditions say so.
+    """Return the event-time bounds of an interval join, or None if the conditions define none.
 
-    These stay: times are compared to the microsecond there.
+    The predicates remain in the join condition, which compares times with microsecond precision.
     """
     width = len(left.fields)
-    of_left = [index for index, time_kind in left.times.items() if time_kind == ROWTIME]
-    of_right = [index for index, time_kind in right.times.items() if time_kind == ROWTIME]
-    for left_time, right_time in product(of_left, of_right):
+    left_times = [index for index, time_kind in left.times.items() if time_kind == ROWTIME]
+    right_times = [index for index, time_kind in right.times.items() if time_kind == ROWTIME]
+    for left_time, right_time in product(left_times, right_times):
         lower = upper = None
         for condition in conditions:
             distance = _distance(condition, [left_time, right_time + width], width)
@@ -277,23 +291,23 @@ def _interval(left: Relation, right: Relation, conditions: list[Expression]) -> 
 
 
 def _distance(condition: Expression, times: list[int], width: int) -> tuple[str, int] | None:
-    """A condition `right time - left time <sign> ms`."""
+    """Normalize a condition to `right time - left time <sign> ms` and return the sign and `ms`."""
     if not isinstance(condition, Apply) or condition.function not in _MIRRORED:
         return None
     sign = condition.function
     sides = [_moved_time(argument, times) for argument in condition.arguments]
     if None in sides:
         return None
-    (one, by), (other, other_by) = sides  # type: ignore[misc]
-    if (one < width) == (other < width):
+    (time_index, by), (other_time_index, other_by) = sides  # type: ignore[misc]
+    if (time_index < width) == (other_time_index < width):
         return None
-    if one < width:  # the comparison has the form left + by <sign> right + other_by
+    if time_index < width:  # the comparison has the form left + by <sign> right + other_by
         return _MIRRORED[sign], by - other_by
     return sign, other_by - by
 
 
 def _moved_time(expression: Expression, times: list[int]) -> tuple[int, int] | None:
-    """An event time, and the interval that is added to it (ms)."""
+    """Return the index of an event-time column and the offset added to it, in milliseconds."""
     expression = without_widening(expression)
     if isinstance(expression, Reference):
         return (expression.index, 0) if expression.index in times else None

@@ -1,4 +1,4 @@
-"""Syntax trees of expressions become typed ones: names are found, types checked and adapted."""
+"""Expression binding: resolves names, checks types and inserts implicit casts."""
 
 from __future__ import annotations
 
@@ -60,42 +60,45 @@ if TYPE_CHECKING:
 
 
 class Functions(Protocol):
-    """Where the user's functions are found.
+    """Lookup of user-defined functions.
 
     Attributes:
-        current: the catalog and database in which names are looked up.
-        zone: the session's time zone.
+        current: The current catalog and database, in which names are resolved.
+        zone: The session time zone.
     """
 
     current: tuple[str, str]
     zone: datetime.tzinfo
 
     def function(self, name: str) -> Any:
-        """The function of that name; None if there is none."""
+        """Return the function with this name, or None if it does not exist."""
 
     def function_names(self) -> list[str]:
-        """The names of all."""
+        """Return the names of all user-defined functions."""
 
 
 def adapted(expression: Expression, wanted: DataType) -> Expression:
-    """An expression whose values are of a type; a constant is made one at once."""
-    given = expression.data_type
-    if same_kind(given, wanted):
+    """Cast an expression to a type if necessary, folding casts of constants."""
+    source_type = expression.data_type
+    if same_kind(source_type, wanted):
         return expression
-    wanted = with_nullability(wanted, given.nullable)
+    wanted = with_nullability(wanted, source_type.nullable)
     if isinstance(expression, Constant) and (
-        expression.value is None or converter(given, wanted, datetime.UTC) is None
+        expression.value is None or converter(source_type, wanted, datetime.UTC) is None
     ):
         return Constant(wanted, expression.value)
     return _folded(CastTo(wanted, expression))
 
 
 def _folded(cast: CastTo) -> Expression:
-    """A constant in place of the cast of one; what fails is left to the rows that need it."""
-    given, value = cast.value.data_type, cast.value
-    if not isinstance(value, Constant) or "TIMESTAMP_LTZ" in (given.name, cast.data_type.name):
+    """Fold the cast of a constant, deferring a failed conversion until a row evaluates it."""
+    source_type, value = cast.value.data_type, cast.value
+    if not isinstance(value, Constant) or "TIMESTAMP_LTZ" in (
+        source_type.name,
+        cast.data_type.name,
+    ):
         return cast
-    convert = converter(given, cast.data_type, datetime.UTC)
+    convert = converter(source_type, cast.data_type, datetime.UTC)
     try:
         folded = value.value if convert is None or value.value is None else convert(value.value)
     except (ValueError, ArithmeticError):
@@ -104,7 +107,7 @@ def _folded(cast: CastTo) -> Expression:
 
 
 def text_constant(text: str) -> Constant:
-    """A text as an expression."""
+    """Return a non-nullable STRING constant."""
     return Constant(DataTypes.STRING(False), text)
 
 
@@ -112,10 +115,10 @@ class ExpressionBinder:
     """Binds expressions over the columns of a relation.
 
     Args:
-        text: what they stand in, for errors.
-        relation: whose columns they name.
-        scope: the columns' names.
-        functions: the user's.
+        text: The SQL text that contains the expressions, used for error messages.
+        relation: The relation whose columns the expressions refer to.
+        scope: The column names that are in scope.
+        functions: The user-defined functions.
     """
 
     def __init__(
@@ -125,11 +128,11 @@ class ExpressionBinder:
         self.relation = relation
         self.scope = scope
         self.functions = functions
-        #: Handles calls with OVER; None where a query may have none.
+        #: Binds calls with an OVER clause. None where such calls are not allowed.
         self.over: OverCalls | None = None
 
     def condition(self, node: Node, clause: str) -> Expression:
-        """An expression that is true or not."""
+        """Bind an expression that must be of type BOOLEAN."""
         bound = self.bind(node)
         if bound.data_type.name == "NULL":
             return adapted(bound, DataTypes.BOOLEAN())
@@ -141,10 +144,10 @@ class ExpressionBinder:
 
     @singledispatchmethod
     def bind(self, node: Node) -> Expression:
-        """The typed expression.
+        """Return the typed expression for a syntax node.
 
         Raises:
-            SqlError: a name is not known, or types do not go together.
+            SqlError: If a name is unknown or the types are incompatible.
         """
         raise self.text.error("this cannot stand in an expression", node.position)
 
@@ -159,10 +162,10 @@ class ExpressionBinder:
     @bind.register
     def _(self, node: Name) -> Expression:
         index, fields = self.scope.find(node, self.text)
-        found: Expression = self.relation.reference(index)
+        expression: Expression = self.relation.reference(index)
         for name in fields:
-            found = self._field(found, name, node)
-        return found
+            expression = self._field(expression, name, node)
+        return expression
 
     @bind.register
     def _(self, node: FieldOf) -> Expression:
@@ -191,15 +194,15 @@ class ExpressionBinder:
             )
         nullable = value.data_type.nullable or node.safe
         nullable = nullable or may_overflow(value.data_type, node.data_type)
-        wanted = with_nullability(node.data_type, nullable)
-        if same_kind(value.data_type, wanted) and not isinstance(wanted, RowType):
+        target_type = with_nullability(node.data_type, nullable)
+        if same_kind(value.data_type, target_type) and not isinstance(target_type, RowType):
             return value
-        return _folded(CastTo(wanted, value, node.safe))
+        return _folded(CastTo(target_type, value, node.safe))
 
     @bind.register
     def _(self, node: Case) -> Expression:
-        conditions = [self.condition(one, "WHEN") for one, _ in node.branches]
-        values = [self.bind(one) for _, one in node.branches]
+        conditions = [self.condition(branch_part, "WHEN") for branch_part, _ in node.branches]
+        values = [self.bind(branch_part) for _, branch_part in node.branches]
         otherwise = Constant(DataType("NULL"), None)
         values.append(otherwise if node.otherwise is None else self.bind(node.otherwise))
         kind = self._common(values, "the values of CASE", node)
@@ -224,9 +227,9 @@ class ExpressionBinder:
     @bind.register(ScalarQuery)
     def _(self, node: Node) -> Expression:
         names = {InQuery: "IN (SELECT ...)", AllQuery: "ALL (SELECT ...)", Exists: "EXISTS"}
-        what = names.get(type(node), "a query as a value")
+        description = names.get(type(node), "a query as a value")
         raise self.text.error(
-            f"{what} is not supported here",
+            f"{description} is not supported here",
             node.position,
             "such queries may stand in SELECT, WHERE and HAVING; or write a JOIN",
         )
@@ -251,9 +254,13 @@ class ExpressionBinder:
             return self._user_call(node, user)
         function = built_ins().get(node.name.upper())
         if function is None:
-            known = [one for one in (*built_ins(), *self.functions.function_names())]
+            function_names = [
+                branch_part for branch_part in (*built_ins(), *self.functions.function_names())
+            ]
             raise self.text.error(
-                f"there is no function {node.name}", node.position, nearest(node.name, known)
+                f"there is no function {node.name}",
+                node.position,
+                nearest(node.name, function_names),
             )
         arguments = [self.bind(argument) for argument in node.arguments]
         if node.name == "TYPEOF" and arguments:
@@ -267,19 +274,21 @@ class ExpressionBinder:
         return self.built_in(function, arguments, node)
 
     def _plus(self, node: Call) -> Expression:
-        """The Table API's `+`, which joins texts to whatever there is; SQL's does not."""
+        """Bind the Table API's `+`, which, unlike SQL's, concatenates if any operand is a
+        string.
+        """
         arguments = [self.bind(argument) for argument in node.arguments]
         if not any([argument.data_type.name in TEXTS for argument in arguments]):
             return self.built_in(built_ins()["+"], arguments, node)
-        texts = [adapted(argument, DataTypes.STRING()) for argument in arguments]
-        return self.built_in(built_ins()["||"], texts, node)
+        strings = [adapted(argument, DataTypes.STRING()) for argument in arguments]
+        return self.built_in(built_ins()["||"], strings, node)
 
     def _is_rowtime(self, arguments: Sequence[Expression]) -> bool:
         columns = [argument.index for argument in arguments if isinstance(argument, Reference)]
         return list(map(self.relation.times.get, columns)) == [ROWTIME]
 
     def check_plain(self, node: Call) -> None:
-        """Refuse clauses that only aggregates have."""
+        """Reject clauses that are valid only for aggregate functions."""
         clauses = {
             "DISTINCT": node.distinct,
             "FILTER": node.condition is not None,
@@ -287,8 +296,8 @@ class ExpressionBinder:
             "IGNORE NULLS": node.ignore_nulls,
             "OVER": node.over is not None,
         }
-        for clause, is_there in clauses.items():
-            if is_there:
+        for clause, is_present in clauses.items():
+            if is_present:
                 raise self.text.error(f"{clause} is not supported for {node.name}", node.position)
 
     def _user_call(self, node: Call, function: Any) -> Expression:
@@ -297,14 +306,16 @@ class ExpressionBinder:
                 f"{node.name} gives rows or an aggregate, not a value of one row", node.position
             )
         arguments = [self.bind(argument) for argument in node.arguments]
-        wanted = function.input_types
-        if wanted is not None and len(wanted) == len(arguments):
-            arguments = [self.argument(*pair, node) for pair in zip(arguments, wanted, strict=True)]
+        input_types = function.input_types
+        if input_types is not None and len(input_types) == len(arguments):
+            arguments = [
+                self.argument(*pair, node) for pair in zip(arguments, input_types, strict=True)
+            ]
         typed = function.taking([argument.data_type for argument in arguments], self.functions.zone)
         return UserCall(function.result_type, typed, node.name, tuple(arguments))
 
     def argument(self, given: Expression, wanted: DataType, node: Node) -> Expression:
-        """An argument of a declared type."""
+        """Implicitly cast an argument to its declared type."""
         if not fits_implicitly(given.data_type, wanted):
             raise self.text.error(
                 f"an argument is {given.data_type}, where {wanted} is expected", node.position
@@ -312,7 +323,7 @@ class ExpressionBinder:
         return adapted(given, wanted)
 
     def built_in(self, function: BuiltIn, arguments: list[Expression], node: Node) -> Expression:
-        """A call of a built-in function."""
+        """Type-check and bind a call to a built-in function."""
         is_moment = bool(arguments) and arguments[0].data_type.name == "TIMESTAMP_LTZ"
         if function.moments == "local" and is_moment:
             moment = arguments[0].data_type
@@ -344,10 +355,12 @@ class ExpressionBinder:
             ]
             result = function.by_value(types, values)
         if result is None:
-            given = " and ".join(map(str, types)) or "nothing"
+            type_names = " and ".join(map(str, types)) or "nothing"
             is_text = function.name == "+" and any(data_type.name in TEXTS for data_type in types)
             hint = "texts are joined by ||, and CAST makes a number of one" if is_text else None
-            raise self.text.error(f"{function.name} does not go with {given}", node.position, hint)
+            raise self.text.error(
+                f"{function.name} does not go with {type_names}", node.position, hint
+            )
         if function.strict:
             nullable = function.may_be_null or any(data_type.nullable for data_type in types)
             capped = function.fits and result.name == "DECIMAL" and result.parameters[0] == 38
@@ -357,32 +370,40 @@ class ExpressionBinder:
     def _fitting(
         self, argument: Expression, kind: str, function: BuiltIn, node: Node
     ) -> Expression:
-        """An argument of the kind that a function takes."""
-        given, family = argument.data_type, FAMILIES[kind]
-        if not family or given.name in family:
-            if kind in ("timestamp", "time") and given.name == "TIMESTAMP_LTZ":
-                return adapted(argument, DataTypes.TIMESTAMP(given.parameters[0]))
-            if (given.name == "SYMBOL") != (kind == "word"):
+        """Check an argument against the parameter's type family, casting it if necessary."""
+        argument_type, family = argument.data_type, FAMILIES[kind]
+        if not family or argument_type.name in family:
+            if kind in ("timestamp", "time") and argument_type.name == "TIMESTAMP_LTZ":
+                return adapted(argument, DataTypes.TIMESTAMP(argument_type.parameters[0]))
+            if (argument_type.name == "SYMBOL") != (kind == "word"):
                 raise self.text.error(f"{function.name} needs other arguments", node.position)
             return argument
-        if given.name == "NULL":
+        if argument_type.name == "NULL":
             return adapted(
                 argument, DataType(family[-1], (3,) if kind in ("timestamp", "time") else ())
             )
-        if kind == "timestamp" and given.name == "DATE":
+        if kind == "timestamp" and argument_type.name == "DATE":
             return adapted(argument, DataTypes.TIMESTAMP(0))
-        if kind in ("timestamp", "time") and given.name in TEXTS:
+        if kind in ("timestamp", "time") and argument_type.name in TEXTS:
             return adapted(argument, DataTypes.TIMESTAMP(3))
-        if kind == "text" and given.name in (*INTEGERS, "DECIMAL", "DOUBLE", "FLOAT", *TIMES):
+        if kind == "text" and argument_type.name in (
+            *INTEGERS,
+            "DECIMAL",
+            "DOUBLE",
+            "FLOAT",
+            *TIMES,
+        ):
             hint = "write CAST(... AS STRING)"
         else:
             hint = f"it is {function.signature}"
-        raise self.text.error(f"{function.name} does not take {given}", node.position, hint)
+        raise self.text.error(f"{function.name} does not take {argument_type}", node.position, hint)
 
     def _alike(
         self, function: BuiltIn, arguments: list[Expression], kinds: Sequence[str], node: Node
     ) -> list[Expression]:
-        """Arguments in the types in which a function compares, computes or returns them."""
+        """Cast arguments to the common type that the function compares, computes with or
+        returns.
+        """
         if function.alike == "compared":
             return self._comparable(arguments, node)
         if function.alike == "common" and "any" in kinds:

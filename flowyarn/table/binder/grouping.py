@@ -21,19 +21,19 @@ from flowyarn.table.plan.windows import AssignWindows, Windows, window_fields
 from flowyarn.table.sql.nodes import Call, Literal, Name, Node, Star
 from flowyarn.table.udf import AggregateFunctionWrapper
 
-#: Functions of windows in GROUP BY, which Flink had before window table functions.
+#: The legacy group window functions, which predate Flink's window table functions.
 GROUP_WINDOWS: Final = ("TUMBLE", "HOP", "SESSION")
-#: Property of a window in GROUP BY -> the position of its column among those of the window.
+#: Maps each group window property to the position of its column among the window columns.
 _WINDOW_PARTS: Final = {"START": 0, "END": 1, "ROWTIME": 2, "PROCTIME": 2}
 
 
 @dataclass(frozen=True)
 class _Window:
-    """The windows of a grouping.
+    """The window of a GROUP BY clause.
 
     Attributes:
-        call: in GROUP BY; None: rows have their windows.
-        time: the column that the windows of a call go by.
+        call: The group window call, or None if the input rows are already assigned to windows.
+        time: The index of the time column that `call` uses.
     """
 
     call: Call | None = None
@@ -42,7 +42,7 @@ class _Window:
 
     @property
     def width(self) -> int:
-        """How many columns of a group tell its window."""
+        """The number of output columns that describe the window."""
         return 0 if isinstance(self.windows, RowWindows) else 3
 
 
@@ -59,30 +59,30 @@ class BoundAggregate:
 
 
 class Grouping:
-    """What a SELECT groups by, and the aggregates that it asks for.
+    """The grouping keys, window and aggregates of a SELECT.
 
-    The relation has the keys first, then the window's columns, if there is a window, then the
+    The resulting relation has the key columns, then the window columns (if any), then the
     aggregates.
 
     Args:
-        inner: binds expressions over the input.
-        keys: of GROUP BY.
-        missing: keys of other grouping sets, which are NULL here.
+        inner: The binder for expressions over the input.
+        keys: The GROUP BY keys.
+        missing: The keys of other grouping sets, which are NULL in this grouping set.
     """
 
     def __init__(
         self, inner: ExpressionBinder, keys: tuple[Node, ...], missing: tuple[Node, ...]
     ) -> None:
         self.inner = inner
-        self._missing = {one: inner.bind(one) for one in missing}
+        self._missing = {expression: inner.bind(expression) for expression in missing}
         kinds = (*GROUP_WINDOWS, ROW_WINDOWS)
         calls = [key for key in keys if isinstance(key, Call) and key.name in kinds]
         self._window = self._called(calls) if calls else None
         bound = [(key, inner.bind(key)) for key in keys if key not in calls]
-        if not calls and self._has_windows([one for _, one in bound]):
+        if not calls and self._has_windows([expression for _, expression in bound]):
             self._window = _Window()
             bound = [pair for pair in bound if not self._is_of_window(pair[1])]
-        self._keys = [one for _, one in bound]
+        self._keys = [expression for _, expression in bound]
         self._key_nodes = {node: index for index, (node, _) in enumerate(bound)}
         self._aggregates: list[BoundAggregate] = []
 
@@ -111,7 +111,7 @@ class Grouping:
         return _Window(call, RowWindows(size, step), column.index)
 
     def _has_windows(self, keys: list[Expression]) -> bool:
-        """Whether the keys have the windows that rows belong to."""
+        """Return whether the keys include the start and end columns of the input's window."""
         window = self.inner.relation.window
         columns = {key.index for key in keys if isinstance(key, Reference)}
         return window is not None and {window.start, window.end} <= columns
@@ -120,13 +120,15 @@ class Grouping:
         return self._window_part(key) is not None
 
     def _window_part(self, found: Expression) -> int | None:
-        """Which column of their window an expression is."""
+        """Return the position of an expression among the window columns, or None if it is not
+        one.
+        """
         window = self.inner.relation.window
         if window is None or not isinstance(found, Reference):
             return None
         if found.index in (window.start, window.end):
             return int(found.index == window.end)
-        # `window_time` is the column behind the end of the window, unless the query has dropped it.
+        # `window_time` follows the window end column, unless the query has dropped it.
         is_last = self.inner.relation.names[found.index] == "window_time"
         return 2 if is_last and found.index in self.inner.relation.times else None
 
@@ -144,7 +146,7 @@ class Grouping:
     # ---------------------------------------------------------------------------- expressions
 
     def key(self, node: Node) -> Expression | None:
-        """A key, or a column of the window, that an expression is; None if it is none."""
+        """Return the grouping key or window column that matches `node`, or None."""
         if isinstance(node, Call) and node.name in ("GROUPING", "GROUPING_ID"):
             return self._which_are_missing(node)
         if node in self._missing:
@@ -177,7 +179,7 @@ class Grouping:
         return None
 
     def _which_are_missing(self, node: Call) -> Expression:
-        """A bit for each key of GROUPING: whether this grouping set is without it."""
+        """Evaluate GROUPING as one bit per argument, set if this grouping set omits that key."""
         bits = 0
         for argument in node.arguments:
             if argument not in self._missing and argument not in self._key_nodes:
@@ -191,7 +193,7 @@ class Grouping:
         return Reference(self._window_types[part], len(self._keys) + part)
 
     def aggregate(self, node: Call) -> Expression:
-        """An aggregate of the groups."""
+        """Register an aggregate call and return a reference to its output column."""
         aggregate = self._bound_aggregate(node)
         if aggregate not in self._aggregates:
             self._aggregates.append(aggregate)
@@ -210,7 +212,7 @@ class Grouping:
     # -------------------------------------------------------------------------------- relation
 
     def relation(self) -> Relation:
-        """What computes the groups."""
+        """Return the relation that computes the aggregation."""
         source, keys = self.inner.relation, self._keys
         extra: list[Expression] = []
         windows = None
@@ -228,9 +230,9 @@ class Grouping:
             for x in (*aggregate.arguments, aggregate.condition)
             if x
         ]
-        for one in [*keys, *arguments, *extra]:
-            if one not in columns or one in extra:
-                columns.append(one)
+        for expression in [*keys, *arguments, *extra]:
+            if expression not in columns or expression in extra:
+                columns.append(expression)
         if self._window is not None and self._window.call is None:
             beneath = _beneath_windows(source, columns[: -len(extra)])
             if beneath is not None and self._has_sessions_of_keys(source):
@@ -240,10 +242,12 @@ class Grouping:
         return self._over(table, windows)
 
     def _has_sessions_of_keys(self, relation: Relation) -> bool:
-        """Whether a session is a group: not where it is one of more, or less, than the keys."""
+        """Return false if the input's session windows are not partitioned by exactly the grouping
+        keys.
+        """
         keys: list[Expression] = self._keys
         while isinstance(relation, Calc):
-            inner = tuple([one for _, one in relation.columns])
+            inner = tuple([expression for _, expression in relation.columns])
             keys = [substitute(key, inner) for key in keys]
             relation = relation.input
         if not isinstance(relation, AssignWindows) or relation.windows.kind != "SESSION":
@@ -251,17 +255,19 @@ class Grouping:
         return {key.index for key in keys if isinstance(key, Reference)} == set(relation.keys)
 
     def _over(self, table: Relation, windows: Windows | RowWindows | None) -> Relation:
-        """The aggregation of a table whose columns are all that is needed."""
-        places = self._places()
-        keys = tuple([places[key] for key in self._keys])
+        """Return the aggregation over `table`, which is already projected to the required
+        columns.
+        """
+        positions = self._places()
+        keys = tuple([positions[key] for key in self._keys])
         aggregates = tuple(
             [
                 Aggregate(
                     aggregate.name,
-                    tuple([places[x] for x in aggregate.arguments]),
+                    tuple([positions[x] for x in aggregate.arguments]),
                     aggregate.data_type,
                     aggregate.distinct,
-                    None if aggregate.condition is None else places[aggregate.condition],
+                    None if aggregate.condition is None else positions[aggregate.condition],
                     aggregate.function,
                 )
                 for aggregate in self._aggregates
@@ -277,23 +283,28 @@ class Grouping:
         return WindowAggregate(table, keys, aggregates, labels, time, windows)
 
     def _places(self) -> dict[Expression, int]:
-        """Where the expressions are in the table that is aggregated."""
-        places: dict[Expression, int] = {}
+        """Map each key, argument and filter expression to its column in the aggregation's input."""
+        positions: dict[Expression, int] = {}
         for key in self._keys:
-            places.setdefault(key, len(places))
+            positions.setdefault(key, len(positions))
         for aggregate in self._aggregates:
             for argument in (*aggregate.arguments, aggregate.condition):
                 if argument is not None:
-                    places.setdefault(argument, len(places))
-        return places
+                    positions.setdefault(argument, len(positions))
+        return positions
 
 
 def _beneath_windows(
     relation: Relation, columns: list[Expression]
 ) -> tuple[Relation, list[Expression], Windows, Expression] | None:
-    """What windows are assigned to, and the columns over that; None if they look at windows."""
+    """Rewrite `columns` over the input of the window assignment that produces `relation`.
+
+    Returns:
+        That input, the rewritten columns, the windows and the time column. None if `relation` is
+        not a window assignment or a projection of one, or if a column refers to a window column.
+    """
     while isinstance(relation, Calc) and relation.condition is None:
-        inner = tuple([one for _, one in relation.columns])
+        inner = tuple([expression for _, expression in relation.columns])
         columns = [substitute(column, inner) for column in columns]
         relation = relation.input
     if not isinstance(relation, AssignWindows):
@@ -307,32 +318,34 @@ def _beneath_windows(
 def bound_aggregate(
     binder: ExpressionBinder, node: Call, condition: Expression | None
 ) -> BoundAggregate:
-    """An aggregate with typed arguments.
+    """Bind an aggregate call and its arguments.
 
     Raises:
-        SqlError: it does not go with them.
+        SqlError: If the function does not accept the number or the types of the arguments.
     """
     arguments = [argument for argument in node.arguments if not isinstance(argument, Star)]
     bound = [binder.bind(argument) for argument in arguments]
     user = binder.functions.function(node.name)
     if isinstance(user, AggregateFunctionWrapper):
-        function = user.taking([one.data_type for one in bound], binder.functions.zone)
+        function = user.taking(
+            [expression.data_type for expression in bound], binder.functions.zone
+        )
         return BoundAggregate(
             node.name, tuple(bound), user.result_type, node.distinct, condition, function
         )
-    most, result_type = AGGREGATES[node.name]
+    max_arguments, result_type = AGGREGATES[node.name]
     is_count = node.name == "COUNT"
-    if len(bound) > most and not (is_count and node.distinct) or not (bound or is_count):
+    if len(bound) > max_arguments and not (is_count and node.distinct) or not (bound or is_count):
         raise binder.text.error(f"{node.name} does not take {len(bound)} arguments", node.position)
-    result = result_type([one.data_type for one in bound])
+    result = result_type([expression.data_type for expression in bound])
     if result is None:
-        given = " and ".join([str(one.data_type) for one in bound])
-        raise binder.text.error(f"{node.name} does not go with {given}", node.position)
+        type_names = " and ".join([str(expression.data_type) for expression in bound])
+        raise binder.text.error(f"{node.name} does not go with {type_names}", node.position)
     return BoundAggregate(node.name, tuple(bound), result, node.distinct, condition)
 
 
 class GroupBinder(ExpressionBinder):
-    """Binds expressions over groups: of keys, windows and aggregates."""
+    """Binds expressions over the keys, window columns and aggregates of a grouping."""
 
     def __init__(self, grouping: Grouping, is_aggregate: Callable[[str], bool]) -> None:
         inner = grouping.inner
@@ -341,7 +354,6 @@ class GroupBinder(ExpressionBinder):
         self._is_aggregate = is_aggregate
 
     def bind(self, node: Node) -> Expression:  # type: ignore[override]
-        """The typed expression; see `ExpressionBinder.bind`."""
         key = self._grouping.key(node)
         if key is not None:
             return key

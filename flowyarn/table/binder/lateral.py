@@ -1,4 +1,4 @@
-"""LATERAL: queries in FROM that depend on the row before them."""
+"""Binding of LATERAL subqueries, which refer to columns of preceding tables in FROM."""
 
 from __future__ import annotations
 
@@ -31,10 +31,10 @@ _PLACE = f"{PREFIX}_place"
 
 
 class LateralBinder(SourceBinder):
-    """Binds what stands in FROM, with queries behind LATERAL."""
+    """Binds FROM clauses, including LATERAL subqueries."""
 
     def lateral(self, node: Join, right: Subquery) -> tuple[Relation, Scope]:
-        """Each row with those of a query that depends on it by what is equal."""
+        """Bind a join with a LATERAL subquery that is correlated by equality predicates."""
         query, body = right.query, right.query.body
         if not isinstance(body, Select) or body.relation is None or query.common:
             return self.source(replace(node, right=replace(right, lateral=False)))
@@ -42,7 +42,7 @@ class LateralBinder(SourceBinder):
         ties, rest = queries.ties(body)
         if not ties:
             return self.source(replace(node, right=replace(right, lateral=False)))
-        is_of_one_row = body.group_by is None and queries.has_aggregates(body)
+        is_global_aggregate = body.group_by is None and queries.has_aggregates(body)
         is_limited = query.limit is not None or query.offset > 0
         if node.kind not in ("CROSS", "INNER", "LEFT") or (is_limited and body.distinct):
             raise self._text.error(
@@ -50,7 +50,7 @@ class LateralBinder(SourceBinder):
                 "and has no DISTINCT with LIMIT",
                 node.position,
             )
-        if is_of_one_row and (is_limited or body.having or not is_true(node.condition)):
+        if is_global_aggregate and (is_limited or body.having or not is_true(node.condition)):
             raise self._text.error(
                 "LATERAL (SELECT aggregates ...) has no HAVING or LIMIT, and is joined ON TRUE",
                 node.position,
@@ -65,19 +65,19 @@ class LateralBinder(SourceBinder):
             raise self._text.error(
                 f"{alias!r} has {len(items)} columns, not {len(names)}", node.position
             )
-        if is_of_one_row:
-            # An aggregate without GROUP BY gives one row for each outer row, even if it has no
-            # rows. So its columns are joined as one value.
+        if is_global_aggregate:
+            # An aggregate without GROUP BY returns one row per outer row, even if its input is
+            # empty. Its columns are therefore joined as a single ROW value.
             columns = Call("ROW", tuple([item.expression for item in items]))
             row = ScalarQuery(Query(replace(body, items=(SelectItem(columns),))))
             values = queries.replaced(row).arguments
             relation, scope = self.source(queries.beside())
             binder = self._binder(relation, scope)
             added = [(name, binder.bind(value)) for name, value in zip(names, values, strict=True)]
-            beside = project(relation, [*identity(relation), *added])
+            extended = project(relation, [*identity(relation), *added])
             width = len(relation.fields)
-            return beside, scope.beside(
-                Scope.of(LogicalValues(beside.fields[width:], ()), alias), width
+            return extended, scope.beside(
+                Scope.of(LogicalValues(extended.fields[width:], ()), alias), width
             )
         table, condition = _rows_of_all(
             query, replace(body, items=items, where=rest), ties, names, alias
@@ -90,28 +90,30 @@ class LateralBinder(SourceBinder):
 def _rows_of_all(
     query: Query, select: Select, ties: list[Tie], names: tuple[str, ...], alias: str
 ) -> tuple[Subquery, Node]:
-    """What a query gives for all rows before it, and what joins it to them.
+    """Decorrelate a LATERAL subquery, and return the new subquery and its join condition.
 
     Args:
-        query: as it was written; its LIMIT is one for each row.
-        select: its body, without the ties.
-        names: of its columns.
+        query: The original query. Its LIMIT applies per outer row.
+        select: The body of the query, without the correlation predicates.
+        names: The names of the output columns.
     """
     if query.limit is None and not query.offset:
         return for_all_rows(select, ties, names, alias)
     order = tuple([_of_items(item, select) for item in query.order_by])
-    over = Over(tuple([own for own, _ in ties]), order)
+    over = Over(tuple([inner_key for inner_key, _ in ties]), order)
     number = SelectItem(Call("ROW_NUMBER", over=over))
-    placed = replace(select, items=(*select.items, number))
-    every, condition = for_all_rows(placed, ties, (*names, _PLACE))
-    assert every.alias is not None, "its columns have names"
-    shown = tuple([name for name in every.alias.columns if name != _PLACE])
-    among = Call(">", (Name((_PLACE,)), _number(query.offset)))
+    numbered = replace(select, items=(*select.items, number))
+    subquery, condition = for_all_rows(numbered, ties, (*names, _PLACE))
+    assert subquery.alias is not None, "its columns have names"
+    output_names = tuple([name for name in subquery.alias.columns if name != _PLACE])
+    in_range = Call(">", (Name((_PLACE,)), _number(query.offset)))
     if query.limit is not None:
         last = Call("<=", (Name((_PLACE,)), _number(query.offset + query.limit)))
-        among = Call("AND", (among, last))
-    columns = tuple([SelectItem(Name((name,))) for name in shown])
-    return Subquery(Query(Select(columns, every, where=among)), Alias(alias, shown)), condition
+        in_range = Call("AND", (in_range, last))
+    columns = tuple([SelectItem(Name((name,))) for name in output_names])
+    return Subquery(
+        Query(Select(columns, subquery, where=in_range)), Alias(alias, output_names)
+    ), condition
 
 
 def _number(value: int) -> Literal:
@@ -119,7 +121,9 @@ def _number(value: int) -> Literal:
 
 
 def _of_items(item: SortItem, select: Select) -> SortItem:
-    """What is sorted by, where it was the name or number of a column of the result."""
+    """Resolve a sort key that is an output column's alias or ordinal to that column's
+    expression.
+    """
     by = item.expression
     for number, column in enumerate(select.items, start=1):
         is_name = isinstance(by, Name) and by.parts == (column.alias,)

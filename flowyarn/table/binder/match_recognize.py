@@ -1,4 +1,4 @@
-"""MATCH_RECOGNIZE: expressions over the rows of a match, and the pattern that these follow."""
+"""Binding of MATCH_RECOGNIZE: the row pattern and the expressions over matched rows."""
 
 from __future__ import annotations
 
@@ -24,17 +24,20 @@ from flowyarn.table.sql.nodes import (
     rewritten,
 )
 
-#: Functions of the SQL standard that are missing, in Flink as well.
+#: Standard SQL functions that neither flowyarn nor Flink supports.
 _ABSENT: Final = ("PREV", "NEXT", "CLASSIFIER", "MATCH_NUMBER")
 
 
 class MatchBinder(ExpressionBinder):
-    """Binds expressions over a match. What they take of its rows are `picks`, which they refer to.
+    """Binds expressions over a match.
+
+    The values that the expressions read from matched rows are collected in `picks`. The bound
+    expressions refer to these values by index.
 
     Args:
-        inner: binds expressions over one row.
-        variables: the names of the pattern's variables.
-        is_aggregate: says of a function whether it is one.
+        inner: The binder for expressions over a single row.
+        variables: The names of the pattern variables.
+        is_aggregate: Returns whether a name refers to an aggregate function.
     """
 
     def __init__(
@@ -47,7 +50,6 @@ class MatchBinder(ExpressionBinder):
         self._is_aggregate = is_aggregate
 
     def bind(self, node: Node) -> Expression:  # type: ignore[override]
-        """The typed expression; see `ExpressionBinder.bind`."""
         if isinstance(node, Name):
             return self._one_row(node, from_end=True, offset=0)
         if isinstance(node, Call) and node.over is None:
@@ -96,8 +98,8 @@ class MatchBinder(ExpressionBinder):
         return self._picked(MatchValue("", (self.relation.reference(index_of_time),)))
 
     def _aggregate(self, node: Call) -> Expression:
-        for clause, is_there in (("DISTINCT", node.distinct), ("FILTER", node.condition)):
-            if is_there:
+        for clause, is_present in (("DISTINCT", node.distinct), ("FILTER", node.condition)):
+            if is_present:
                 raise self.text.error(
                     f"{clause} is not supported for {node.name} in MATCH_RECOGNIZE", node.position
                 )
@@ -113,7 +115,9 @@ class MatchBinder(ExpressionBinder):
         return self._picked(MatchValue(variable, bound.arguments, aggregate=aggregate))
 
     def _of_one_variable(self, node: Node) -> tuple[str, Node]:
-        """The variable whose rows an expression is about, and the expression without it."""
+        """Return the pattern variable that an expression refers to, and the unqualified
+        expression.
+        """
         names: set[str] = set()
 
         def change(one: Node) -> Node | None:
@@ -141,20 +145,20 @@ class MatchBinder(ExpressionBinder):
 def matched(
     node: MatchRecognize, inner: ExpressionBinder, is_aggregate: Callable[[str], bool]
 ) -> tuple[Relation, list[tuple[str, Expression]]]:
-    """The relation that MATCH_RECOGNIZE means, and the columns over it.
+    """Bind MATCH_RECOGNIZE, and return its relation and the output columns over that relation.
 
     Raises:
-        SqlError: it is wrong, or more than is supported.
+        SqlError: If the clause is invalid or uses an unsupported feature.
     """
     text, relation = inner.text, inner.relation
     if relation.is_updating:
         raise text.error("rows that may change follow no pattern", node.position)
-    order = tuple([_order(one, inner) for one in node.order_by])
+    order = tuple([_order(item, inner) for item in node.order_by])
     first = node.order_by[0]
     time_column(relation, relation.reference(order[0].column), first.expression, text)
     if order[0].descending:
         raise text.error("patterns are looked for in the order of time, ascending", first.position)
-    names = [one.variable for one in node.pattern]
+    names = [item.variable for item in node.pattern]
     _check(node, names, inner)
     defined = dict(node.define)
     variables = []
@@ -170,7 +174,7 @@ def matched(
         )
     measures = MatchBinder(inner, names, is_aggregate)
     values = [(measure.alias or "", measures.bind(measure.expression)) for measure in node.measures]
-    keys = [_column(one, inner, "PARTITION BY") for one in node.partition_by]
+    keys = [_column(item, inner, "PARTITION BY") for item in node.partition_by]
     within = None if node.within is None else interval_ms(node.within, text)
     match = Match(
         relation,
@@ -183,9 +187,9 @@ def matched(
         tuple(measures.picks),
     )
     columns: list[tuple[str, Expression]] = [
-        (relation.names[key], match.reference(place)) for place, key in enumerate(keys)
+        (relation.names[key], match.reference(position)) for position, key in enumerate(keys)
     ]
-    return match, [*columns, *[(name, shifted(one, len(keys))) for name, one in values]]
+    return match, [*columns, *[(name, shifted(item, len(keys))) for name, item in values]]
 
 
 def _column(node: Node, inner: ExpressionBinder, clause: str) -> int:
@@ -201,7 +205,7 @@ def _order(item: SortItem, inner: ExpressionBinder) -> Order:
 
 
 def _check(node: MatchRecognize, names: list[str], inner: ExpressionBinder) -> None:
-    """Refuse patterns that mean nothing, or that the automaton cannot follow."""
+    """Reject patterns that are invalid or that the NFA does not support."""
     text = inner.text
     for name in names:
         if names.count(name) > 1:
@@ -213,7 +217,7 @@ def _check(node: MatchRecognize, names: list[str], inner: ExpressionBinder) -> N
             raise text.error(f"{step.variable} occurs never", step.position)
         if not step.greedy and (step.least, step.most) == (0, 1):
             raise text.error("a reluctant optional variable (??) is not supported", step.position)
-    if not any(one.least for one in node.pattern):
+    if not any(element.least for element in node.pattern):
         raise text.error("the pattern would match no rows at all", node.position)
     last = node.pattern[-1]
     if last.greedy and last.least != last.most and last.most != 1:

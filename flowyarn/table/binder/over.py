@@ -1,4 +1,4 @@
-"""Functions with OVER: row numbers, and functions of the rows around each row."""
+"""Binding of window functions with an OVER clause, including ROW_NUMBER."""
 
 from __future__ import annotations
 
@@ -26,16 +26,16 @@ from flowyarn.table.sql.nodes import Frame as FrameNode
 from flowyarn.table.sql.tokens import SqlText
 from flowyarn.table.udf import AggregateFunctionWrapper
 
-#: Temporary numbers of columns that are added later begin here.
+#: The first placeholder index for columns that are added to the relation later.
 _LATER: Final = 1 << 24
 
-#: Functions that need only earlier rows: the streaming operator supports these.
+#: Functions that need no following rows. The streaming operator supports these.
 _OF_THE_PAST: Final = (*AGGREGATES, "LAG")
 
 
 @dataclass(frozen=True)
 class _Sorted:
-    """An expression to sort by."""
+    """A sort key of an OVER window."""
 
     expression: Expression
     descending: bool
@@ -44,7 +44,7 @@ class _Sorted:
 
 @dataclass(frozen=True)
 class _Window:
-    """What OVER says, with typed expressions."""
+    """An OVER window specification with bound expressions."""
 
     keys: tuple[Expression, ...]
     order: tuple[_Sorted, ...]
@@ -52,22 +52,22 @@ class _Window:
 
 
 class OverCalls:
-    """The calls with OVER of a SELECT. Each becomes a column behind those of its relation.
+    """The OVER calls of a SELECT. Each call appends a column to the input relation.
 
     Args:
-        named: the windows of the WINDOW clause.
+        named: The named windows of the WINDOW clause.
     """
 
     def __init__(self, named: tuple[tuple[str, Over], ...]) -> None:
         self._named = dict(named)
-        #: Window -> its functions. `None` stands for ROW_NUMBER.
+        #: The functions of each window. `None` represents ROW_NUMBER.
         self._windows: dict[_Window, list[BoundAggregate | None]] = {}
-        #: (window, function) -> the temporary number of its column, and the call in the text.
+        #: Maps (window, function) to its placeholder column index and its syntax node.
         self._columns: dict[tuple[_Window, BoundAggregate | None], tuple[int, Call]] = {}
         self._text = SqlText("")
 
     def column(self, node: Call, binder: ExpressionBinder) -> Expression:
-        """The column that a call becomes, which `complete` puts in its place."""
+        """Register a call and return a placeholder reference that `complete` resolves."""
         self._text = binder.text
         over = node.over
         assert over is not None, "the caller looked"
@@ -76,8 +76,8 @@ class OverCalls:
                 raise binder.text.error(f"there is no window {over.name!r}", node.position)
             over = self._named[over.name]
         window = _Window(
-            tuple([binder.bind(one) for one in over.partition_by]),
-            tuple([_sorted(one, binder) for one in over.order_by]),
+            tuple([binder.bind(item) for item in over.partition_by]),
+            tuple([_sorted(item, binder) for item in over.order_by]),
             _frame(over, binder),
         )
         function = None
@@ -96,27 +96,27 @@ class OverCalls:
     def complete(
         self, relation: Relation, columns: list[tuple[str, Expression]]
     ) -> tuple[Relation, list[tuple[str, Expression]]]:
-        """The relation with a column for each call, and columns that name them there."""
-        places: dict[int, int] = {}
+        """Append a column for each call and resolve the placeholders in `columns`."""
+        indexes: dict[int, int] = {}
         if self._windows:
             relation = unsorted(relation)
         for window, functions in self._windows.items():
-            known = [function for function in functions if function is not None]
-            if known:
-                relation = self._with_functions(relation, window, known)
-                first = len(relation.fields) - len(known)
-                for place, one in enumerate(known, start=first):
-                    places[self._columns[window, one][0]] = place
+            aggregates = [function for function in functions if function is not None]
+            if aggregates:
+                relation = self._with_functions(relation, window, aggregates)
+                first = len(relation.fields) - len(aggregates)
+                for index, item in enumerate(aggregates, start=first):
+                    indexes[self._columns[window, item][0]] = index
             if None in functions:
                 relation = _numbered(*_prepared(relation, window, ()))
-                places[self._columns[window, None][0]] = len(relation.fields) - 1
+                indexes[self._columns[window, None][0]] = len(relation.fields) - 1
 
         def place_of(one: Expression) -> Expression | None:
-            if isinstance(one, Reference) and one.index in places:
-                return replace(one, index=places[one.index])
+            if isinstance(one, Reference) and one.index in indexes:
+                return replace(one, index=indexes[one.index])
             return None
 
-        return relation, [(name, rewrite(one, place_of)) for name, one in columns]
+        return relation, [(name, rewrite(item, place_of)) for name, item in columns]
 
     def _with_functions(
         self, relation: Relation, window: _Window, functions: list[BoundAggregate]
@@ -149,7 +149,7 @@ class OverCalls:
         order: tuple[Order, ...],
         functions: list[BoundAggregate],
     ) -> SqlError | None:
-        """Why rows have to wait for all others; None if each can be answered when it comes."""
+        """Return the error that prevents streaming execution, or None if there is none."""
         coming = [
             function
             for function in functions
@@ -175,7 +175,7 @@ class OverCalls:
 
 
 def _function(node: Call, binder: ExpressionBinder) -> BoundAggregate:
-    """The function of a call, with typed arguments."""
+    """Bind the function and the arguments of an OVER call."""
     user = binder.functions.function(node.name)
     is_aggregate = node.name in AGGREGATES or isinstance(user, AggregateFunctionWrapper)
     if not is_aggregate and node.name not in PLACES:
@@ -184,7 +184,7 @@ def _function(node: Call, binder: ExpressionBinder) -> BoundAggregate:
             node.position,
             f"aggregates are, and {', '.join(PLACES)}",
         )
-    # The call may have other clauses, which would be ignored here without an error.
+    # Reject any other clauses of the call, which would otherwise be silently ignored.
     binder.check_plain(
         replace(
             node,
@@ -224,27 +224,34 @@ def _function(node: Call, binder: ExpressionBinder) -> BoundAggregate:
 def _prepared(
     relation: Relation, window: _Window, used: Sequence[Expression]
 ) -> tuple[Relation, tuple[int, ...], tuple[Order, ...], dict[Expression, int]]:
-    """A relation that has all that a window needs as columns: its keys, its order, and where
-    expressions are."""
-    places: dict[Expression, int] = {}
+    """Add the expressions that a window needs to the relation as columns.
+
+    Returns:
+        The extended relation, the partition key indexes, the sort order, and the column index of
+        each expression.
+    """
+    indexes: dict[Expression, int] = {}
     columns = identity(relation)
-    for one in [*window.keys, *[item.expression for item in window.order], *used]:
-        if isinstance(one, Reference):
-            places[one] = one.index
-        elif one not in places:
-            places[one] = len(columns)
-            columns.append((f"$over{len(columns)}", one))
-    keys = tuple([places[key] for key in window.keys])
+    for entry in [*window.keys, *[item.expression for item in window.order], *used]:
+        if isinstance(entry, Reference):
+            indexes[entry] = entry.index
+        elif entry not in indexes:
+            indexes[entry] = len(columns)
+            columns.append((f"$over{len(columns)}", entry))
+    keys = tuple([indexes[key] for key in window.keys])
     order = tuple(
-        [Order(places[one.expression], one.descending, one.nulls_first) for one in window.order]
+        [
+            Order(indexes[entry.expression], entry.descending, entry.nulls_first)
+            for entry in window.order
+        ]
     )
-    return project(relation, columns), keys, order, places
+    return project(relation, columns), keys, order, indexes
 
 
 def _numbered(
     relation: Relation, keys: tuple[int, ...], order: tuple[Order, ...], _: dict[Expression, int]
 ) -> Relation:
-    """Rows with their number."""
+    """Return the relation with a ROW_NUMBER column appended."""
     window = relation.window
     return Rank(
         relation,
@@ -262,11 +269,11 @@ def _sorted(item: SortItem, binder: ExpressionBinder) -> _Sorted:
 
 
 def _frame(over: Over, binder: ExpressionBinder) -> Frame:
-    """The rows that count, as OVER says."""
+    """Return the frame of an OVER clause, or the default frame if it has none."""
     node = over.frame
     if node is None:
         return Frame() if over.order_by else Frame("ROWS", None, None)
-    first, last = [_offset(one, node, over, binder) for one in (node.start, node.end)]
+    first, last = [_offset(bound, node, over, binder) for bound in (node.start, node.end)]
     begin, end = _edge(first, node.start), _edge(last, node.end)
     if begin > end or begin == math.inf or end == -math.inf:
         raise binder.text.error("this frame ends before it begins", node.position)
@@ -274,14 +281,14 @@ def _frame(over: Over, binder: ExpressionBinder) -> Frame:
 
 
 def _edge(offset: Any, bound: FrameBound) -> float:
-    """One end of a frame as a number, to compare it with the other one."""
+    """Convert a frame bound to a number, so that start and end can be compared."""
     if offset is None:
         return -math.inf if bound.preceding else math.inf
     return offset.total_seconds() if isinstance(offset, datetime.timedelta) else float(offset)
 
 
 def _offset(bound: FrameBound, node: FrameNode, over: Over, binder: ExpressionBinder) -> Any:
-    """How far one end of a frame is behind a row."""
+    """Return a bound's offset from the current row: negative if preceding, None if unbounded."""
     written = bound.offset
     while isinstance(written, Cast):
         written = written.value

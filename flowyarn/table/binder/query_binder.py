@@ -1,4 +1,4 @@
-"""Syntax trees of queries become relations."""
+"""Binding of queries: converts syntax trees to logical relations."""
 
 from __future__ import annotations
 
@@ -62,21 +62,21 @@ _SIDES: Final = (Literal(0, DataTypes.INT(False)), Literal(1, DataTypes.INT(Fals
 
 
 class QueryBinder(LateralBinder):
-    """Binds queries; see `SourceBinder`."""
+    """The binder for complete queries. See `SourceBinder` for the arguments."""
 
     def query(self, query: Query) -> Relation:
-        """The relation that a query means.
+        """Bind a query and return its relation.
 
         Raises:
-            SqlError: it is not right, or says what is not supported.
+            SqlError: If the query is invalid or uses an unsupported feature.
         """
         if query.common:
             inner = QueryBinder(self._text, self._tables, self._zone, self._common, self._batch)
-            for alias, one in query.common:
-                found = inner.query(one)
-                names = renamed(found, alias, "", self._text).names
-                columns = zip(names, found.references(), strict=True)
-                inner._common[alias.name] = project(found, list(columns))
+            for alias, definition in query.common:
+                common_table = inner.query(definition)
+                names = renamed(common_table, alias, "", self._text).names
+                columns = zip(names, common_table.references(), strict=True)
+                inner._common[alias.name] = project(common_table, list(columns))
             return inner.query(replace(query, common=()))
         if not query.order_by:
             relation = self.body(query.body)
@@ -89,17 +89,25 @@ class QueryBinder(LateralBinder):
         return project(relation, identity(relation)[:width])
 
     def _ordered(self, query: Query) -> tuple[Relation, tuple[Order, ...], int]:
-        """A query's body with the columns by which it is sorted; how many of them are its own."""
+        """Bind the body of a query with ORDER BY, adding hidden sort columns as needed.
+
+        Returns:
+            The relation, the sort order, and the number of visible columns.
+        """
         items, hidden = query.order_by, []
         body = query.body
         if isinstance(body, Select):
-            shown = [one.alias or name_of(one.expression) for one in body.items]
+            selected_names = [
+                select_item.alias or name_of(select_item.expression) for select_item in body.items
+            ]
             for item in items:
                 name = item.expression
-                is_shown = (
-                    isinstance(name, Name) and len(name.parts) == 1 and name.parts[0] in shown
+                is_selected = (
+                    isinstance(name, Name)
+                    and len(name.parts) == 1
+                    and name.parts[0] in selected_names
                 )
-                if not is_shown and not isinstance(name, Literal):
+                if not is_selected and not isinstance(name, Literal):
                     hidden.append(name)
         relation = self.body(body, tuple(hidden))
         width = len(relation.fields) - len(hidden)
@@ -115,7 +123,7 @@ class QueryBinder(LateralBinder):
         return relation, tuple(order), width
 
     def _shown(self, item: SortItem, binder: ExpressionBinder) -> int:
-        """A column of the result, by its name or number."""
+        """Return the index of the result column that a sort item names or numbers."""
         name = item.expression
         if isinstance(name, Literal) and type(name.value) is int:
             if not 0 < name.value <= len(binder.relation.fields):
@@ -129,7 +137,7 @@ class QueryBinder(LateralBinder):
     # ----------------------------------------------------------------------------------- bodies
 
     def body(self, node: Node, hidden: tuple[Node, ...] = ()) -> Relation:
-        """A SELECT, VALUES or UNION; `hidden` are further columns of a SELECT."""
+        """Bind a query body. `hidden` lists extra expressions to append to a SELECT list."""
         if isinstance(node, Query):
             return self.query(node)
         if isinstance(node, Values):
@@ -166,9 +174,10 @@ class QueryBinder(LateralBinder):
         return self._compared(parts, node)
 
     def _compared(self, parts: Sequence[Relation], node: SetOperation) -> Relation:
-        """INTERSECT and EXCEPT: rows grouped by all columns, by the sides that have them.
+        """Bind INTERSECT or EXCEPT by grouping the union of both inputs by all columns.
 
-        With ALL a row is there as often as both sides have it, or more often than the other has it.
+        With ALL, a row is repeated by the minimum (INTERSECT) or the difference (EXCEPT) of its
+        counts in the two inputs.
         """
         columns = [f"${n}" for n in range(len(parts[0].fields))]
         sides = [
@@ -182,7 +191,7 @@ class QueryBinder(LateralBinder):
             for side, part in enumerate(parts)
         ]
         keys = [Name((column,)) for column in columns]
-        named = [SelectItem(*one) for one in zip(keys, parts[0].names, strict=True)]
+        named = [SelectItem(*entry) for entry in zip(keys, parts[0].names, strict=True)]
         united, side = BoundTable(self.union(sides, node)), Name(("$side",))
         if not node.all_rows:
             first, last = [Call(name, (side,)) for name in ("MIN", "MAX")]
@@ -190,7 +199,7 @@ class QueryBinder(LateralBinder):
             if node.kind == "EXCEPT":
                 having = Call("=", (last, _SIDES[0]))
             return self.body(Select(tuple(named), united, group_by=tuple(keys), having=having))
-        counts = [Call("COUNT", condition=Call("=", (side, one))) for one in _SIDES]
+        counts = [Call("COUNT", condition=Call("=", (side, entry))) for entry in _SIDES]
         times = Call("$TIMES", (Call("-" if node.kind == "EXCEPT" else "LEAST", tuple(counts)),))
         items = (*map(SelectItem, keys, columns), SelectItem(times, "$times"))
         counted = BoundTable(self.body(Select(items, united, group_by=tuple(keys))))
@@ -198,16 +207,18 @@ class QueryBinder(LateralBinder):
         return self.body(Select(tuple(named), Join("CROSS", counted, each)))
 
     def union(self, parts: Sequence[Relation], node: Node, distinct: bool = False) -> Relation:
-        """The rows of relations with as many columns, in types that hold all of them."""
+        """Return the union of relations of equal width, cast to common column types."""
         types = []
         for index, columns in enumerate(zip(*[part.types for part in parts], strict=True)):
             common = common_type(columns)
             if common is None:
-                given = " and ".join(map(str, columns))
-                raise self._text.error(f"column {index + 1} of UNION is {given}", node.position)
+                type_names = " and ".join(map(str, columns))
+                raise self._text.error(
+                    f"column {index + 1} of UNION is {type_names}", node.position
+                )
             types.append(common)
         names = parts[0].names
-        alike = [
+        aligned = [
             project(
                 unsorted(part),
                 [
@@ -217,13 +228,17 @@ class QueryBinder(LateralBinder):
             )
             for part in parts
         ]
-        flat = [x for one in alike for x in (one.parts if isinstance(one, Union) else (one,))]
+        flat = [
+            x
+            for branch in aligned
+            for x in (branch.parts if isinstance(branch, Union) else (branch,))
+        ]
         united = Union(tuple(flat))
         return self.distinct(united) if distinct else united
 
     @staticmethod
     def distinct(relation: Relation) -> Relation:
-        """Each row once."""
+        """Return the relation without duplicate rows."""
         keys = tuple(range(len(relation.fields)))
         return GroupAggregate(relation, keys, (), tuple(relation.names))
 
@@ -238,7 +253,8 @@ class QueryBinder(LateralBinder):
                 "with DISTINCT only shown columns can be sorted by", select.position
             )
         items += [
-            SelectItem(one, f"$sort{n}", position=one.position) for n, one in enumerate(hidden)
+            SelectItem(expression, f"$sort{n}", position=expression.position)
+            for n, expression in enumerate(hidden)
         ]
         if self._is_grouped(select, items):
             result = self._grouped(select, relation, scope, items)
@@ -247,7 +263,7 @@ class QueryBinder(LateralBinder):
         return self.distinct(result) if select.distinct else result
 
     def _source(self, select: Select) -> tuple[Relation, Scope]:
-        """What a SELECT takes its rows from, filtered."""
+        """Bind the FROM and WHERE clauses of a SELECT."""
         if select.relation is None:
             relation: Relation = NOTHING
             scope = Scope.of(relation)
@@ -263,7 +279,7 @@ class QueryBinder(LateralBinder):
         return relation, scope
 
     def _with_values(self, select: Select) -> Select:
-        """A SELECT whose queries for single values are joined to its rows."""
+        """Rewrite a SELECT so that the subqueries in its expressions become joins."""
         is_grouped = self._is_grouped(select, select.items)
         group_by = select.group_by or () if is_grouped else None
         values = SubqueryBinder(self._text, self, select.relation, group_by)
@@ -276,7 +292,7 @@ class QueryBinder(LateralBinder):
         return replace(changed, relation=values.beside())
 
     def _as_plain(self, query: Query) -> Select | None:
-        """The SELECT of a query that only filters and computes; None for any other query."""
+        """Return the SELECT of a query that only filters and projects, otherwise None."""
         body = query.body
         if not isinstance(body, Select) or query != Query(body):
             return None
@@ -288,7 +304,7 @@ class QueryBinder(LateralBinder):
     def _partners(
         self, node: InQuery | Exists, relation: Relation, scope: Scope, kind: str
     ) -> Relation:
-        """The rows for which a query gives rows, or none: IN and EXISTS."""
+        """Bind an IN or EXISTS subquery as a semi join or an anti join."""
         select, width = self._as_plain(node.query), len(relation.fields)
         parts: list[Expression] = []
         if select is not None and select.relation is not None:
@@ -317,10 +333,10 @@ class QueryBinder(LateralBinder):
         binder: ExpressionBinder,
         or_unknown: bool,
     ) -> list[Expression]:
-        """What has to be true for the value before IN, or a row of values, to be among others.
+        """Return the join conditions that compare the left operand of IN with `columns`.
 
         Args:
-            or_unknown: what is not known to be different may be equal.
+            or_unknown: Whether a NULL on either side also counts as a match, as NOT IN requires.
         """
         value = node.value
         is_row = isinstance(value, Call) and value.name == "ROW"
@@ -331,10 +347,10 @@ class QueryBinder(LateralBinder):
                 node.position,
             )
         parts = []
-        for one, column in zip(values, columns, strict=True):
-            given = self._binder(relation, scope).bind(one)
-            equal: Expression = binder.built_in(equals(), [given, column], node)
-            for side in (given, column) if or_unknown and equal.data_type.nullable else ():
+        for operand, column in zip(values, columns, strict=True):
+            bound_operand = self._binder(relation, scope).bind(operand)
+            equal: Expression = binder.built_in(equals(), [bound_operand, column], node)
+            for side in (bound_operand, column) if or_unknown and equal.data_type.nullable else ():
                 if side.data_type.nullable:
                     unknown = Apply(DataTypes.BOOLEAN(False), "IS NULL", (side,))
                     equal = Apply(equal.data_type, "OR", (equal, unknown))
@@ -342,12 +358,12 @@ class QueryBinder(LateralBinder):
         return parts
 
     def _is_grouped(self, select: Select, items: Iterable[SelectItem]) -> bool:
-        """Whether a SELECT has rows of groups."""
+        """Return whether a SELECT has GROUP BY, HAVING or aggregate calls."""
         has_clause = select.group_by is not None or select.having is not None
         return has_clause or any(map(self._aggregates, items))
 
     def _aggregates(self, node: Node) -> bool:
-        """Whether there is an aggregate in an expression."""
+        """Return whether an expression contains an aggregate call without OVER."""
         if isinstance(node, Call) and node.over is None and self.is_aggregate(node.name):
             return True
         return any(map(self._aggregates, parts_of(node)))
@@ -361,12 +377,12 @@ class QueryBinder(LateralBinder):
     def _grouped(
         self, select: Select, relation: Relation, scope: Scope, items: list[SelectItem]
     ) -> Relation:
-        """A SELECT with GROUP BY or aggregates."""
-        given = select.group_by or ()
-        if not any(isinstance(one, GroupingSets) for one in given):
-            return self._group(select, relation, scope, items, given, ())
+        """Bind a SELECT with GROUP BY or aggregates."""
+        group_by = select.group_by or ()
+        if not any(isinstance(item, GroupingSets) for item in group_by):
+            return self._group(select, relation, scope, items, group_by, ())
         # Several ROLLUPs, CUBEs or GROUPING SETS mean every combination of their sets.
-        choices = [one.sets if isinstance(one, GroupingSets) else ((one,),) for one in given]
+        choices = [item.sets if isinstance(item, GroupingSets) else ((item,),) for item in group_by]
         sets = [tuple(dict.fromkeys(chain(*chosen))) for chosen in product(*choices)]
         return self._grouping_sets(select, relation, scope, items, sets)
 
@@ -378,16 +394,17 @@ class QueryBinder(LateralBinder):
         items: list[SelectItem],
         sets: list[tuple[Node, ...]],
     ) -> Relation:
-        """One grouping for each set; keys that are not in it are NULL.
+        """Return the union of one aggregation per grouping set, with NULL for absent keys.
 
-        As in Flink, no rows have no grand total: it is grouped by something that all rows have.
+        The empty set is grouped by a constant so that, as in Flink, empty input produces no grand
+        total.
         """
-        anything = Literal(True, DataTypes.BOOLEAN(False))
-        every = list(dict.fromkeys([key for one in sets for key in one]))
+        constant_key = Literal(True, DataTypes.BOOLEAN(False))
+        all_keys = list(dict.fromkeys([key for grouping_set in sets for key in grouping_set]))
         parts = []
         for chosen in sets:
-            missing = tuple([key for key in every if key not in chosen])
-            keys = chosen or (anything,)
+            missing = tuple([key for key in all_keys if key not in chosen])
+            keys = chosen or (constant_key,)
             parts.append(self._group(select, relation, scope, items, keys, missing))
         return self.union(parts, select)
 
@@ -415,7 +432,10 @@ class QueryBinder(LateralBinder):
         items: list[SelectItem],
         relation: Callable[[], Relation],
     ) -> Relation:
-        """The columns of a SELECT; the relation is asked for when all that it needs is known."""
+        """Bind the select list.
+
+        `relation` is called afterward, because binding can add aggregates to the relation.
+        """
         binder.over = OverCalls(select.windows)
         names = names_of(items)
         columns = [
@@ -425,7 +445,7 @@ class QueryBinder(LateralBinder):
 
 
 def _order(item: SortItem, column: int) -> Order:
-    # As in Flink, NULL is less than all values if the query does not say otherwise.
+    # As in Flink, NULL sorts lower than all other values by default.
     nulls_first = not item.descending if item.nulls_first is None else item.nulls_first
     return Order(column, item.descending, nulls_first)
 

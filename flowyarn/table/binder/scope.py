@@ -1,4 +1,4 @@
-"""Names in a query: which columns can be seen, and by which names."""
+"""Name resolution for the columns that are visible in a query."""
 
 from __future__ import annotations
 
@@ -20,25 +20,25 @@ class _Column:
 
 
 class Scope:
-    """The columns of a relation, by the names that they have in a query."""
+    """The visible columns of a relation, with their table and column names."""
 
     def __init__(self, columns: Sequence[_Column]) -> None:
         self._columns = tuple(columns)
 
     @staticmethod
     def of(relation: Relation, table: str = "") -> Scope:
-        """The columns of a relation, which has a name or none."""
+        """Return the scope of a relation's columns, optionally qualified by a table name."""
         return Scope([_Column(table, name, i) for i, name in enumerate(relation.names)])
 
     def beside(self, other: Scope, width: int) -> Scope:
-        """These columns, and those of another relation that has its columns behind them."""
+        """Return this scope followed by `other`, whose indexes are shifted by `width`."""
         moved = [
             _Column(column.table, column.name, column.index + width) for column in other._columns
         ]
         return Scope([*self._columns, *moved])
 
     def without(self, indices: Iterable[int]) -> Scope:
-        """Without some columns: USING and NATURAL show those of both sides once."""
+        """Return this scope without some columns, such as duplicates from USING or NATURAL."""
         hidden = set(indices)
         return Scope([column for column in self._columns if column.index not in hidden])
 
@@ -48,10 +48,10 @@ class Scope:
         return [column.name for column in self._columns]
 
     def find(self, name: Name, text: SqlText) -> tuple[int, tuple[str, ...]]:
-        """A column, and what is left of the name: fields of a row in it.
+        """Resolve a name to a column index and the remaining path of nested row fields.
 
         Raises:
-            SqlError: there is no such column, or there are several.
+            SqlError: If the column is unknown or ambiguous.
         """
         parts = name.parts
         if len(parts) > 1:
@@ -65,18 +65,18 @@ class Scope:
             return matching[0].index, parts[1:]
         written = ".".join(parts)
         if matching:
-            places = " and ".join([one.table or "a query" for one in matching])
+            places = " and ".join([column.table or "a query" for column in matching])
             raise text.error(
                 f"the column {written!r} is in {places}",
                 name.position,
                 f"say which one: {matching[0].table or 'table'}.{written}",
             )
         tables = sorted({column.table for column in self._columns if column.table})
-        known = [
+        candidates = [
             column.name for column in self._columns if len(parts) == 1 or column.table == parts[0]
         ]
-        hint = nearest(parts[-1], known)
-        if hint is None and len(parts) > 1 and parts[0] not in tables and not known:
+        hint = nearest(parts[-1], candidates)
+        if hint is None and len(parts) > 1 and parts[0] not in tables and not candidates:
             raise text.error(
                 f"there is no table {parts[0]!r} in this query",
                 name.position,
@@ -85,25 +85,28 @@ class Scope:
         raise text.error(
             f"there is no column {written!r}",
             name.position,
-            hint or f"there are {', '.join(known or self.names) or 'none: FROM is missing'}",
+            hint or f"there are {', '.join(candidates or self.names) or 'none: FROM is missing'}",
         )
 
     def all(self, star: Star, text: SqlText) -> list[Name]:
-        """The columns that a star stands for."""
+        """Expand `*` or `table.*` to column names."""
         chosen = [column for column in self._columns if star.qualifier in ((), (column.table,))]
         if not chosen:
             table = ".".join(star.qualifier)
             raise text.error(f"there is no table {table!r} in this query", star.position)
-        return [Name((one.table, one.name) if one.table else (one.name,)) for one in chosen]
+        return [
+            Name((column.table, column.name) if column.table else (column.name,))
+            for column in chosen
+        ]
 
 
 class InnerScope(Scope):
-    """The names in a query within another one: its own first, then those around it.
+    """The scope of a subquery, which resolves its own columns before the outer ones.
 
     Args:
-        outer: the columns around it, which stand first.
-        inner: its own, which stand behind them.
-        width: how many columns there are around it.
+        outer: The columns of the outer query, which come first in the row.
+        inner: The columns of the subquery, which follow the outer columns.
+        width: The number of outer columns.
     """
 
     def __init__(self, outer: Scope, inner: Scope, width: int) -> None:
@@ -112,7 +115,6 @@ class InnerScope(Scope):
         self._inner = Scope([]).beside(inner, width)
 
     def find(self, name: Name, text: SqlText) -> tuple[int, tuple[str, ...]]:
-        """A column; see `Scope.find`."""
         try:
             return self._inner.find(name, text)
         except SqlError as error:
@@ -123,7 +125,7 @@ class InnerScope(Scope):
 
 
 def renamed(relation: Relation, alias: Alias | None, default: str, text: SqlText) -> Scope:
-    """The scope of a relation in FROM, whose table and columns may have other names there."""
+    """Return the scope of a relation in FROM, with table and column aliases applied."""
     scope = Scope.of(relation, default if alias is None else alias.name)
     if alias is None or not alias.columns:
         return scope

@@ -1,4 +1,4 @@
-"""The columns of a SELECT as it is written: stars, and names."""
+"""Star expansion and column naming for select lists."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ from flowyarn.table.sql.tokens import SqlText
 
 
 def items_of(select: Select, scope: Scope, text: SqlText) -> list[SelectItem]:
-    """The columns of a SELECT; a star becomes those that it stands for."""
+    """Return the items of a SELECT with each `*` expanded to columns."""
     items = []
     for item in select.items:
         if not isinstance(item.expression, Star):
@@ -27,15 +27,17 @@ def items_of(select: Select, scope: Scope, text: SqlText) -> list[SelectItem]:
 
 
 def name_of(node: Node) -> str | None:
-    """The name that a column has by itself."""
+    """Return the implicit name of a column reference, or None for other expressions."""
     return node.parts[-1] if isinstance(node, Name) else None
 
 
 def names_of(items: Sequence[SelectItem]) -> list[str]:
-    """Names of columns, with a number behind those that are there already: k, k0, k1."""
+    """Return unique column names, adding a numeric suffix to duplicates: k, k0, k1."""
     names: list[str] = []
     for number, item in enumerate(items):
         name = item.alias or name_of(item.expression) or f"EXPR${number}"
-        others = (f"{name}{further}" for further in count())
-        names.append(next(one for one in chain([name], others) if one not in names))
+        alternatives = (f"{name}{suffix}" for suffix in count())
+        names.append(
+            next(candidate for candidate in chain([name], alternatives) if candidate not in names)
+        )
     return names

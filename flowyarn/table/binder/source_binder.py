@@ -1,4 +1,4 @@
-"""The relations of FROM: tables, queries, functions that give rows, and joins of all these."""
+"""Binding of the FROM clause: tables, subqueries, table functions and joins."""
 
 from __future__ import annotations
 
@@ -79,24 +79,28 @@ _WINDOW_ARGUMENTS: Final = {
 
 
 class Tables(Functions, Protocol):
-    """Where tables, views and the user's functions are found."""
+    """The resolver for tables, views and user-defined functions."""
 
     def relation(self, node: TableName, text: SqlText) -> Relation:
-        """The table or view of that name."""
+        """Return the relation of the named table or view."""
 
 
 def equals() -> BuiltIn:
-    """The operator of equality."""
+    """Return the built-in `=` operator."""
     return built_ins()["="]
 
 
 def is_true(condition: Node | None) -> bool:
-    """Whether a join has no condition: there is none, or it is ON TRUE."""
+    """Return whether a join condition is absent or the literal TRUE."""
     return condition is None or (isinstance(condition, Literal) and condition.value is True)
 
 
 def _latest(relation: Relation) -> tuple[Rank, list[tuple[str, Expression]]] | None:
-    """The latest rows that a view consists of, and its columns over them; None if it is none."""
+    """Match a view that keeps the latest row per key by event time.
+
+    Returns:
+        The `Rank` node and the view's columns over it, or None for any other relation.
+    """
     columns = identity(relation)
     if isinstance(relation, Calc) and relation.condition is None:
         columns = list(relation.columns)
@@ -115,14 +119,14 @@ def _is_of(expression: Expression, columns: Collection[int]) -> bool:
 
 
 class SourceBinder:
-    """Binds what stands in FROM.
+    """The binder for the FROM clause.
 
     Args:
-        text: what the query stands in, for errors.
-        tables: what names stand for.
-        zone: the session's time zone.
-        common: the queries of WITH.
-        batch: whether all rows are there before the first result.
+        text: The SQL text of the query, for error messages.
+        tables: The resolver for table and function names.
+        zone: The session time zone.
+        common: The common table expressions (WITH), by name.
+        batch: Whether the query runs in batch mode.
     """
 
     def __init__(
@@ -140,22 +144,22 @@ class SourceBinder:
         self._batch = batch
 
     def query(self, query: Query) -> Relation:
-        """The relation that a query means; see `QueryBinder`."""
+        """Bind a query and return its relation. Implemented by `QueryBinder`."""
         raise NotImplementedError
 
     def is_aggregate(self, name: str) -> bool:
-        """Whether a function is an aggregate; see `QueryBinder`."""
+        """Return whether a function is an aggregate. Implemented by `QueryBinder`."""
         raise NotImplementedError
 
     def lateral(self, node: Join, right: Subquery) -> tuple[Relation, Scope]:
-        """Each row with those of a query that depends on it; see `LateralBinder`."""
+        """Bind a join with a LATERAL subquery. Implemented by `LateralBinder`."""
         raise NotImplementedError
 
     def _binder(self, relation: Relation, scope: Scope) -> ExpressionBinder:
         return ExpressionBinder(self._text, relation, scope, self._tables)
 
     def with_time(self, relation: Relation, scope: Scope, column: Node) -> Relation:
-        """A relation whose windows go by a column: of a batch any column of times will do."""
+        """In batch mode, turn a plain timestamp column into a time attribute for windows."""
         if not self._batch:
             return relation
         bound = self._binder(relation, scope).bind(column)
@@ -167,7 +171,7 @@ class SourceBinder:
 
     @singledispatchmethod
     def source(self, node: Node) -> tuple[Relation, Scope]:
-        """A relation in FROM, and the names of its columns."""
+        """Bind an item of the FROM clause and return its relation and scope."""
         raise self._text.error("this cannot stand in FROM", node.position)
 
     @source.register
@@ -178,22 +182,22 @@ class SourceBinder:
             )
         name = node.path[-1]
         if len(node.path) == 1 and name in self._common:
-            found = self._common[name]
+            result = self._common[name]
         else:
-            found = self._tables.relation(node, self._text)
-        found = unsorted(found)
-        return found, renamed(found, node.alias, name, self._text)
+            result = self._tables.relation(node, self._text)
+        result = unsorted(result)
+        return result, renamed(result, node.alias, name, self._text)
 
     @source.register
     def _(self, node: Subquery) -> tuple[Relation, Scope]:
-        found = unsorted(self.query(node.query))
-        return found, renamed(found, node.alias, "", self._text)
+        result = unsorted(self.query(node.query))
+        return result, renamed(result, node.alias, "", self._text)
 
     @source.register
     def _(self, node: MatchRecognize) -> tuple[Relation, Scope]:
         relation, scope = self.source(node.table)
-        found = project(*matched(node, self._binder(relation, scope), self.is_aggregate))
-        return found, renamed(found, node.alias, "", self._text)
+        result = project(*matched(node, self._binder(relation, scope), self.is_aggregate))
+        return result, renamed(result, node.alias, "", self._text)
 
     @source.register
     def _(self, node: KeptTable) -> tuple[Relation, Scope]:
@@ -202,14 +206,14 @@ class SourceBinder:
 
     @source.register
     def _(self, node: BoundTable) -> tuple[Relation, Scope]:
-        found: Relation = node.table
-        return found, renamed(found, node.alias, "", self._text)
+        result: Relation = node.table
+        return result, renamed(result, node.alias, "", self._text)
 
     @source.register
     def _(self, node: TableFunction) -> tuple[Relation, Scope]:
         if node.call.name in _WINDOW_ARGUMENTS:
-            found = self._window_function(node.call)
-            return found, renamed(found, node.alias, "", self._text)
+            result = self._window_function(node.call)
+            return result, renamed(result, node.alias, "", self._text)
         return self._correlated(NOTHING, Scope.of(NOTHING), node, outer=False)
 
     @source.register
@@ -227,14 +231,14 @@ class SourceBinder:
         scope = left_scope.beside(right_scope, width)
         shared = node.using
         if node.natural:
-            shared = tuple([one for one in left_scope.names if one in right_scope.names])
+            shared = tuple([entry for entry in left_scope.names if entry in right_scope.names])
         both = beside(left, right)
         condition = None
         if node.condition is not None:
             condition = self._binder(both, scope).condition(node.condition, "ON")
         for name in shared:
-            pair = [one.find(Name((name,), position=node.position), self._text)[0]
-                    for one in (left_scope, right_scope)]  # fmt: skip
+            pair = [entry.find(Name((name,), position=node.position), self._text)[0]
+                    for entry in (left_scope, right_scope)]  # fmt: skip
             columns = [both.reference(pair[0]), both.reference(width + pair[1])]
             equal = self._binder(both, scope).built_in(equals(), list(columns), node)
             condition = equal if condition is None else conjunction([condition, equal])
@@ -253,19 +257,22 @@ class SourceBinder:
         right: Relation,
         condition: Expression | None,
     ) -> Relation:
-        """Each row with what a table's row was at its time."""
+        """Bind a temporal join, or a lookup join if `time` is processing time."""
         if isinstance(time, Reference) and left.times.get(time.index) == PROCTIME:
             return self._looked_up(node, left, right, condition)
-        versions_of: Collection[int] = min(filter(None, right.traits.keys), key=len, default=())
+        version_keys: Collection[int] = min(filter(None, right.traits.keys), key=len, default=())
         if (latest := _latest(right)) is not None:
-            # If the query keeps the latest row of each key, every row that ever was the latest is a
-            # version.
+            # If the query keeps the latest row per key, each of its input rows is a version.
             rows, columns = latest
             right = project(rows.input, columns)
-            versions_of = {n for n, (_, one) in enumerate(columns) if _is_of(one, rows.keys)}
-        from_when = [index for index, time_kind in right.times.items() if time_kind == ROWTIME]
+            version_keys = {
+                n for n, (_, expression) in enumerate(columns) if _is_of(expression, rows.keys)
+            }
+        rowtime_columns = [
+            index for index, time_kind in right.times.items() if time_kind == ROWTIME
+        ]
         is_column = isinstance(time, Reference) and left.times.get(time.index) == ROWTIME
-        if not isinstance(time, Reference) or not is_column or not from_when:
+        if not isinstance(time, Reference) or not is_column or not rowtime_columns:
             raise self._text.error(
                 "FOR SYSTEM_TIME AS OF needs event times: of the rows, and of the table's versions",
                 node.right.position,
@@ -274,28 +281,28 @@ class SourceBinder:
         keys, rest = [], []
         for part in conjuncts(condition):
             pairs, _ = split_keys(part, len(left.fields))
-            if pairs and (not versions_of or _is_of(pairs[0][1], versions_of)):
+            if pairs and (not version_keys or _is_of(pairs[0][1], version_keys)):
                 keys += pairs
             else:
                 rest.append(part)
-        if node.kind not in ("INNER", "LEFT") or not (keys or versions_of):
+        if node.kind not in ("INNER", "LEFT") or not (keys or version_keys):
             raise self._text.error(
                 "a join with versions is INNER or LEFT, ON equal keys", node.position
             )
-        joined = {one.index for _, one in keys if isinstance(one, Reference)}
-        if not joined.issuperset(versions_of):
-            names = ", ".join([right.names[one] for one in sorted(versions_of)])
+        joined = {expression.index for _, expression in keys if isinstance(expression, Reference)}
+        if not joined.issuperset(version_keys):
+            names = ", ".join([right.names[expression] for expression in sorted(version_keys)])
             raise self._text.error(
                 f"there are versions for each {names}: that is what to join ON", node.position
             )
         return TemporalJoin(
-            node.kind, left, right, tuple(keys), conjunction(rest), time.index, from_when[0]
+            node.kind, left, right, tuple(keys), conjunction(rest), time.index, rowtime_columns[0]
         )
 
     def _looked_up(
         self, node: Join, left: Relation, right: Relation, condition: Expression | None
     ) -> Relation:
-        """Each row with what a table outside has for it when it comes."""
+        """Bind a lookup join, which queries an external table for each arriving row."""
         width, columns = len(left.fields), identity(right)
         table = right
         if isinstance(right, Calc) and right.condition is None:
@@ -305,7 +312,7 @@ class SourceBinder:
                 "FOR SYSTEM_TIME AS OF a processing time is for tables, not for queries",
                 node.right.position,
             )
-        values = [shifted(one, width) for _, one in columns]
+        values = [shifted(expression, width) for _, expression in columns]
         both = (*left.references(), *values)
         pairs, rest = split_keys(None if condition is None else substitute(condition, both), width)
         keys = [
@@ -337,7 +344,7 @@ class SourceBinder:
     def _lateral(
         self, node: Join, left: Relation, scope: Scope, function: TableFunction
     ) -> tuple[Relation, Scope]:
-        """Each row with those that a function makes of it."""
+        """Bind a join with a table function that is called for each left row."""
         outer = node.kind == "LEFT" and is_true(node.condition)
         if not outer and node.kind not in ("INNER", "CROSS"):
             raise self._text.error(
@@ -385,38 +392,42 @@ class SourceBinder:
         return correlated, scope.beside(Scope.of(added, table), len(left.fields))
 
     def _window_function(self, call: Call) -> Relation:
-        """`TUMBLE(TABLE t, DESCRIPTOR(time), INTERVAL ...)` and its like."""
+        """Bind a window table function such as `TUMBLE(TABLE t, DESCRIPTOR(time), ...)`."""
         names = _WINDOW_ARGUMENTS[call.name]
-        given: dict[str, Node] = {}
+        arguments: dict[str, Node] = {}
         for name, node in zip(names, call.arguments, strict=False):
             named = isinstance(node, NamedArgument)
-            given[node.name if named else name] = node.value if named else node  # type: ignore[attr-defined]
+            arguments[node.name if named else name] = node.value if named else node  # type: ignore[attr-defined]
         required = names[: len(names) - (names[-1] == "OFFSET")]
-        if not set(required) <= given.keys() <= set(names) or len(call.arguments) > len(names):
+        if not set(required) <= arguments.keys() <= set(names) or len(call.arguments) > len(names):
             form = f"{call.name}(TABLE t, DESCRIPTOR(time), {', '.join(required[2:])})"
             raise self._text.error(
                 f"{call.name} has other arguments", call.position, f"it is {form}"
             )
-        relation, scope, time = self._timed(call, given["DATA"], given["TIMECOL"])
+        relation, scope, time = self._timed(call, arguments["DATA"], arguments["TIMECOL"])
         lengths = {
-            name: interval_ms(node, self._text) for name, node in given.items() if name in names[2:]
+            name: interval_ms(node, self._text)
+            for name, node in arguments.items()
+            if name in names[2:]
         }
         size = lengths.get("SIZE", lengths.get("GAP", 0))
         step = lengths.get("SLIDE", lengths.get("STEP", size))
         windows = checked(
             Windows(call.name, size, step, lengths.get("OFFSET", 0)), call, self._text
         )
-        keys = given["DATA"].partition_by if isinstance(given["DATA"], TableArgument) else ()
+        keys = (
+            arguments["DATA"].partition_by if isinstance(arguments["DATA"], TableArgument) else ()
+        )
         if keys and call.name != "SESSION":
             raise self._text.error("only sessions have PARTITION BY", keys[0].position)
         bound = [self._binder(relation, scope).bind(key) for key in keys]
-        columns = [one.index for one in bound if isinstance(one, Reference)]
+        columns = [expression.index for expression in bound if isinstance(expression, Reference)]
         if len(columns) != len(bound):
             raise self._text.error("sessions are partitioned by columns", keys[0].position)
         return AssignWindows(relation, windows, time, tuple(columns))
 
     def _timed(self, call: Call, data: Node, column: Node) -> tuple[Relation, Scope, int]:
-        """The relation of a window function, and its column of time."""
+        """Return the input relation, scope and time column index of a window function."""
         table = data.table if isinstance(data, TableArgument) else data
         if isinstance(table, ScalarQuery):
             table = Subquery(table.query, position=table.position)

@@ -1,7 +1,7 @@
-"""Watermarks of tables: a table's definition says them, and its source makes them.
+"""Pushes the watermark definition of a table down into its source.
 
-Only the source sees partitions and files apart. Behind it their rows are mixed, and a partition
-that is read faster would make the rows of the others late.
+Only the source can track partitions and files separately. Downstream, their rows are interleaved,
+and a partition that is read faster would make the rows of the others late.
 """
 
 from __future__ import annotations
@@ -19,14 +19,15 @@ from flowyarn.table.runtime.evaluation.event_time import RowTimes
 
 @dataclass(frozen=True)
 class Watermarks:
-    """Which watermarks a source makes, for each of its splits.
+    """The settings for per-split watermark generation in a source.
 
     Attributes:
-        time: what they follow: an expression over the source's columns.
-        delay_ms: how far they are behind its greatest value.
-        each_row: one stands behind each row that brings time forward; else they come now and then.
-        idle_ms: a split without rows for so long is not waited for; 0: it always is; None: the
-            session says it.
+        time: The expression over the source's columns from which watermarks are derived.
+        delay_ms: How far the watermark lags behind the maximum value of `time`.
+        each_row: Whether to emit a watermark after each row that advances time, instead of
+            periodically.
+        idle_ms: The time without rows after which a split is idle. 0 disables idleness detection,
+            and None uses the session's setting.
     """
 
     time: Expression
@@ -35,12 +36,12 @@ class Watermarks:
     idle_ms: int | None = None
 
     def strategy(self, records: Sequence[Expression], zone: str, idle_ms: int) -> WatermarkStrategy:
-        """The strategy for a source.
+        """Return the watermark strategy for a source.
 
         Args:
-            records: what gives the source's columns, of its records.
-            zone: the name of the session's time zone.
-            idle_ms: what the session says of idleness.
+            records: The expressions that compute the source's columns from its records.
+            zone: The name of the session time zone.
+            idle_ms: The session's idle timeout, used if the table has none.
         """
         times = RowTimes(substitute(self.time, tuple(records)), zone)
         strategy = WatermarkStrategy.for_batch_times(
@@ -51,11 +52,11 @@ class Watermarks:
 
 
 def at_source(relation: Relation, watermarks: Watermarks) -> Relation:
-    """A table's rows, from a source that makes watermarks.
+    """Return the relation with watermark generation pushed down into its scan.
 
     Args:
-        relation: the rows: a source and what is computed of its columns.
-        watermarks: go by the relation's columns.
+        relation: A scan, possibly below computed columns or changelog normalization.
+        watermarks: The watermark settings, in terms of the columns of `relation`.
     """
     if isinstance(relation, TableScan | StreamScan):
         return replace(relation, watermarks=watermarks)

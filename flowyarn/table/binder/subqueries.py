@@ -1,4 +1,4 @@
-"""Queries in expressions: what they give is joined to the rows of the query around them."""
+"""Rewrites subqueries in expressions as joins with the outer query."""
 
 from __future__ import annotations
 
@@ -34,7 +34,7 @@ from flowyarn.table.sql.nodes import (
 )
 from flowyarn.table.sql.tokens import SqlText
 
-#: The prefix of columns that hold the values of subqueries. `SELECT *` leaves them out.
+#: The prefix of columns that hold the values of subqueries. `SELECT *` omits them.
 PREFIX: Final = "$value"
 _TRUE: Final = Literal(True, DataTypes.BOOLEAN(False))
 _FALSE: Final = Literal(False, DataTypes.BOOLEAN(False))
@@ -43,43 +43,44 @@ _ZERO: Final = Literal(0, DataTypes.BIGINT(False))
 
 
 class Sources(Protocol):
-    """What a binder knows."""
+    """The binder methods that subquery rewriting needs."""
 
     def source(self, node: Node) -> tuple[Any, Scope]:
-        """A relation in FROM, and the names of its columns."""
+        """Bind an item of the FROM clause and return its relation and scope."""
 
     def is_aggregate(self, name: str) -> bool:
-        """Whether a function is an aggregate."""
+        """Return whether a function is an aggregate."""
 
 
 @dataclass(frozen=True)
 class _Value:
-    """A query's value: an expression over columns that are joined to each row.
+    """The value of a subquery, as an expression over columns joined to the outer row.
 
     Attributes:
-        outer: what it depends on of the row.
+        outer: The expressions of the outer row that the value depends on.
     """
 
     expression: Node
     outer: tuple[Node, ...]
 
 
-#: Syntax nodes of a query within an expression.
+#: The syntax nodes that represent a subquery in an expression.
 _QueryNode = ScalarQuery | Exists | InQuery | AllQuery
-#: An equality that joins a subquery to the outer row: an expression of each.
+#: A correlation equality, as an (inner expression, outer expression) pair.
 Tie = tuple[Node, Node]
 
 
 class SubqueryBinder:
-    """The queries in the expressions of a SELECT: for one value, and behind IN and EXISTS.
+    """The rewriter for the scalar, IN, ALL and EXISTS subqueries of a SELECT.
 
-    A query may depend on the row around it by what is equal: then it is grouped by that.
+    A subquery may be correlated with the outer row by equalities. It is then grouped by the inner
+    sides of these equalities.
 
     Args:
-        text: what the SELECT stands in, for errors.
-        sources: tells what names a query has itself.
-        relation: what the SELECT takes its rows from.
-        group_by: what it is grouped by; None: it is not.
+        text: The SQL text of the SELECT, for error messages.
+        sources: The binder that determines which names belong to a subquery.
+        relation: The FROM clause of the SELECT.
+        group_by: The grouping keys of the SELECT, or None if it is not grouped.
     """
 
     def __init__(
@@ -98,16 +99,16 @@ class SubqueryBinder:
         self._joins: list[tuple[Subquery, Node]] = []
 
     def replaced(self, part: Any, of_groups: bool = False) -> Any:
-        """A part of the SELECT with columns in place of queries.
+        """Return a part of the SELECT with its subqueries replaced by joined columns.
 
         Args:
-            part: a tree, or several.
-            of_groups: it is computed of groups, not of rows.
+            part: A syntax tree or a tuple of syntax trees.
+            of_groups: Whether `part` is evaluated per group instead of per row.
         """
 
         def change(node: Node) -> Node | None:
             if isinstance(node, Query | TableFunction | TableArgument):
-                return node  # queries inside bind their own subqueries
+                return node  # nested queries bind their own subqueries
             if of_groups and self._is_aggregate(node):
                 return self._of_rows(node)
             if not isinstance(node, ScalarQuery | Exists | InQuery | AllQuery):
@@ -132,7 +133,7 @@ class SubqueryBinder:
         return rewritten(part, change)
 
     def filter(self, condition: Node | None) -> Node | None:
-        """A WHERE with columns in place of queries, but for those that rows are filtered by."""
+        """Replace the subqueries in WHERE, except for top-level IN and EXISTS conditions."""
         left: list[Node] = []
         for part in [] if condition is None else conditions(condition):
             inner, negated = without_not(part)
@@ -144,35 +145,35 @@ class SubqueryBinder:
         return logical("AND", left) if left else None
 
     def _without_groups(self, node: _QueryNode) -> Node:
-        """What says the same, if a query of groups depends on the row around it.
+        """Rewrite a correlated subquery that groups rows into an equivalent simpler form.
 
-        The groups are then those of a query in FROM, for all rows; or of a query for one value, if
-        there is one group only.
+        The grouping moves into an uncorrelated subquery in FROM. A global aggregation becomes a
+        scalar subquery instead.
         """
         body = node.query.body
         if not isinstance(body, Select) or node.query != Query(body) or body.where is None:
             return node
         if not isinstance(node, ScalarQuery):
-            # For IN and EXISTS it does not matter how often a value occurs.
+            # Duplicates do not affect IN and EXISTS.
             body = replace(body, distinct=False)
-        is_of_one_row = body.group_by is None and (
+        is_global_aggregation = body.group_by is None and (
             body.having is not None or self.has_aggregates(body)
         )
-        if not is_of_one_row and not body.group_by and not body.distinct:
+        if not is_global_aggregation and not body.group_by and not body.distinct:
             return node
         ties, rest = self.ties(body)
         if not ties:
             return node
-        if is_of_one_row:
+        if is_global_aggregation:
             return self._of_one_row(node, body)
         items = () if isinstance(node, Exists) else body.items
         names = tuple([f"{PREFIX}s_{number}" for number in range(len(items))])
-        every, condition = for_all_rows(replace(body, items=items, where=rest), ties, names)
-        shown = [SelectItem(Name((name,))) for name in names] or [SelectItem(_TRUE)]
-        return replace(node, query=Query(Select(tuple(shown), every, where=condition)))
+        subquery, condition = for_all_rows(replace(body, items=items, where=rest), ties, names)
+        select_items = [SelectItem(Name((name,))) for name in names] or [SelectItem(_TRUE)]
+        return replace(node, query=Query(Select(tuple(select_items), subquery, where=condition)))
 
     def _of_one_row(self, node: _QueryNode, body: Select) -> Node:
-        """A query that gives one row for all rows together, or none if HAVING is not true."""
+        """Rewrite a global aggregation, which has one row, or none if HAVING is not true."""
 
         def value(expression: Node) -> Node:
             select = replace(body, items=(SelectItem(expression),), having=None, distinct=False)
@@ -190,20 +191,20 @@ class SubqueryBinder:
             return node
         sign = node.operator if isinstance(node, AllQuery) else "="
         compared: Node | None = None
-        for given, column in zip(values, columns, strict=True):
-            compared = _both(compared, Call(sign, (given, value(column)), position=node.position))
+        for operand, column in zip(values, columns, strict=True):
+            compared = _both(compared, Call(sign, (operand, value(column)), position=node.position))
         assert compared is not None, "a query has columns"
         if having is None:
             return compared
         return Case(((value(having), compared),), _TRUE if isinstance(node, AllQuery) else _FALSE)
 
     def _of_rows(self, aggregate: Node) -> Node:
-        """An aggregate, whose arguments are computed of rows."""
+        """Replace the subqueries in an aggregate's arguments, which are evaluated per row."""
         parts = {name: self.replaced(part) for name, part in vars(aggregate).items()}
         return replace(aggregate, **parts)
 
     def beside(self) -> Node | None:
-        """What the SELECT takes its rows from, with the values."""
+        """Return the FROM clause with the collected subqueries left-joined to it."""
         relation = self._relation
         for query, condition in self._joins:
             if relation is None:
@@ -217,40 +218,40 @@ class SubqueryBinder:
         )
 
     def has_aggregates(self, select: Select) -> bool:
-        """Whether there are aggregates among the columns."""
+        """Return whether the select list contains an aggregate call."""
         return any(self._is_aggregate(x) for item in select.items for x in _nodes(item))
 
     def _value(self, node: _QueryNode) -> _Value:
         select = self._plain(node)
         ties, rest = self.ties(select)
         select = replace(select, where=rest)
-        outer = tuple([one for _, one in ties])
+        outer = tuple([part for _, part in ties])
         count = Call("COUNT")
         if isinstance(node, Exists):
             return _Value(self._joined(Call(">", (count, _ZERO)), select, ties), outer)
         if len(select.items) != 1:
-            what = "one value" if isinstance(node, ScalarQuery) else "IN, ANY or ALL"
+            usage = "one value" if isinstance(node, ScalarQuery) else "IN, ANY or ALL"
             raise self._text.error(
-                f"a query for {what} gives {len(select.items)} columns", node.position
+                f"a query for {usage} gives {len(select.items)} columns", node.position
             )
         item = select.items[0].expression
         if isinstance(node, ScalarQuery):
-            if not any(self._is_aggregate(one) for one in _nodes(item)):
+            if not any(self._is_aggregate(part) for part in _nodes(item)):
                 item = Call("SINGLE_VALUE", (item,), position=item.position)
             return _Value(self._joined(item, select, ties), outer)
         if isinstance(node, AllQuery):
             return _Value(self._joined(_of_all(node, item), select, ties), (*outer, node.value))
-        # The result of IN: true if the value is found. If not, it is unknown if the value, or one
-        # of many, is NULL, and false otherwise.
-        there = self._joined(Call(">", (count, _ZERO)), select, [*ties, (item, node.value)])
+        # IN is true if the value is found. Otherwise, it is unknown if the subquery has rows and
+        # the value or any of the rows is NULL. In all other cases it is false.
+        is_present = self._joined(Call(">", (count, _ZERO)), select, [*ties, (item, node.value)])
         unknown = Call(">", (count, Call("COUNT", (item,))))
         unknown = Call("OR", (unknown, Call("IS NULL", (node.value,))))
         missing = Case(((Call("=", (count, _ZERO)), _FALSE), (unknown, _UNKNOWN)), _FALSE)
         otherwise = self._joined(missing, select, ties)
-        return _Value(Case(((there, _TRUE),), otherwise), (*outer, node.value))
+        return _Value(Case(((is_present, _TRUE),), otherwise), (*outer, node.value))
 
     def _joined(self, expression: Node, select: Select, ties: list[Tie]) -> Node:
-        """Join a query's aggregates to the rows; gives an expression of them, over new columns."""
+        """Join the aggregates of `expression` and rewrite it to use the joined columns."""
         name = f"{PREFIX}{len(self._joins)}"
         aggregates: list[Node] = []
 
@@ -263,7 +264,7 @@ class SubqueryBinder:
                 aggregates.append(part)
             name_of_part = Name((f"{name}_{aggregates.index(part)}",), position=part.position)
             if isinstance(part, Call) and part.name in ("COUNT", "SUM0"):
-                # If a group has no rows, the join finds no count: it is 0 then.
+                # The left join yields NULL for a group without rows, but the result must be 0.
                 return Call("COALESCE", (name_of_part, _ZERO))
             return name_of_part
 
@@ -284,7 +285,7 @@ class SubqueryBinder:
         return rewritten_expression
 
     def _plain(self, node: _QueryNode) -> Select:
-        """A query as a SELECT without further clauses."""
+        """Return the subquery as a simple SELECT, nesting it in FROM if necessary."""
         query = node.query
         body = query.body
         is_plain = isinstance(body, Select) and query == Query(body) and not _has_clauses(body)
@@ -292,11 +293,11 @@ class SubqueryBinder:
             return body  # type: ignore[return-value]
         names = (PREFIX,) if isinstance(node, ScalarQuery) or len(_items(body)) == 1 else ()
         inner = Subquery(query, Alias(f"{PREFIX}s", names), position=node.position)
-        shown: list[Node] = [Name((name,)) for name in names] or [Star()]
-        return Select(tuple(map(SelectItem, shown)), inner, position=node.position)
+        columns: list[Node] = [Name((name,)) for name in names] or [Star()]
+        return Select(tuple(map(SelectItem, columns)), inner, position=node.position)
 
     def ties(self, select: Select) -> tuple[list[Tie], Node | None]:
-        """What has to equal something of the row around a query, and its other conditions."""
+        """Split WHERE into correlation equalities and the remaining condition."""
         if select.relation is None or select.where is None:
             return [], select.where
         scope = self._sources.source(select.relation)[1]
@@ -319,16 +320,16 @@ class SubqueryBinder:
         return ties, logical("AND", rest) if rest else None
 
     def _check_names(self, scope: Scope, part: Node) -> None:
-        """Refuse names that neither a query has nor the row around it."""
-        around = Scope([])
+        """Raise `SqlError` for a name that neither the subquery nor the outer query has."""
+        outer_scope = Scope([])
         if self._relation is not None:
-            around = self._sources.source(self._relation)[1]
+            outer_scope = self._sources.source(self._relation)[1]
         for name in _names(part):
-            if not self._is_of(around, name):
+            if not self._is_of(outer_scope, name):
                 scope.find(name, self._text)
 
     def _is_of_group(self, outer: Node) -> bool:
-        """Whether the rows around a query, if they are grouped, are grouped by something."""
+        """Return whether `outer` is a grouping key, or the outer query is not grouped."""
         if self._group_by is None or self._relation is None or outer in self._group_by:
             return True
         scope = self._sources.source(self._relation)[1]
@@ -342,7 +343,7 @@ class SubqueryBinder:
         return rewritten(outer, column) in rewritten(self._group_by, column)
 
     def _is_of(self, scope: Scope, part: Node) -> bool:
-        """Whether all names in a part of a query are its own."""
+        """Return whether all names in `part` resolve in `scope`."""
         try:
             for name in _names(part):
                 scope.find(name, self._text)
@@ -354,14 +355,14 @@ class SubqueryBinder:
 def for_all_rows(
     select: Select, ties: list[Tie], names: tuple[str, ...], alias: str = ""
 ) -> tuple[Subquery, Node]:
-    """A query for all rows around it, in place of one for each; and what joins it to them.
+    """Decorrelate a subquery and return it with its join condition.
 
     Args:
-        select: the query, without its ties.
-        names: of its columns. What is tied stands behind them.
+        select: The subquery without its correlation equalities.
+        names: The names of its columns. The correlation keys are appended after them.
     """
     hidden = tuple([f"{PREFIX}t_{number}" for number in range(len(ties))])
-    inner = tuple([own for own, _ in ties])
+    inner = tuple([inner_key for inner_key, _ in ties])
     groups = None if select.group_by is None else (*select.group_by, *inner)
     items = (*select.items, *map(SelectItem, inner))
     condition: Node | None = None
@@ -373,7 +374,7 @@ def for_all_rows(
 
 
 def _of_all(node: AllQuery, item: Node) -> Node:
-    """Whether a comparison is true of all values of a column, from aggregates of the column."""
+    """Express an ALL comparison with the MIN, MAX and COUNT of the subquery's column."""
     least, greatest = Call("MIN", (item,)), Call("MAX", (item,))
     extremes = {"<": [least], "<=": [least], "=": [least, greatest]}
     differs: Node | None = None
@@ -401,7 +402,7 @@ def _both(one: Node | None, other: Node) -> Node:
 
 
 def without_not(condition: Node) -> tuple[Node, bool]:
-    """What stands behind any number of NOTs, and whether these negate it."""
+    """Strip leading NOTs and return the operand and whether it is negated."""
     negated = False
     while isinstance(condition, Call) and condition.name == "NOT":
         condition, negated = condition.arguments[0], not negated
@@ -409,42 +410,46 @@ def without_not(condition: Node) -> tuple[Node, bool]:
 
 
 def conditions(condition: Node) -> list[Node]:
-    """The parts of a condition that AND joins."""
+    """Split a condition into its AND conjuncts."""
     if isinstance(condition, Call) and condition.name == "AND":
         return [part for argument in condition.arguments for part in conditions(argument)]
     return [condition]
 
 
 def filters(condition: Node) -> list[Node]:
-    """The parts of a condition by which rows are filtered in turn.
+    """Split a condition into filters that are applied in sequence.
 
-    Each filter is merged with those before it, which takes quadratic time: so of many parts only
-    those with a query stand alone.
+    Each filter is merged with the preceding filters, which takes quadratic time. With more than
+    `CHAIN_MAX` conjuncts, only IN and EXISTS subqueries become separate filters.
     """
     parts = conditions(condition)
     if len(parts) <= CHAIN_MAX:
         return parts
     runs = groupby(parts, lambda part: isinstance(without_not(part)[0], InQuery | Exists))
-    return [part for alone, run in runs for part in (run if alone else [logical("AND", list(run))])]
+    return [
+        part
+        for is_subquery, run in runs
+        for part in (run if is_subquery else [logical("AND", list(run))])
+    ]
 
 
 def parts_of(node: Any) -> list[Node]:
-    """The nodes in a node, but for queries."""
+    """Return the child nodes of a node, excluding nested queries."""
     parts: list[Node] = []
     for value in vars(node).values():
-        for one in value if isinstance(value, tuple) else (value,):
-            if isinstance(one, tuple):
-                parts += [part for part in one if isinstance(part, Node)]
-            elif isinstance(one, Node) and not isinstance(one, Query):
-                parts.append(one)
+        for child in value if isinstance(value, tuple) else (value,):
+            if isinstance(child, tuple):
+                parts += [part for part in child if isinstance(part, Node)]
+            elif isinstance(child, Node) and not isinstance(child, Query):
+                parts.append(child)
     return parts
 
 
 def _nodes(node: Node) -> Iterator[Node]:
     yield node
-    for one in parts_of(node):
-        yield from _nodes(one)
+    for child in parts_of(node):
+        yield from _nodes(child)
 
 
 def _names(node: Node) -> Iterator[Name]:
-    return (one for one in _nodes(node) if isinstance(one, Name))
+    return (part for part in _nodes(node) if isinstance(part, Name))

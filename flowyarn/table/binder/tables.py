@@ -1,4 +1,4 @@
-"""A table's definition becomes a relation: computed columns, event time, processing time."""
+"""Converts a table definition to a relation with computed columns and time attributes."""
 
 from __future__ import annotations
 
@@ -26,15 +26,15 @@ from flowyarn.table.table_descriptor import TableDescriptor
 def table_relation(
     name: str, table: TableDescriptor, functions: Functions, text: SqlText
 ) -> Relation:
-    """All columns of a table, in the order in which they were declared.
+    """Return a relation with all columns of a table, in declaration order.
 
     Raises:
-        SqlError: a computed column or the watermark is not right.
+        SqlError: If a computed column or the watermark is invalid.
     """
     table, columns = _as_read(table)
     scan: Relation = TableScan(name, table, connectors.gives_changes(table))
     if connectors.gives_latest_rows(table):
-        keys = tuple([scan.names.index(one) for one in table.schema.primary_key])
+        keys = tuple([scan.names.index(key) for key in table.schema.primary_key])
         scan = ChangelogNormalize(scan, keys)
     schema, idle_timeout = table.schema, table.options.get(IDLE_TIMEOUT)
     watermark = schema.watermark
@@ -56,13 +56,20 @@ def table_relation(
 
 
 def _as_read(table: TableDescriptor) -> tuple[TableDescriptor, tuple[Column, ...]]:
-    """A table with metadata in its connector's types, and its declared columns over these."""
+    """Return the table with the connector's metadata types, and the declared columns.
+
+    A metadata column that is declared with a different type becomes a cast.
+    """
     types, declared = connectors.metadata_types(table), list(table.schema.columns)
     read = declared.copy()
     for index, column in enumerate(table.schema.columns):
-        own = types.get(column.metadata or "")
-        if own is not None and column.data_type is not None and own.name != column.data_type.name:
-            read[index] = replace(column, data_type=own)
+        metadata_type = types.get(column.metadata or "")
+        if (
+            metadata_type is not None
+            and column.data_type is not None
+            and metadata_type.name != column.data_type.name
+        ):
+            read[index] = replace(column, data_type=metadata_type)
             cast = Cast(Name((column.name,)), column.data_type, position=column.position)
             declared[index] = replace(column, expression=cast)
     return replace(table, schema=replace(table.schema, columns=tuple(read))), tuple(declared)
@@ -77,26 +84,26 @@ def with_schema(
     each_row: bool = False,
     idle_ms: int | None = None,
 ) -> Relation:
-    """The columns of a schema, over those that a source gives.
+    """Apply the columns and the watermark of a schema to a source relation.
 
     Args:
-        scan: the source.
-        columns: of the schema.
-        watermark: how event time goes.
-        functions: those that computed columns may call.
-        text: where the schema is written.
-        each_row: see `Watermarks`.
-        idle_ms: see `Watermarks`.
+        scan: The source relation.
+        columns: The columns of the schema.
+        watermark: The watermark definition, or None if there is no event time.
+        functions: The functions that computed columns may call.
+        text: The SQL text of the schema, for error messages.
+        each_row: See `Watermarks`.
+        idle_ms: See `Watermarks`.
 
     Raises:
-        SqlError: a computed column or the watermark is not right.
+        SqlError: If a computed column or the watermark is invalid.
     """
     binder = ExpressionBinder(text, scan, Scope.of(scan), functions)
-    columns_made: list[tuple[str, Expression]] = []
+    bound_columns: list[tuple[str, Expression]] = []
     for column in columns:
         node = column.expression or Name((column.name,), position=column.position)
-        columns_made.append((column.name, binder.bind(node)))
-    relation = project(scan, columns_made)
+        bound_columns.append((column.name, binder.bind(node)))
+    relation = project(scan, bound_columns)
     if watermark is None:
         return relation
     names = relation.names
@@ -115,13 +122,15 @@ def with_schema(
         )
     if _is_of_source(watermark):
         return WatermarkAssigner(relation, index, None)
-    followed, delay_ms = _followed(relation, watermark, functions, text)
-    marks = Watermarks(followed or relation.reference(index), delay_ms, each_row, idle_ms)
-    return WatermarkAssigner(at_source(relation, marks), index, delay_ms, followed)
+    time_expression, delay_ms = _followed(relation, watermark, functions, text)
+    watermarks = Watermarks(
+        time_expression or relation.reference(index), delay_ms, each_row, idle_ms
+    )
+    return WatermarkAssigner(at_source(relation, watermarks), index, delay_ms, time_expression)
 
 
 def _is_of_source(watermark: Watermark) -> bool:
-    """Whether a stream's own watermarks go on: `SOURCE_WATERMARK()`."""
+    """Return whether the watermark is defined as `SOURCE_WATERMARK()`."""
     node = watermark.expression
     return isinstance(node, Call) and node.name == "SOURCE_WATERMARK"
 
@@ -129,7 +138,7 @@ def _is_of_source(watermark: Watermark) -> bool:
 def _followed(
     relation: Relation, watermark: Watermark, functions: Functions, text: SqlText
 ) -> tuple[Expression | None, int]:
-    """What watermarks follow (None: the column of event time), and how far behind it they are."""
+    """Return the watermark expression (None for the time column) and its delay in ms."""
     node, column = watermark.expression, Name((watermark.column,))
     if node == column:
         return None, 0

@@ -1,4 +1,4 @@
-"""What queries say of windows: lengths, and the column that they go by."""
+"""Validation of the sizes and time columns of windows in queries."""
 
 from __future__ import annotations
 
@@ -12,10 +12,10 @@ from flowyarn.table.sql.tokens import SqlText
 
 
 def interval_ms(node: Node, text: SqlText) -> int:
-    """The length of a constant interval.
+    """Return the length of a constant interval in milliseconds.
 
     Raises:
-        SqlError: it is none, or has no fixed length.
+        SqlError: If `node` is not an interval literal of fixed length.
     """
     value = node.value if isinstance(node, Literal) else None
     if not isinstance(value, datetime.timedelta):
@@ -24,10 +24,10 @@ def interval_ms(node: Node, text: SqlText) -> int:
 
 
 def time_column(relation: Relation, found: Expression, node: Node, text: SqlText) -> int:
-    """The column that windows go by.
+    """Return the index of the time attribute on which windows are defined.
 
     Raises:
-        SqlError: it is no time attribute.
+        SqlError: If the expression is not a time attribute.
     """
     if isinstance(found, Reference) and found.index in relation.times:
         return found.index
@@ -39,10 +39,10 @@ def time_column(relation: Relation, found: Expression, node: Node, text: SqlText
 
 
 def checked(windows: Windows, node: Node, text: SqlText) -> Windows:
-    """The windows.
+    """Validate the window lengths and return `windows`.
 
     Raises:
-        SqlError: there can be none of such lengths.
+        SqlError: If a length is not positive, or a CUMULATE size is not a multiple of `step_ms`.
     """
     if windows.size_ms <= 0 or windows.step_ms <= 0:
         raise text.error("a window's length is positive", node.position)

@@ -1,6 +1,6 @@
-"""The connectors of tables, by the names that they have in CREATE TABLE.
+"""The registry of table connectors, keyed by their names in CREATE TABLE.
 
-Packages add others by entry points of the group `flowyarn.connectors`.
+Other packages can register connectors in the `flowyarn.connectors` entry point group.
 """
 
 from __future__ import annotations
@@ -85,19 +85,19 @@ def _factory(name: str) -> Callable[[], Connector]:
 
 
 def check(table: TableDescriptor) -> None:
-    """Say at once what is wrong with a table's connector or options.
+    """Validate a table's connector and options.
 
     Raises:
-        SqlError, ConfigurationError: something is.
+        SqlError, ConfigurationError: If the connector or an option is invalid.
     """
     _connector_of(table).check(table)
 
 
 def hinted(table: TableDescriptor, options: Mapping[str, str]) -> TableDescriptor:
-    """A table with the options of a hint in place of its own.
+    """Return the table with its options overridden by those of a SQL hint.
 
     Raises:
-        SqlError: its connector does not have one of them.
+        SqlError: If the connector does not support one of the options.
     """
     changed = replace(table, options={**table.options, **options})
     _connector_of(table).check_keys(changed, options)
@@ -105,37 +105,37 @@ def hinted(table: TableDescriptor, options: Mapping[str, str]) -> TableDescripto
 
 
 def gives_changes(table: TableDescriptor) -> bool:
-    """Whether a table's rows may be changed or taken back."""
+    """Return whether reading the table can produce updates or deletes."""
     return _connector_of(table).gives_changes(table)
 
 
 def gives_latest_rows(table: TableDescriptor) -> bool:
-    """Whether a table only tells the latest row of each key."""
+    """Return whether the table's source emits only the latest row per key (upserts)."""
     return _connector_of(table).gives_latest_rows
 
 
 def metadata_types(table: TableDescriptor) -> Mapping[str, DataType]:
-    """The types in which a table's connector reads metadata."""
+    """Return the types in which the table's connector reads metadata, by key."""
     return _connector_of(table).metadata_types
 
 
 def gives_typed_values(table: TableDescriptor) -> bool:
-    """Whether decimal numbers that are read have as many digits as their type."""
+    """Return whether the source's decimal values already have their declared scale."""
     return _connector_of(table).gives_typed_values(table)
 
 
 def has_watermarks(table: TableDescriptor) -> bool:
-    """Whether a table's source makes watermarks of its own."""
+    """Return whether the table's source generates its own watermarks."""
     return _connector_of(table).has_watermarks(table)
 
 
 def narrowed(table: TableDescriptor, conditions: Sequence[Expression]) -> TableDescriptor:
-    """A table, perhaps without rows for which a condition is not true."""
+    """Push filters down to the connector, which may skip rows that do not match."""
     return _connector_of(table).apply_filters(table, conditions)
 
 
 def accepts(table: TableDescriptor) -> SinkChangelogMode:
-    """Which changes can be written to a table."""
+    """Return the changelog mode that the table's sink accepts."""
     return _connector_of(table).accepts(table)
 
 
@@ -145,48 +145,51 @@ def read(
     name: str,
     watermarks: WatermarkStrategy | None,
 ) -> DataStream:
-    """A table's rows: the data's columns, then metadata."""
+    """Return a stream of the table's rows: physical columns, then metadata columns."""
     return _connector_of(table, name).read(env, table, name, watermarks)
 
 
 def lookup(table: TableDescriptor, keys: Sequence[str]) -> TableLookup:
-    """What asks for a table's rows by the values of columns.
+    """Return a lookup that fetches the table's rows by the `keys` columns.
 
     Raises:
-        SqlError: the connector cannot.
+        SqlError: If the connector does not support lookups.
     """
     return _connector_of(table).lookup(table, keys)
 
 
 def write(rows: DataStream, table: TableDescriptor, name: str) -> DataStreamSink:
-    """Write Rows, which are of the table's type, to it."""
+    """Write a stream of rows that have the table's row type to the table."""
     return _in_parallel(_connector_of(table, name).write(rows, table, name), rows, table)
 
 
 def overwrite(
     rows: DataStream, table: TableDescriptor, name: str, partition: Sequence[Any] | None
 ) -> DataStreamSink:
-    """The same, in place of what is there; see `Connector.overwrite`."""
+    """Write rows that replace the table's data. See `Connector.overwrite`."""
     sink = _connector_of(table, name).overwrite(rows, table, name, partition)
     return _in_parallel(sink, rows, table)
 
 
 def _in_parallel(sink: DataStreamSink, rows: DataStream, table: TableDescriptor) -> DataStreamSink:
-    """As the table says; else rows stay where they are, and so in their order."""
+    """Set the sink's parallelism from the table's options, or else from its input.
+
+    Matching the input's parallelism keeps rows in their subtask and therefore in order.
+    """
     if SINK_PARALLELISM in table.options:
         sink.set_parallelism(int(table.options[SINK_PARALLELISM]))
     elif sink._transformation.parallelism is not None:
-        return sink  # an option of the connector's own has said it
+        return sink  # already set by a connector-specific option
     elif (parallelism := parallelism_behind(rows._transformation)) is not None:
         sink.set_parallelism(parallelism)
     return sink
 
 
 def between_times(table: TableDescriptor) -> str | None:
-    """What is between date and time, if times are to be written as texts."""
+    """Return the date-time separator if timestamps are written as strings, else None."""
     return _connector_of(table).between_times(table)
 
 
 def prints(table: TableDescriptor) -> bool:
-    """Whether rows are written as people read them."""
+    """Return whether the table uses the `print` connector."""
     return table.connector == "print"

@@ -1,4 +1,4 @@
-"""What a connector of tables is."""
+"""The base class and option helpers for table connectors."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ from flowyarn.table.table_descriptor import TableDescriptor
 
 #: The option that makes a table emit a watermark after each row, instead of periodically.
 EMIT_STRATEGY = "scan.watermark.emit.strategy"
-#: The option for the time without rows after which a table no longer holds event time back.
+#: The option for the time without rows after which a source is considered idle.
 IDLE_TIMEOUT = "scan.watermark.idle-timeout"
 #: The option for the number of subtasks that write to a table.
 SINK_PARALLELISM = "sink.parallelism"
@@ -30,12 +30,12 @@ OF_ALL = (EMIT_STRATEGY, IDLE_TIMEOUT, SINK_PARALLELISM)
 
 
 def milliseconds(table: TableDescriptor, key: str, default: str = "0 ms") -> int:
-    """An option that is a duration, in ms."""
+    """Return a duration option in milliseconds."""
     return parse_duration(table.options.get(key, default)).to_millis()
 
 
 def number(table: TableDescriptor, key: str, default: int) -> int:
-    """An option that is a whole number."""
+    """Return an integer option."""
     text = table.options.get(key, str(default))
     if not text.lstrip("-").isdecimal():
         raise SqlError(f"{key} is a whole number, not {text!r}")
@@ -43,7 +43,7 @@ def number(table: TableDescriptor, key: str, default: int) -> int:
 
 
 def choice(table: TableDescriptor, key: str, choices: Sequence[str]) -> str:
-    """An option that is one of some words; the first is its default."""
+    """Return an option that must be one of `choices`. The first choice is the default."""
     value = table.options.get(key, choices[0])
     if value not in choices:
         raise SqlError(f"{key} is one of {', '.join(choices)}, not {value!r}")
@@ -51,7 +51,7 @@ def choice(table: TableDescriptor, key: str, choices: Sequence[str]) -> str:
 
 
 class SinkChangelogMode(Enum):
-    """Which changes a sink can write."""
+    """The kinds of changes that a sink accepts."""
 
     INSERTS = "new rows only"
     UPSERTS = "the latest row of each key"
@@ -60,16 +60,18 @@ class SinkChangelogMode(Enum):
 
 
 class Connector:
-    """Makes streams of tables, and writes streams to them.
+    """The base class of table connectors, which read and write tables as streams.
 
     Attributes:
-        name: in CREATE TABLE.
-        options: the keys that it knows; one that ends in `.` begins others.
-        required: those without which it cannot be.
-        gives_latest_rows: its stream tells the latest row of each key, not what was there before.
-        metadata_types: metadata is read in these types, and cast where another one is declared.
-        side_effect_free: Whether planning and lookups leave external systems unchanged. Planning
-            is every method of this class. Read-only mode, which EXPLAIN and `flow info` use,
+        name: The connector's name in CREATE TABLE.
+        options: The supported option keys. A key that ends in `.` is a prefix.
+        required: The keys of the required options.
+        gives_latest_rows: Whether the source emits upserts, that is, the latest row per key without
+            the previous row.
+        metadata_types: The types in which metadata is read. A value is cast if its column declares
+            a different type.
+        side_effect_free: Whether planning and lookups leave external systems unchanged. All methods
+            of this class count as planning. Read-only mode, which EXPLAIN and `flow info` use,
             rejects connectors that do not declare this.
     """
 
@@ -81,10 +83,10 @@ class Connector:
     metadata_types: Mapping[str, DataType] = {}
 
     def check(self, table: TableDescriptor) -> None:
-        """Say what is wrong with a table's options.
+        """Validate a table's options and metadata columns.
 
         Raises:
-            SqlError: one is unknown or missing.
+            SqlError: If an option is unknown, missing or invalid.
         """
         self.check_keys(table, table.options)
         missing = [key for key in self.required if key not in table.options]
@@ -98,31 +100,31 @@ class Connector:
             self.check_metadata(table)
 
     def check_keys(self, table: TableDescriptor, keys: Collection[str]) -> None:
-        """Say which of some options of a table there is not.
+        """Check that the connector or the table's formats support all option `keys`.
 
         Raises:
-            SqlError: one is unknown.
+            SqlError: If a key is unknown.
         """
-        begins = tuple([one for one in self.options if one.endswith(".")])
-        own = [*self.options, *self.format_options(table)]
+        prefixes = tuple([option for option in self.options if option.endswith(".")])
+        supported = [*self.options, *self.format_options(table)]
         for key in keys:
-            if key not in (*own, *OF_ALL) and not (begins and key.startswith(begins)):
+            if key not in (*supported, *OF_ALL) and not (prefixes and key.startswith(prefixes)):
                 raise SqlError(
                     f"the connector {self.name} has no option {key!r}",
-                    detail=f"it has {', '.join(sorted(own)) or 'none'}",
-                    hint=nearest(key, own),
+                    detail=f"it has {', '.join(sorted(supported)) or 'none'}",
+                    hint=nearest(key, supported),
                 )
 
     def format_options(self, table: TableDescriptor) -> Sequence[str]:
-        """The keys of the options that the table's formats have.
+        """Return the option keys that the table's formats support.
 
         Raises:
-            SqlError: there is no such format.
+            SqlError: If a format is unknown.
         """
         return ()
 
     def check_metadata(self, table: TableDescriptor) -> None:
-        """Say which metadata there is not."""
+        """Raise `SqlError` for unsupported metadata columns. By default, none is supported."""
         column = table.schema.metadata[0]
         raise SqlError(f"the connector {self.name} has no metadata {column.metadata!r}")
 
@@ -134,35 +136,36 @@ class Connector:
         return False
 
     def gives_changes(self, table: TableDescriptor) -> bool:
-        """Whether rows may be changed or taken back."""
+        """Return whether reading the table can produce updates or deletes."""
         return self.gives_latest_rows
 
     def gives_typed_values(self, table: TableDescriptor) -> bool:
-        """Whether decimal numbers that are read have as many digits as their type."""
+        """Return whether the source's decimal values already have their declared scale."""
         return table.options.get("format") in _TYPED_FORMATS
 
     def has_watermarks(self, table: TableDescriptor) -> bool:
-        """Whether its source makes watermarks without a strategy, for `SOURCE_WATERMARK()`."""
+        """Return whether the source generates its own watermarks, for `SOURCE_WATERMARK()`."""
         return False
 
     def apply_filters(
         self, table: TableDescriptor, conditions: Sequence[Expression]
     ) -> TableDescriptor:
-        """The table with options by which fewer rows are read.
+        """Return the table with options that push filters down to the source.
 
         Args:
-            table: the whole one.
-            conditions: of `table.schema.read_fields`. Rows for which all are true have to stay; the
-                others are filtered later, as far as they still come.
+            table: The unfiltered table.
+            conditions: Predicates over `table.schema.read_fields`. The source must emit every row
+                that satisfies all of them. It may emit other rows, which are filtered out
+                downstream.
         """
         return table
 
     def accepts(self, table: TableDescriptor) -> SinkChangelogMode:
-        """Which changes can be written."""
+        """Return the changelog mode that the sink accepts."""
         return SinkChangelogMode.INSERTS
 
     def between_times(self, table: TableDescriptor) -> str | None:
-        """What is between date and time, if times are to come as texts."""
+        """Return the date-time separator if the sink takes timestamps as strings, else None."""
         return None
 
     def read(
@@ -172,25 +175,26 @@ class Connector:
         name: str,
         watermarks: WatermarkStrategy | None,
     ) -> DataStream:
-        """The table's rows, as columns or Rows: `table.schema.read_fields`.
+        """Return a stream of rows or column batches with `table.schema.read_fields`.
 
         Args:
-            env: has the job.
-            table: what is read.
-            name: its name.
-            watermarks: how each split gets watermarks; None: no column is event time.
+            env: The environment to which the source is added.
+            table: The table to read.
+            name: The table's name.
+            watermarks: The per-split watermark strategy, or None if the table has no event time
+                column.
         """
         raise SqlError(f"the table {name!r} cannot be read: {self.name} is a sink")
 
     def lookup(self, table: TableDescriptor, keys: Sequence[str]) -> TableLookup:
-        """What asks for the table's rows by the values of columns."""
+        """Return a lookup that fetches the table's rows by the `keys` columns."""
         raise SqlError(
             f"a table of {self.name} cannot be asked for single rows",
             hint="FOR SYSTEM_TIME AS OF a processing time is for tables of jdbc",
         )
 
     def write(self, rows: DataStream, table: TableDescriptor, name: str) -> DataStreamSink:
-        """Write Rows to the table: `table.schema.written_fields`."""
+        """Write a stream of rows with the fields `table.schema.written_fields` to the table."""
         raise SqlError(f"the table {name!r} cannot be written to: {self.name} is a source")
 
     def overwrite(
@@ -200,16 +204,16 @@ class Connector:
         name: str,
         partition: Sequence[Any] | None,
     ) -> DataStreamSink:
-        """Write Rows in place of what the table has, or its partitions that are written.
+        """Write rows that replace the table's data, or only the partitions written to.
 
-        Nothing is replaced before the job has succeeded.
+        Nothing is replaced until the job has succeeded.
 
         Args:
-            rows: see `write`.
-            table: what they are written to.
-            name: its name.
-            partition: the values of its columns, if there is one for all rows. It is replaced even
-                if there are none.
+            rows: The rows to write. See `write`.
+            table: The target table.
+            name: The table's name.
+            partition: The partition column values if all rows belong to one partition, otherwise
+                None. This partition is replaced even if there are no rows.
         """
         raise SqlError(
             f"the table {name!r} cannot be overwritten: {self.name} only adds rows",

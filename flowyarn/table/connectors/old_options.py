@@ -1,4 +1,4 @@
-"""Options of tables as programs wrote them until Flink 1.10: `'connector.type' = 'filesystem'`."""
+"""Support for legacy table options (Flink 1.10 and earlier), such as `connector.type`."""
 
 from __future__ import annotations
 
@@ -6,7 +6,7 @@ import re
 from collections.abc import Mapping
 from typing import Final
 
-#: Old names of options, without `connector.` in front -> their current names.
+#: Maps legacy option names, without the `connector.` prefix, to their current names.
 _RENAMED: Final = {
     "sink-partitioner": "sink.partitioner",
     "specific-offsets": "scan.startup.specific-offsets",
@@ -18,8 +18,8 @@ _RENAMED: Final = {
     "write.flush.max-rows": "sink.buffer-flush.max-rows",
     "write.max-retries": "sink.max-retries",
 }
-#: Old options that have no effect on the data, and no successor. Fields of JSON are found by the
-#: names of the table's columns, so its own schema says nothing more.
+#: Legacy options that do not affect the data and have no replacement. JSON fields are matched by
+#: column name, so the JSON schema is redundant.
 _GONE: Final = (
     "connector.properties.zookeeper.connect",
     "connector.property-version",
@@ -29,12 +29,12 @@ _GONE: Final = (
     "format.property-version",
     "update-mode",
 )
-#: Matches the first of two options by which Flink 1.9 gave one property to Kafka.
+#: Matches the `.key` half of a Kafka property in Flink 1.9's key/value option pairs.
 _PROPERTY: Final = re.compile(r"(connector\.properties\.\d+)\.key")
 
 
 def renewed(options: Mapping[str, str]) -> dict[str, str]:
-    """A table's options by the names that they have now; others stay as they are."""
+    """Translate legacy options to their current names, leaving other options unchanged."""
     if "connector.type" not in options:
         return dict(options)
     system, form = options["connector.type"], options.get("format.type", "")
@@ -54,13 +54,13 @@ def renewed(options: Mapping[str, str]) -> dict[str, str]:
     if form == "json":
         renamed.setdefault("json.timestamp-format.standard", "ISO-8601")
     if system == "kafka" and renamed.get("scan.startup.mode", "group-offsets") == "group-offsets":
-        # The old connector left a group without offsets to the default of Kafka's client.
+        # For a group without offsets, the legacy connector used the Kafka client's default.
         renamed.setdefault("properties.auto.offset.reset", "latest")
     return renamed
 
 
 def _with_named_properties(options: Mapping[str, str]) -> dict[str, str]:
-    """Options in which `properties.0.key` and `properties.0.value` are one."""
+    """Merge each `properties.N.key` and `properties.N.value` pair into a single option."""
     named = dict(options)
     for key, name in options.items():
         if (pair := _PROPERTY.fullmatch(key)) and f"{pair[1]}.value" in named:
@@ -70,8 +70,10 @@ def _with_named_properties(options: Mapping[str, str]) -> dict[str, str]:
 
 
 def _of_old_csv(options: Mapping[str, str]) -> dict[str, str]:
-    """Those of `filesystem` and `csv` as the options of the one connector that they were."""
-    own = {key.removeprefix("csv."): value for key, value in options.items() if key != "format"}
-    if "num-files" in own:
-        own["sink.parallelism"] = own.pop("num-files")
-    return {**own, "connector": "old-csv"}
+    """Convert legacy `filesystem` and `csv` options to options of the `old-csv` connector."""
+    csv_options = {
+        key.removeprefix("csv."): value for key, value in options.items() if key != "format"
+    }
+    if "num-files" in csv_options:
+        csv_options["sink.parallelism"] = csv_options.pop("num-files")
+    return {**csv_options, "connector": "old-csv"}

@@ -26,14 +26,16 @@ from flowyarn.table.table_descriptor import PendingChange, TableDescriptor
 
 
 class PendingTable(Connector):
-    """Plans reads and writes as `connector` would, without looking for the table."""
+    """A connector that plans reads and writes like `connector`, without looking up the table."""
 
     def __init__(self, connector: Connector) -> None:
         self.name = connector.name
         self._connector = connector
 
     def check(self, table: TableDescriptor) -> None:
-        """Accept the options: the catalog would add those that the connector requires."""
+        """Skip validation, because the catalog would add the options that the connector
+        requires.
+        """
 
     def check_keys(self, table: TableDescriptor, keys: Collection[str]) -> None:
         self._connector.check_keys(table, keys)
@@ -63,7 +65,7 @@ class PendingTable(Connector):
 
 
 class _PendingSource(Source):
-    """Emits no rows, as a new table would."""
+    """A source that emits no rows, like a newly created table."""
 
     side_effect_free = True
 

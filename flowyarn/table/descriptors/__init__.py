@@ -1,10 +1,11 @@
-"""Tables as programs described them until PyFlink 1.13: `pyflink.table.descriptors`.
+"""The legacy descriptor API of PyFlink 1.13 and earlier (`pyflink.table.descriptors`).
 
-t_env.connect(FileSystem().path("words.txt")).with_format(OldCsv()).with_schema(
-    Schema().field("word", DataTypes.STRING())
-).create_temporary_table("words")
+Descriptors collect Flink 1.10 options, which `connectors/old_options.py` translates to the current
+options. A typical table definition looks like this:
 
-A descriptor collects the options of Flink 1.10, which `connectors/old_options.py` makes today's.
+    t_env.connect(FileSystem().path("words.txt")).with_format(OldCsv()).with_schema(
+        Schema().field("word", DataTypes.STRING())
+    ).create_temporary_table("words")
 """
 
 from flowyarn.table.descriptors.columns import Rowtime, Schema

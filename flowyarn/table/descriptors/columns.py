@@ -1,4 +1,4 @@
-"""Descriptors of columns and of their times."""
+"""Descriptors for table schemas and time attributes."""
 
 from __future__ import annotations
 
@@ -15,37 +15,40 @@ from flowyarn.util.java_names import no_jvm
 
 
 class Rowtime(Descriptor):
-    """Where event time comes from, and how late rows may be."""
+    """Descriptor for the timestamps and watermarks of an event-time attribute."""
 
     def __init__(self) -> None:
         super().__init__("rowtime")
 
     def timestamps_from_field(self, field_name: str) -> Self:
-        """It is in a field: a time, its text, or milliseconds since 1970."""
+        """Read event time from a field that holds a timestamp, a string, or epoch milliseconds."""
         return self._set("timestamps.type", "from-field")._set("timestamps.from", field_name)
 
     def timestamps_from_source(self) -> Self:
-        """It is the timestamp that Kafka has for a message, as clocks of the session show it."""
+        """Use the Kafka message timestamp, in the session time zone, as event time."""
         return self._set("timestamps.type", "from-source")
 
     def timestamps_from_extractor(self, extractor: str) -> Self:
-        """Refused: it is a class of Java."""
+        """Raise `NoJvmError`, because a timestamp extractor is a Java class."""
         raise no_jvm(f"the extractor {extractor}")
 
     def watermarks_periodic_ascending(self) -> Self:
-        """Rows come in the order of their times."""
+        """Generate watermarks for rows that arrive in ascending timestamp order."""
         return self._set("watermarks.type", "periodic-ascending")
 
     def watermarks_periodic_bounded(self, delay: int) -> Self:
-        """Rows come up to so many milliseconds late."""
+        """Generate watermarks for rows that are at most `delay` milliseconds out of order."""
         return self._set("watermarks.type", "periodic-bounded")._set("watermarks.delay", delay)
 
     def watermarks_from_source(self) -> Self:
-        """The connector has watermarks of its own. None has: such a table is refused."""
+        """Use the connector's watermarks.
+
+        No connector provides watermarks for this API, so such a table is rejected.
+        """
         return self._set("watermarks.type", "from-source")
 
     def watermarks_from_strategy(self, strategy: str) -> Self:
-        """Refused: it is a class of Java."""
+        """Raise `NoJvmError`, because a custom watermark strategy is a Java class."""
         raise no_jvm(f"the strategy {strategy}")
 
 
@@ -54,7 +57,7 @@ class DescribedColumn:
     """A column of a `Schema`.
 
     Attributes:
-        options: what else is said of it: `from`, `proctime`, and those of a `Rowtime`.
+        options: Additional properties: `from`, `proctime`, and the `Rowtime` properties.
     """
 
     name: str
@@ -63,10 +66,10 @@ class DescribedColumn:
 
 
 class Schema(Descriptor):
-    """The columns of a table.
+    """Descriptor for the columns of a table.
 
     Attributes:
-        columns: in order.
+        columns: The columns in declaration order.
     """
 
     def __init__(
@@ -84,9 +87,11 @@ class Schema(Descriptor):
             self.rowtime(rowtime)
 
     def schema(self, table_schema: TableSchema) -> Self:
-        """All columns, in place of those that there are."""
+        """Replace all columns with the columns of `table_schema`."""
         self.columns = []
-        return self.fields({one.name: one.data_type for one in table_schema.to_row_data_type()})
+        return self.fields(
+            {field.name: field.data_type for field in table_schema.to_row_data_type()}
+        )
 
     def field(self, field_name: str, field_type: DataType | str) -> Self:
         """Add a column."""
@@ -96,21 +101,21 @@ class Schema(Descriptor):
         return self
 
     def fields(self, fields: Mapping[str, DataType | str]) -> Self:
-        """Add columns."""
+        """Add one column for each name and type in `fields`."""
         for name, data_type in fields.items():
             self.field(name, data_type)
         return self
 
     def from_origin_field(self, origin_field_name: str) -> Self:
-        """The last column has another name in the data."""
+        """Read the last added column from a source field with a different name."""
         return self._of_last({"from": origin_field_name})
 
     def proctime(self) -> Self:
-        """The last column is the processing time."""
+        """Declare the last added column as the processing-time attribute."""
         return self._of_last({"proctime": "true"})
 
     def rowtime(self, rowtime: Rowtime) -> Self:
-        """The last column is the event time."""
+        """Declare the last added column as the event-time attribute."""
         return self._of_last(rowtime.to_properties())
 
     def _of_last(self, options: Mapping[str, str]) -> Self:
@@ -120,7 +125,7 @@ class Schema(Descriptor):
         return self
 
     def to_properties(self) -> dict[str, str]:
-        """The columns as the options of Flink 1.10, which has no short name for texts."""
+        """Return the columns as Flink 1.10 properties, with STRING spelled as VARCHAR."""
         properties: dict[str, str] = {}
         for number, column in enumerate(self.columns):
             data_type = str(column.data_type).replace("STRING", f"VARCHAR({LENGTH_MAX})")

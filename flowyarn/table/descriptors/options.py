@@ -1,4 +1,4 @@
-"""Descriptors of systems and of formats."""
+"""Descriptors for connectors and formats."""
 
 from __future__ import annotations
 
@@ -14,10 +14,10 @@ from flowyarn.util.java_names import no_jvm
 
 
 class Descriptor:
-    """Collects options.
+    """Base class for builders that collect options.
 
     Args:
-        group: what their keys begin with.
+        group: The prefix of the option keys.
     """
 
     def __init__(self, group: str) -> None:
@@ -25,21 +25,21 @@ class Descriptor:
         self._options: dict[str, str] = {}
 
     def _set(self, key: str, value: Any) -> Self:
-        """Set an option, unless it is None: constructors pass on what they were not given."""
+        """Set an option. Ignore None, so that constructors can forward omitted arguments."""
         if value is not None:
             self._options[f"{self._group}.{key}"] = format_value(value)
         return self
 
     def to_properties(self) -> dict[str, str]:
-        """The options, by their names in Flink 1.10."""
+        """Return the options, keyed by their Flink 1.10 names."""
         return dict(self._options)
 
 
-# ---------------------------------------------------------------------------------------- systems
+# -------------------------------------------------------------------------------------- connectors
 
 
 class ConnectorDescriptor(Descriptor):
-    """Where a table is."""
+    """Base class for descriptors of the external system that stores a table."""
 
     def __init__(self, type: str) -> None:
         super().__init__("connector")
@@ -47,19 +47,22 @@ class ConnectorDescriptor(Descriptor):
 
 
 class FileSystem(ConnectorDescriptor):
-    """A file, or a directory of them."""
+    """Connector descriptor for a file or a directory of files."""
 
     def __init__(self, path: str | None = None) -> None:
         super().__init__("filesystem")
         self._set("path", path)
 
     def path(self, path_str: str) -> Self:
-        """Its path or URL."""
+        """Set the path or URL of the file or directory."""
         return self._set("path", path_str)
 
 
 class Kafka(ConnectorDescriptor):
-    """A topic; it is read from the offsets of its group on, if nothing else is said."""
+    """Connector descriptor for a Kafka topic.
+
+    By default, reading starts at the committed offsets of the consumer group.
+    """
 
     def __init__(
         self,
@@ -78,77 +81,85 @@ class Kafka(ConnectorDescriptor):
         self._offsets: dict[int, int] = {}
 
     def version(self, version: str) -> Self:
-        """Without effect: the client asks the brokers for theirs."""
+        """Accept a Kafka version. It has no effect, because the client queries the brokers."""
         return self._set("version", version)
 
     def topic(self, topic: str) -> Self:
-        """Its name."""
+        """Set the topic name."""
         return self._set("topic", topic)
 
     def property(self, key: str, value: str) -> Self:
-        """An option of Kafka's client, such as `bootstrap.servers`."""
+        """Set a Kafka client property, such as `bootstrap.servers`."""
         return self._set(f"properties.{key}", value)
 
     def properties(self, property_dict: Mapping[str, str]) -> Self:
-        """Several of them."""
+        """Set several Kafka client properties."""
         for key, value in property_dict.items():
             self.property(key, value)
         return self
 
     def start_from_earliest(self) -> Self:
-        """Read all messages that there are."""
+        """Start reading at the earliest offsets."""
         return self._set("startup-mode", "earliest-offset")
 
     def start_from_latest(self) -> Self:
-        """Read only messages that come from now on."""
+        """Start reading at the latest offsets, so that only new messages are read."""
         return self._set("startup-mode", "latest-offset")
 
     def start_from_group_offsets(self) -> Self:
-        """Read on from where the consumer group is."""
+        """Start reading at the committed offsets of the consumer group."""
         return self._set("startup-mode", "group-offsets")
 
     def start_from_timestamp(self, timestamp: int) -> Self:
-        """Read the messages from a time on, in ms since 1970."""
+        """Start reading at a timestamp, in milliseconds since the epoch."""
         return self._set("startup-mode", "timestamp")._set("startup-timestamp-millis", timestamp)
 
     def start_from_specific_offsets(self, specific_offsets_dict: Mapping[int, int]) -> Self:
-        """Read partitions from these offsets on."""
+        """Start reading at specific offsets, given as a mapping from partition to offset."""
         self._offsets = dict(specific_offsets_dict)
-        text = ";".join([f"partition:{one},offset:{at}" for one, at in self._offsets.items()])
+        text = ";".join(
+            [
+                f"partition:{partition},offset:{offset}"
+                for partition, offset in self._offsets.items()
+            ]
+        )
         return self._set("startup-mode", "specific-offsets")._set("specific-offsets", text)
 
     def start_from_specific_offset(self, partition: int, specific_offset: int) -> Self:
-        """Read one more partition from an offset on."""
+        """Set the start offset of one partition, keeping the offsets of other partitions."""
         return self.start_from_specific_offsets({**self._offsets, partition: specific_offset})
 
     def sink_partitioner_fixed(self) -> Self:
-        """Each subtask writes to one partition."""
+        """Make each sink subtask write to a single partition."""
         return self._set("sink-partitioner", "fixed")
 
     def sink_partitioner_round_robin(self) -> Self:
-        """Each subtask writes to all partitions."""
+        """Make each sink subtask write to all partitions."""
         return self._set("sink-partitioner", "round-robin")
 
     def sink_partitioner_custom(self, partitioner_class_name: str) -> Self:
-        """Refused: it is a class of Java."""
+        """Raise `NoJvmError`, because a custom partitioner is a Java class."""
         raise no_jvm(f"the partitioner {partitioner_class_name}")
 
 
 class _Custom(Descriptor):
-    """Takes options by their whole keys."""
+    """A descriptor that accepts options by their fully qualified keys."""
 
     def property(self, key: str, value: str) -> Self:
-        """An option."""
+        """Set an option by its fully qualified key."""
         return self.properties({key: value})
 
     def properties(self, property_dict: Mapping[str, str]) -> Self:
-        """Several options."""
+        """Set several options by their fully qualified keys."""
         self._options.update(property_dict)
         return self
 
 
 class CustomConnectorDescriptor(_Custom, ConnectorDescriptor):
-    """Any connector, by its name. The connector itself knows whether it needs a format."""
+    """Descriptor for any connector, identified by name.
+
+    `version` and `format_needed` are ignored. The connector determines whether it needs a format.
+    """
 
     def __init__(self, type: str, version: int, format_needed: bool) -> None:
         ConnectorDescriptor.__init__(self, type)
@@ -158,10 +169,10 @@ class CustomConnectorDescriptor(_Custom, ConnectorDescriptor):
 
 
 class FormatDescriptor(Descriptor):
-    """What files or messages look like.
+    """Base class for descriptors of a file or message format.
 
     Attributes:
-        fields: those that they have; none: the columns of the table.
+        fields: The fields of the format. If empty, the table's columns are used.
     """
 
     def __init__(self, type: str) -> None:
@@ -171,29 +182,29 @@ class FormatDescriptor(Descriptor):
 
 
 class CustomFormatDescriptor(_Custom, FormatDescriptor):
-    """Any format, by its name."""
+    """Descriptor for any format, identified by name."""
 
     def __init__(self, type: str, version: int) -> None:
         FormatDescriptor.__init__(self, type)
 
 
 class _OfRows(FormatDescriptor):
-    """A format whose fields are found by their names."""
+    """A format whose fields are matched to columns by name."""
 
     def schema(self, schema_data_type: DataType) -> Self:
-        """The fields, as a ROW."""
+        """Set the fields of the format from a ROW type."""
         check_argument(schema_data_type, RowType, hint="DataTypes.ROW([DataTypes.FIELD(...)])")
         self.fields = list(schema_data_type.parameters)
         return self
 
     def derive_schema(self) -> Self:
-        """The fields are the columns of the table."""
+        """Derive the fields of the format from the table's columns."""
         self.fields = []
         return self
 
 
 class Json(_OfRows):
-    """Objects of JSON, whose times are those of ISO 8601."""
+    """Format descriptor for JSON objects with ISO 8601 timestamps."""
 
     def __init__(
         self,
@@ -207,44 +218,44 @@ class Json(_OfRows):
             self.schema(schema)
 
     def json_schema(self, json_schema: str) -> Self:
-        """Without effect: fields are read and written by the table's columns and their types."""
+        """Accept a JSON schema. It has no effect, because the table's schema is used instead."""
         return self._set("json-schema", json_schema)
 
     def fail_on_missing_field(self, fail_on_missing_field: bool) -> Self:
-        """Whether the job fails where a field is missing; else it is NULL."""
+        """Set whether a missing field fails the job instead of being read as NULL."""
         return self._set("fail-on-missing-field", fail_on_missing_field)
 
     def ignore_parse_errors(self, ignore_parse_errors: bool) -> Self:
-        """Whether what cannot be read is left out."""
+        """Set whether to skip data that cannot be parsed."""
         return self._set("ignore-parse-errors", ignore_parse_errors)
 
 
 class _Delimited(FormatDescriptor):
-    """What both formats of CSV can be told."""
+    """Options shared by `Csv` and `OldCsv`."""
 
     def __init__(self, field_delimiter: str | None) -> None:
         super().__init__("csv")
         self._set("field-delimiter", field_delimiter)
 
     def field_delimiter(self, delimiter: str) -> Self:
-        """What stands between fields; a comma unless said otherwise."""
+        """Set the field delimiter. The default is a comma."""
         return self._set("field-delimiter", delimiter)
 
     def line_delimiter(self, delimiter: str) -> Self:
-        """What ends a line of a file."""
+        """Set the line delimiter for files."""
         return self._set("line-delimiter", delimiter)
 
     def quote_character(self, quote_character: str) -> Self:
-        """What stands around values that have delimiters in them."""
+        """Set the character that encloses values containing delimiters."""
         return self._set("quote-character", quote_character)
 
     def ignore_parse_errors(self) -> Self:
-        """Leave out lines that do not fit the columns."""
+        """Skip lines that do not match the schema."""
         return self._set("ignore-parse-errors", True)
 
 
 class Csv(_Delimited, _OfRows):
-    """Values side by side, in messages. Files have the options of `OldCsv`, as in Flink."""
+    """Format descriptor for CSV messages. As in Flink, files use the options of `OldCsv`."""
 
     def __init__(self, schema: DataType | None = None, field_delimiter: str | None = None) -> None:
         super().__init__(field_delimiter)
@@ -252,24 +263,24 @@ class Csv(_Delimited, _OfRows):
             self.schema(schema)
 
     def allow_comments(self) -> Self:
-        """Leave out lines that begin with `#`."""
+        """Skip lines that start with `#`."""
         return self._set("allow-comments", True)
 
     def array_element_delimiter(self, delimiter: str) -> Self:
-        """What stands between the elements of an array."""
+        """Set the delimiter between array elements."""
         return self._set("array-element-delimiter", delimiter)
 
     def escape_character(self, escape_character: str) -> Self:
-        """What takes its meaning from the next character."""
+        """Set the character that escapes the next character."""
         return self._set("escape-character", escape_character)
 
     def null_literal(self, null_literal: str) -> Self:
-        """The text of NULL."""
+        """Set the string that represents NULL."""
         return self._set("null-literal", null_literal)
 
 
 class OldCsv(_Delimited):
-    """Values side by side, in files. Its fields are the table's columns, by their positions."""
+    """Format descriptor for CSV files. Fields are matched to the table's columns by position."""
 
     def __init__(
         self, schema: TableSchema | None = None, field_delimiter: str | None = None
@@ -279,7 +290,7 @@ class OldCsv(_Delimited):
             self.schema(schema)
 
     def schema(self, table_schema: TableSchema) -> Self:
-        """All fields."""
+        """Replace all fields with the columns of `table_schema`."""
         self.fields = list(table_schema.to_row_data_type().fields)
         return self
 
@@ -289,9 +300,9 @@ class OldCsv(_Delimited):
         return self
 
     def comment_prefix(self, prefix: str) -> Self:
-        """Leave out lines that begin so."""
+        """Skip lines that start with `prefix`."""
         return self._set("comment-prefix", prefix)
 
     def ignore_first_line(self) -> Self:
-        """Each file begins with a header."""
+        """Skip the header line of each file."""
         return self._set("ignore-first-line", True)

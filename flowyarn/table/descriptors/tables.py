@@ -1,4 +1,4 @@
-"""The table that descriptors mean together."""
+"""Creation of a table from connector, format, and schema descriptors."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ _WATERMARKS: Final = "rowtime.watermarks.type"
 
 
 class ConnectTableDescriptor:
-    """Collects what there is to say about a table; made by `TableEnvironment.connect`."""
+    """Builder for a table definition, returned by `TableEnvironment.connect`."""
 
     def __init__(self, environment: TableEnvironment, connector: ConnectorDescriptor) -> None:
         check_argument(connector, ConnectorDescriptor, hint='FileSystem().path("...")')
@@ -35,64 +35,70 @@ class ConnectTableDescriptor:
         self._schema = Schema()
 
     def with_format(self, format_descriptor: FormatDescriptor) -> Self:
-        """What its files or messages look like."""
+        """Set the format of the table's files or messages."""
         check_argument(format_descriptor, FormatDescriptor, hint="OldCsv(), Csv() or Json()")
         self._format = format_descriptor
         return self
 
     def with_schema(self, schema: Schema) -> Self:
-        """Its columns."""
+        """Set the schema of the table."""
         check_argument(schema, Schema, hint="the Schema of the module descriptors")
         self._schema = schema
         return self
 
     def in_append_mode(self) -> Self:
-        """Without effect: a connector knows which changes it can write."""
+        """Do nothing, because the connector determines which changelog mode it supports."""
         return self
 
     in_retract_mode = in_upsert_mode = in_append_mode
 
     def create_temporary_table(self, path: str) -> Self:
-        """Give the table a name.
+        """Register the table as a temporary table under `path`.
 
-        Where its columns are not those of the data (they have other names, or are computed), it is
-        a view, which can only be read.
+        If any column is computed or renames a source field, a read-only view is registered instead.
 
         Raises:
-            ProgramError: it has no columns, or an option or a column is wrong.
+            ProgramError: If the table has no columns, or an option or a column is invalid.
         """
         if not self._schema.columns:
             raise ProgramError(f"the table {path!r} has no columns", hint="call with_schema(...)")
-        columns, shown = self._columns()
-        of_format = {} if self._format is None else self._format.to_properties()
-        options = renewed({**self._connector.to_properties(), **of_format})
+        columns, schema_names = self._columns()
+        format_options = {} if self._format is None else self._format.to_properties()
+        options = renewed({**self._connector.to_properties(), **format_options})
         table = TableDescriptor(options.pop("connector"), columns, options)
         names = [column.name for column in self._schema.columns]
-        if [column.name for column in columns.columns] == shown == names:
+        if [column.name for column in columns.columns] == schema_names == names:
             self._environment.create_temporary_table(path, table)
         else:
-            chosen = [col(own).alias(name) for own, name in zip(shown, names, strict=True)]
-            view = self._environment.from_descriptor(table).select(*chosen)
+            projection = [
+                col(schema_name).alias(name)
+                for schema_name, name in zip(schema_names, names, strict=True)
+            ]
+            view = self._environment.from_descriptor(table).select(*projection)
             self._environment.create_temporary_view(path, view)
         return self
 
-    #: Its names until PyFlink 1.10.
+    #: Aliases used in PyFlink 1.10 and earlier.
     register_table_source = register_table_sink = create_temporary_table
     register_table_source_and_sink = create_temporary_table
 
     def _stored(self) -> dict[str, DataType]:
-        """The fields of the data, in order."""
+        """Return the names and types of the physical fields, in order."""
         described = [] if self._format is None else self._format.fields
         by_position = isinstance(self._format, OldCsv)
         stored = {} if by_position else {field.name: field.data_type for field in described}
         for column in self._schema.columns:
             if (origin := _origin(column)) is None:
                 continue
-            if _TIMESTAMPS in column.options:  # the field may be of another type than the time
+            if _TIMESTAMPS in column.options:  # the field's type may differ from the column's
                 stored.setdefault(origin, column.data_type)
             else:
                 stored[origin] = column.data_type
-        if by_position and described and [one.data_type for one in described] != [*stored.values()]:
+        if (
+            by_position
+            and described
+            and [field.data_type for field in described] != [*stored.values()]
+        ):
             raise ProgramError(
                 "the fields of OldCsv are not of the types of the table's columns",
                 detail=f"they are {', '.join(map(str, described))}",
@@ -101,12 +107,12 @@ class ConnectTableDescriptor:
         return stored
 
     def _columns(self) -> tuple[schema.Schema, list[str]]:
-        """The columns as CREATE TABLE would have them, and which stands for each described one."""
-        stored, shown = self._stored(), []
+        """Return the equivalent CREATE TABLE schema and the name of each declared column in it."""
+        stored, schema_names = self._stored(), []
         builder = schema.Schema.new_builder().from_fields([*stored], [*stored.values()])
         for column in self._schema.columns:
             origin = _origin(column)
-            # A computed column gets a name that no field has.
+            # A computed column needs a name that does not collide with a physical field.
             name = origin or (f"${column.name}" if column.name in stored else column.name)
             if "proctime" in column.options:
                 builder.column_by_expression(name, "PROCTIME()")
@@ -117,12 +123,12 @@ class ConnectTableDescriptor:
                 builder.column_by_expression(name, _time_of(origin, stored[origin]))
             if _TIMESTAMPS in column.options or _WATERMARKS in column.options:
                 builder.watermark(name, _watermark(column, col(name)))
-            shown.append(name)
-        return builder.build(), shown
+            schema_names.append(name)
+        return builder.build(), schema_names
 
 
 def _origin(column: DescribedColumn) -> str | None:
-    """The field of the data that a column is made of; None if it is made of none."""
+    """Return the physical field that a column is read from, or None if there is none."""
     options = column.options
     if "proctime" in options or options.get(_TIMESTAMPS) == "from-source":
         return None
@@ -130,7 +136,10 @@ def _origin(column: DescribedColumn) -> str | None:
 
 
 def _time_of(field: str, data_type: DataType) -> Expression:
-    """The time in a field. Milliseconds are a time of UTC, whatever the session's zone is."""
+    """Return an expression that converts a field to a timestamp.
+
+    Integers are epoch milliseconds in UTC, regardless of the session time zone.
+    """
     if data_type.name not in INTEGERS:
         return col(field).cast(_TIME)
     epoch = lit(datetime.datetime(1970, 1, 1), _TIME)
@@ -146,7 +155,7 @@ def _watermark(column: DescribedColumn, time: Expression) -> Expression:
         )
     if options[_WATERMARKS] == "from-source":
         return source_watermark()
-    # With ascending times another row may have the same one, so the watermark stays behind it.
+    # With ascending timestamps, the next row may have the same timestamp, so lag by 1 ms.
     delay_ms = int(options.get("rowtime.watermarks.delay", 1))
-    behind: Expression = time - datetime.timedelta(milliseconds=delay_ms)
-    return behind
+    watermark: Expression = time - datetime.timedelta(milliseconds=delay_ms)
+    return watermark

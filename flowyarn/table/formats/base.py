@@ -1,8 +1,8 @@
-"""What a format of tables is, and how it is found: `'format' = 'json'`.
+"""Base classes and lookup for table formats, such as `'format' = 'json'`.
 
-A format is for messages, for files, or for both. Its options begin with its name in CREATE TABLE:
-`'json.ignore-parse-errors' = 'true'`. Packages add others by entry points of the group
-`flowyarn.formats`.
+A format supports messages, files, or both. In CREATE TABLE, format options are prefixed with the
+format name, as in `'json.ignore-parse-errors' = 'true'`. Packages can register additional formats
+in the `flowyarn.formats` entry point group.
 """
 
 from __future__ import annotations
@@ -28,7 +28,7 @@ _TEXTS: Final = "flowyarn.table.formats.text"
 _BINARY: Final = "flowyarn.table.formats.binary"
 _CHANGES: Final = "flowyarn.table.formats.changelog"
 
-#: Formats by their names in CREATE TABLE.
+#: Formats, keyed by the name used in CREATE TABLE.
 _FORMATS: Final = Plugins(
     "flowyarn.formats",
     {
@@ -48,30 +48,30 @@ _FORMATS: Final = Plugins(
 
 
 class Format:
-    """How the rows of a table are written; a subclass of `MessageFormat`, `FileFormat` or both.
+    """Base class for table formats. Subclass `MessageFormat`, `FileFormat`, or both.
 
-    Methods get its options without its name before them.
+    Methods receive the format options without the format name prefix.
 
     Attributes:
-        options: the keys that it knows.
+        options: The supported option keys.
     """
 
     options: Collection[str] = ()
 
     def between_times(self, options: Mapping[str, str]) -> str | None:
-        """What stands between date and time, if times are written as texts.
+        """Return the separator of date and time, or None if timestamps are not written as strings.
 
         Raises:
-            SqlError: an option for that is wrong.
+            SqlError: If the timestamp format option is invalid.
         """
         return None
 
 
 class MessageFormat(Format, ABC):
-    """A row is a message, as in Kafka.
+    """A format that encodes each row as a message, for systems such as Kafka.
 
     Attributes:
-        tells_changes: messages say what became of a row, which may be changed and deleted.
+        tells_changes: Whether messages carry a row kind, so that rows can be updated and deleted.
     """
 
     tells_changes = False
@@ -80,41 +80,42 @@ class MessageFormat(Format, ABC):
     def reading(
         self, options: Mapping[str, str], fields: Sequence[RowField]
     ) -> DeserializationSchema:
-        """What makes Rows of messages.
+        """Return a schema that deserializes messages into rows.
 
         Args:
-            options: those of the format.
-            fields: the columns.
+            options: The format options.
+            fields: The columns to read.
         """
 
     @abstractmethod
     def writing(
         self, options: Mapping[str, str], fields: Sequence[RowField], row: RowTypeInfo, subject: str
     ) -> SerializationSchema:
-        """What makes messages of Rows.
+        """Return a schema that serializes rows into messages.
 
         Args:
-            options: those of the format.
-            fields: the columns.
-            row: the type of the Rows: times are texts in it, if `between_times` says so.
-            subject: what a schema registry calls such messages, if the options do not say it.
+            options: The format options.
+            fields: The columns to write.
+            row: The type of the rows. Timestamps are strings if `between_times` returns a
+                separator.
+            subject: The schema registry subject to use if the options do not specify one.
         """
 
 
 class FileFormat(Format, ABC):
-    """Rows are in files."""
+    """A format that stores rows in files."""
 
     @abstractmethod
     def reader(
         self, options: Mapping[str, str], fields: Sequence[RowField]
     ) -> StreamFormat | BulkFormat:
-        """What reads files as Rows with these columns."""
+        """Return a format that reads files into rows with the columns in `fields`."""
 
     @abstractmethod
     def writers(
         self, options: Mapping[str, str], fields: Sequence[RowField], row: RowTypeInfo
     ) -> BulkWriterFactory:
-        """What writes Rows to files; for the arguments see `MessageFormat.writing`."""
+        """Return a factory for file writers. See `MessageFormat.writing` for the arguments."""
 
 
 @cache
@@ -126,16 +127,16 @@ def _format(name: str) -> Format | None:
 def options_of(
     table: TableDescriptor, option: str, kind: type[Format], *, changes: bool = True
 ) -> list[str]:
-    """The keys of the options that a table's format has, such as `value.csv.field-delimiter`.
+    """Return the option keys of a table's format, such as `value.csv.field-delimiter`.
 
     Args:
-        table: may have no such format.
-        option: which names the format, such as `value.format`.
-        kind: MessageFormat or FileFormat: what the connector writes.
-        changes: a format may tell changes.
+        table: The table. If it does not set `option`, the result is empty.
+        option: The option that names the format, such as `value.format`.
+        kind: The format class that the connector requires, `MessageFormat` or `FileFormat`.
+        changes: Whether changelog formats are allowed.
 
     Raises:
-        SqlError: there is no such format.
+        SqlError: If the format is unknown or the connector does not support it.
     """
 
     def fits(name: str) -> bool:
@@ -146,7 +147,7 @@ def options_of(
     if name is None:
         return []
     if not fits(name):
-        names = [one for one in _FORMATS.names() if fits(one)]
+        names = [key for key in _FORMATS.names() if fits(key)]
         raise SqlError(
             f"the connector {table.connector} has no format {name!r}",
             detail=f"it has {', '.join(names)}",
@@ -155,28 +156,28 @@ def options_of(
         )
     form = _format(name)
     assert form is not None
-    return [f"{format_prefix(option, name)}{one}" for one in form.options]
+    return [f"{format_prefix(option, name)}{key}" for key in form.options]
 
 
 def message_format(form: FormatDescriptor) -> MessageFormat:
-    """The format of a table whose options were checked: see `options_of`."""
+    """Return the message format for a descriptor that `options_of` has validated."""
     table_format = _format(form.format)
     assert isinstance(table_format, MessageFormat), f"{form.format} is no format of messages"
     return table_format
 
 
 def file_format(form: FormatDescriptor) -> FileFormat:
-    """The same for files."""
+    """Return the file format for a descriptor that `options_of` has validated."""
     table_format = _format(form.format)
     assert isinstance(table_format, FileFormat), f"{form.format} is no format of files"
     return table_format
 
 
 def is_true(options: Mapping[str, str], key: str) -> bool:
-    """Whether an option is on.
+    """Return the value of a boolean option, which defaults to false.
 
     Raises:
-        SqlError: it is neither true nor false.
+        SqlError: If the value is neither `true` nor `false`.
     """
     text = options.get(key, "false").lower()
     if text not in ("true", "false"):
@@ -185,7 +186,7 @@ def is_true(options: Mapping[str, str], key: str) -> bool:
 
 
 def row_type(fields: Sequence[RowField]) -> RowTypeInfo:
-    """The type of Rows with such fields."""
+    """Return the type information for rows with the specified fields."""
     type_info = DataTypes.ROW(list(fields)).to_type_info()
     assert isinstance(type_info, RowTypeInfo)
     return type_info

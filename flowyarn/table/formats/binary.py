@@ -1,4 +1,4 @@
-"""Formats of tables with types of their own: `avro`, `avro-confluent`, `orc` and `parquet`."""
+"""Binary table formats: `avro`, `avro-confluent`, `orc`, and `parquet`."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ from flowyarn.table.formats.base import FileFormat, MessageFormat
 
 
 class Avro(MessageFormat, FileFormat):
-    """Avro; the schema is made of the columns."""
+    """The `avro` format, whose Avro schema is derived from the table's columns."""
 
     def reading(
         self, options: Mapping[str, str], fields: Sequence[RowField]
@@ -46,7 +46,7 @@ class Avro(MessageFormat, FileFormat):
 
 
 class AvroConfluent(MessageFormat):
-    """Avro whose schemas are in a registry."""
+    """The `avro-confluent` format, whose Avro schemas are stored in a schema registry."""
 
     options = ("url", "subject", "basic-auth.credentials-source", "basic-auth.user-info")
 
@@ -65,15 +65,17 @@ def _registry(options: Mapping[str, str]) -> SchemaRegistry:
     url = options.get("url")
     if url is None:
         raise SqlError("the format avro-confluent needs the option 'avro-confluent.url'")
-    given = {
+    auth_options = {
         "basic.auth.credentials.source": options.get("basic-auth.credentials-source"),
         "basic.auth.user.info": options.get("basic-auth.user-info"),
     }
-    return SchemaRegistry(url, {key: value for key, value in given.items() if value is not None})
+    return SchemaRegistry(
+        url, {key: value for key, value in auth_options.items() if value is not None}
+    )
 
 
 class Orc(FileFormat):
-    """Apache ORC."""
+    """The `orc` format for Apache ORC files."""
 
     options = ("compress", "stripe.size")
 
@@ -87,7 +89,7 @@ class Orc(FileFormat):
 
 
 class Parquet(FileFormat):
-    """Apache Parquet."""
+    """The `parquet` format for Apache Parquet files."""
 
     options = ("compression",)
 
@@ -102,5 +104,5 @@ class Parquet(FileFormat):
 
 
 def _named(name: str, options: Mapping[str, str]) -> dict[str, str]:
-    """The options with the format's name before them, as its own writer has them."""
+    """Return the options prefixed with the format name, as the underlying writer expects."""
     return {f"{name}.{key}": value for key, value in options.items()}

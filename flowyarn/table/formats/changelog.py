@@ -1,8 +1,7 @@
-"""Formats of messages that tell what was done to a table of a database.
+"""Change data capture (CDC) formats: Debezium, Canal, Maxwell, and Oracle GoldenGate.
 
-Debezium, Canal, Maxwell and Oracle GoldenGate watch databases. Canal's messages may have several
-changes, those of the others have one. Only insertions and deletions are written: an update is one
-of each, as in Flink.
+A Canal message can contain several changes. A message in the other formats contains exactly one. As
+in Flink, only inserts and deletes are written, so an update becomes a delete and an insert.
 """
 
 from __future__ import annotations
@@ -30,14 +29,17 @@ _KINDS: Final = list(RowKind)
 
 @dataclass(frozen=True)
 class _Form:
-    """What a format calls things.
+    """The message layout and operation names of a CDC format.
 
     Attributes:
-        kind: the field that says what was done.
-        inserted, updated, deleted: its words; the first one is written.
-        left_out: words of changes that are none of rows.
-        has_both: messages have rows `before` and `after`; else `data`, and in `old` what changed.
-        in_list: `data` is a list when it is written.
+        kind: The name of the field that holds the operation.
+        inserted: The operation names for an insert. The first name is used for writing.
+        updated: The operation name for an update.
+        deleted: The operation name for a delete.
+        left_out: Operations that do not change rows and are skipped.
+        has_both: Whether messages have `before` and `after` rows. Otherwise, `data` holds the row
+            and `old` holds the previous values of the changed columns.
+        in_list: Whether `data` is written as a list.
     """
 
     kind: str
@@ -50,7 +52,7 @@ class _Form:
 
 
 class _ChangeFormat(TextFormat):
-    """A format of messages that tell changes."""
+    """Base class for CDC message formats."""
 
     options: Collection[str] = ("ignore-parse-errors", "timestamp-format.standard")
     tells_changes = True
@@ -59,45 +61,43 @@ class _ChangeFormat(TextFormat):
     def reading(
         self, options: Mapping[str, str], fields: Sequence[RowField]
     ) -> DeserializationSchema:
-        """What makes Rows, with their kinds, of messages."""
         ignores_errors = is_true(options, "ignore-parse-errors")
         return _Reading(self._form, row_type(fields), options, ignores_errors)
 
     def writing(
         self, options: Mapping[str, str], fields: Sequence[RowField], row: RowTypeInfo, subject: str
     ) -> SerializationSchema:
-        """What makes messages of Rows, by their kinds."""
         return _Writing(self._form, row)
 
 
 class Debezium(_ChangeFormat):
-    """Of Debezium."""
+    """The `debezium-json` format for Debezium."""
 
     options = (*_ChangeFormat.options, "schema-include")
     _form = _Form("op", ("c", "r"), "u", "d")
 
 
 class Canal(_ChangeFormat):
-    """Of Alibaba's Canal."""
+    """The `canal-json` format for Alibaba Canal."""
 
-    options = (*_ChangeFormat.options, *[f"{one}.include" for one in _INCLUDED])
+    options = (*_ChangeFormat.options, *[f"{field}.include" for field in _INCLUDED])
     _form = _Form("type", ("INSERT",), "UPDATE", "DELETE", ("CREATE",), False, True)
 
 
 class Maxwell(_ChangeFormat):
-    """Of Maxwell."""
+    """The `maxwell-json` format for Maxwell."""
 
     _form = _Form("type", ("insert",), "update", "delete", has_both=False)
 
 
 class GoldenGate(_ChangeFormat):
-    """Of Oracle GoldenGate."""
+    """The `ogg-json` format for Oracle GoldenGate."""
 
     _form = _Form("op_type", ("I",), "U", "D")
 
 
 class _Reading(JsonRowDeserializationSchema):
-    """Reads messages as lists of changes, each a kind and a row, and makes Rows of these."""
+    """A schema that deserializes each CDC message into a list of rows with row kinds."""
 
     gives_lists = True
 
@@ -110,7 +110,9 @@ class _Reading(JsonRowDeserializationSchema):
         self._form = form
         self._row = row
         self._included = {
-            one: options[f"{one}.include"] for one in _INCLUDED if f"{one}.include" in options
+            field: options[f"{field}.include"]
+            for field in _INCLUDED
+            if f"{field}.include" in options
         }
 
     def open(self) -> None:
@@ -130,43 +132,44 @@ class _Reading(JsonRowDeserializationSchema):
         return rows
 
     def deserialize_columns(self, messages: list[bytes]) -> None:
-        """None: messages are no rows."""
+        """Return None, because CDC messages do not map one-to-one to rows."""
 
     def get_produced_type(self) -> RowTypeInfo:
         return self._row
 
     def _changes(self, message: dict[str, Any]) -> Iterator[dict[str, Any]]:
         form = self._form
-        # Debezium messages may carry their schema, and have the change in `payload` then.
+        # If a Debezium message includes its schema, the change is nested in `payload`.
         if isinstance(message.get("payload"), dict):
             message = message["payload"]
         for field, pattern in self._included.items():
             if not re.fullmatch(pattern, message.get(field) or ""):
                 return
-        what = message.get(form.kind)
-        if what in form.left_out:
+        operation = message.get(form.kind)
+        if operation in form.left_out:
             return
-        if what in form.inserted:
+        if operation in form.inserted:
             kinds: tuple[RowKind, ...] = (RowKind.INSERT,)
-        elif what == form.updated:
+        elif operation == form.updated:
             kinds = RowKind.UPDATE_BEFORE, RowKind.UPDATE_AFTER
-        elif what == form.deleted:
+        elif operation == form.deleted:
             kinds = (RowKind.DELETE,)
         else:
-            raise ValueError(f"{form.kind} is {what!r}, and says nothing of a row")
+            raise ValueError(f"{form.kind} is {operation!r}, and says nothing of a row")
         for before, after in self._rows(message):
             for row_kind in kinds:
                 is_old = row_kind in (RowKind.UPDATE_BEFORE, RowKind.DELETE)
                 row = before if is_old else after
                 if row is None:
                     raise ValueError(
-                        f"a change {what!r} has no row; PostgreSQL needs REPLICA IDENTITY FULL to "
+                        f"a change {operation!r} has no row; PostgreSQL needs REPLICA IDENTITY "
+                        "FULL to "
                         "tell rows before a change"
                     )
                 yield {"kind": row_kind.value, "row": row}
 
     def _rows(self, message: Mapping[str, Any]) -> Iterator[tuple[Any, Any]]:
-        """Rows before and after."""
+        """Yield the before and after images of each row in a message."""
         if self._form.has_both:
             yield message.get("before"), message.get("after")
             return
@@ -174,7 +177,7 @@ class _Reading(JsonRowDeserializationSchema):
         if not isinstance(data, list):
             data, old = [data], [old]
         for after, changed in zip(data, old or [None] * len(data), strict=True):
-            # `old` has only the columns that have changed.
+            # `old` contains only the changed columns.
             yield {**after, **(changed or {})}, after
 
 
@@ -185,7 +188,9 @@ class _Writing(SerializationSchema):
         if not form.has_both:
             fields = [("data", Types.OBJECT_ARRAY(row) if form.in_list else row)]
         fields.append((form.kind, Types.STRING()))
-        type_info = Types.ROW_NAMED([name for name, _ in fields], [one for _, one in fields])
+        type_info = Types.ROW_NAMED(
+            [name for name, _ in fields], [field_type for _, field_type in fields]
+        )
         self._schema = JsonRowSerializationSchema(type_info)
 
     def open(self) -> None:
@@ -193,10 +198,10 @@ class _Writing(SerializationSchema):
 
     def serialize(self, element: Row) -> bytes:
         form = self._form
-        is_gone = element.get_row_kind() in (RowKind.UPDATE_BEFORE, RowKind.DELETE)
-        what = form.deleted if is_gone else form.inserted[0]
+        is_retraction = element.get_row_kind() in (RowKind.UPDATE_BEFORE, RowKind.DELETE)
+        operation = form.deleted if is_retraction else form.inserted[0]
         if form.has_both:
-            rows: Sequence[Any] = (element, None) if is_gone else (None, element)
+            rows: Sequence[Any] = (element, None) if is_retraction else (None, element)
         else:
             rows = ([element] if form.in_list else element,)
-        return self._schema.serialize(Row(*rows, what))
+        return self._schema.serialize(Row(*rows, operation))

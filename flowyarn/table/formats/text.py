@@ -1,4 +1,4 @@
-"""Formats of tables that people can read: `json`, `csv` and `raw`."""
+"""Text-based table formats: `json`, `csv`, and `raw`."""
 
 from __future__ import annotations
 
@@ -33,12 +33,12 @@ from flowyarn.records.data_types import DataType, DataTypes, RowField
 from flowyarn.table.formats.base import FileFormat, MessageFormat, is_true, row_type
 from flowyarn.table.functions.type_rules import TIMESTAMPS
 
-#: Name of a standard for timestamps -> the separator of date and time.
+#: Timestamp format standard -> separator between date and time.
 _STANDARDS: Final = {"SQL": " ", "ISO-8601": "T"}
 
 
 class TextFormat(MessageFormat):
-    """Times are texts."""
+    """A format that writes timestamps as strings."""
 
     def between_times(self, options: Mapping[str, str]) -> str | None:
         standard = options.get("timestamp-format.standard", "SQL")
@@ -48,7 +48,7 @@ class TextFormat(MessageFormat):
 
 
 class Json(TextFormat, FileFormat):
-    """Objects; in files one a line."""
+    """The `json` format, with one JSON object per message or per line of a file."""
 
     options = ("fail-on-missing-field", "ignore-parse-errors", "timestamp-format.standard")
 
@@ -77,7 +77,7 @@ class Json(TextFormat, FileFormat):
 
 
 class Csv(TextFormat, FileFormat):
-    """Values side by side. The options lead to methods of builders."""
+    """The `csv` format. Its options map to methods of the CSV schema builders."""
 
     options = (
         "allow-comments",
@@ -120,13 +120,13 @@ class Csv(TextFormat, FileFormat):
 
 
 def _sign(options: Mapping[str, str], key: str) -> str | None:
-    """An option that is a character: a tab may be written as `\\t`."""
+    """Return the value of a character option, translating `\\t` to a tab."""
     text = options.get(key)
     return "\t" if text == "\\t" else text
 
 
 def _set_signs(options: Mapping[str, str], **setters: Callable[[str], object]) -> None:
-    """Call the setter of each option that is given; their names have `_` for `-`."""
+    """Call the setter of each option that is set. Keyword names use `_` in place of `-`."""
     for name, setter in setters.items():
         text = _sign(options, name.replace("_", "-"))
         if text is not None:
@@ -149,13 +149,13 @@ def _set_characters(builder: Any, options: Mapping[str, str]) -> None:
 def _csv(
     options: Mapping[str, str], fields: Sequence[RowField], times: DataType | None = None
 ) -> CsvSchema:
-    """What the lines of a file look like; columns of times may be of another type."""
+    """Build the CSV schema for files. If set, `times` replaces the type of timestamp columns."""
     schema = CsvSchema.builder()
     for column in fields:
         data_type = column.data_type
         if data_type.name == "ARRAY":
-            between = _sign(options, "array-element-delimiter") or ";"
-            schema.add_array_column(column.name, between, data_type.parameters[0])
+            delimiter = _sign(options, "array-element-delimiter") or ";"
+            schema.add_array_column(column.name, delimiter, data_type.parameters[0])
         else:
             is_time = data_type.name in TIMESTAMPS
             schema.add_column(column.name, (times if is_time else None) or data_type)
@@ -172,7 +172,7 @@ def _csv(
 
 
 class Raw(TextFormat, FileFormat):
-    """One column: the whole message, or a line."""
+    """The `raw` format, whose single column holds an entire message or line."""
 
     options = ("charset",)
 
@@ -207,7 +207,7 @@ def _only_field(row: RowTypeInfo) -> TypeInformation:
 
 
 class _RawReading(DeserializationSchema):
-    """The whole message as the one column."""
+    """A schema that deserializes an entire message into a single column."""
 
     def __init__(self, row: RowTypeInfo, charset: str) -> None:
         is_text = _only_field(row) == Types.STRING()
@@ -223,7 +223,7 @@ class _RawReading(DeserializationSchema):
 
 
 class _RawWriting(SerializationSchema):
-    """The one column as the whole message."""
+    """A schema that serializes a single column as the entire message."""
 
     def __init__(self, row: RowTypeInfo, charset: str) -> None:
         _only_field(row)

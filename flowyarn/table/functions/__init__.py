@@ -1,5 +1,5 @@
-"""Flink's built-in functions and operators: one table, from names to what they take and do.
+"""Registry of Flink's built-in functions and operators, with signatures and implementations.
 
-Each is a Python function of values that are not NULL, with what it takes said beside it. Operators
-that are used much have Python source of their own besides.
+Each built-in is a Python function of non-NULL values, declared together with its argument types.
+Frequently used operators also provide Python source for code generation.
 """

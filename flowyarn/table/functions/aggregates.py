@@ -1,8 +1,8 @@
-"""Aggregates of SQL: what is kept of the values of a group, and what follows from it.
+"""SQL aggregate functions, implemented as kernels that maintain state for each group.
 
-Whoever adds a value owns the state, and goes on with what is returned; two states that are merged
-stay as they are. NULL is no value: it never comes here. Each aggregate can take values back, and so
-serves streams whose rows change, too.
+`add` may mutate the state, so the caller must own the state and continue with the returned value.
+`merge` leaves both of its inputs unchanged. NULL values are never passed to a kernel. Each
+aggregate has a kernel that supports retraction, for use on updating streams.
 """
 
 from __future__ import annotations
@@ -30,46 +30,48 @@ from flowyarn.table.functions.not_a_number import (
 from flowyarn.table.functions.operators import divide, fitting
 from flowyarn.table.functions.type_rules import FLOATS, NUMBERS, TEXTS, with_nullability
 
-#: Integer types -> the codes of `struct` by which overflows are found.
+#: Integer type -> `struct` format code, used to detect overflow.
 _CODES: Final = {"TINYINT": "b", "SMALLINT": "h", "INT": "i", "BIGINT": "q"}
 
 
 class Kernel(ABC):
-    """An aggregate of values.
+    """The implementation of an aggregate function.
 
     Attributes:
-        start: the state of a group without values.
+        start: The state of an empty group.
     """
 
     start: Any = None
 
     @abstractmethod
     def add(self, state: Any, value: Any) -> Any:
-        """The state with one more value; of several arguments that is a tuple."""
+        """Return the state after adding `value`, which is a tuple if there are several
+        arguments.
+        """
 
     @abstractmethod
     def retract(self, state: Any, value: Any) -> Any:
-        """The state without a value that was added."""
+        """Return the state after retracting a previously added value."""
 
     @abstractmethod
     def merge(self, state: Any, other: Any) -> Any:
-        """The state of two groups together, the other one's values behind this one's."""
+        """Return the combined state of two groups, with the values of `other` ordered last."""
 
     def result(self, state: Any) -> Any:
-        """The aggregate's value."""
+        """Return the aggregate result for a state."""
         return state
 
     def merge_each(self, states: Sequence[Any], others: Sequence[Any]) -> list[Any]:
-        """`merge` for many groups: each state with the other one at its place."""
+        """Merge each state in `states` with the state at the same index in `others`."""
         return list(map(self.merge, states, others))
 
     def results(self, states: Sequence[Any]) -> list[Any]:
-        """`result` for many groups."""
+        """Return the aggregate result for each state."""
         return list(map(self.result, states))
 
 
 class Count(Kernel):
-    """How many values there are."""
+    """Kernel for COUNT."""
 
     start = 0
 
@@ -90,7 +92,7 @@ class Count(Kernel):
 
 
 class Sum(Kernel):
-    """The sum, and how many values are in it: without any it is NULL."""
+    """Kernel for SUM. The state is the total and the count, and an empty group yields NULL."""
 
     start = (0, 0)
 
@@ -101,13 +103,11 @@ class Sum(Kernel):
         self._code = _CODES.get(result.name)
 
     def add(self, state: tuple[Any, int], value: Any) -> tuple[Any, int]:
-        """The sum with a value."""
         if type(value) is Decimal:
             return EXACT.add(state[0], value), state[1] + 1
         return state[0] + value, state[1] + 1
 
     def retract(self, state: tuple[Any, int], value: Any) -> tuple[Any, int]:
-        """The sum without a value."""
         if type(value) is Decimal:
             return EXACT.subtract(state[0], value), state[1] - 1
         return state[0] - value, state[1] - 1
@@ -125,8 +125,8 @@ class Sum(Kernel):
         if self._is_decimal:
             return super().merge_each(states, others)
         return [
-            (total + more, count + further)
-            for (total, count), (more, further) in zip(states, others, strict=True)
+            (total + other_total, count + other_count)
+            for (total, count), (other_total, other_count) in zip(states, others, strict=True)
         ]
 
     def results(self, states: Sequence[Any]) -> list[Any]:
@@ -141,7 +141,7 @@ class Sum(Kernel):
 
 
 class SumOrZero(Sum):
-    """The sum; 0 without values."""
+    """Kernel for SUM0, which returns 0 for an empty group."""
 
     def result(self, state: tuple[Any, int]) -> Any:
         return super().result((state[0], 1))
@@ -151,10 +151,10 @@ class SumOrZero(Sum):
 
 
 class Average(Sum):
-    """The sum divided by the number of values."""
+    """Kernel for AVG."""
 
     def result(self, state: tuple[Any, int]) -> Any:
-        """The quotient in its type: of whole numbers it is one, too."""
+        """Return the average in the result type. The average of integers is an integer."""
         total, count = state
         if not count:
             return None
@@ -166,7 +166,7 @@ class Average(Sum):
 
 
 class Extreme(Kernel):
-    """The least or greatest value of rows that stay."""
+    """Kernel for MIN and MAX on insert-only input."""
 
     def __init__(self, choose: Callable[..., Any]) -> None:
         self._choose = choose
@@ -175,7 +175,6 @@ class Extreme(Kernel):
         return value if state is None else self._choose(state, value)
 
     def retract(self, state: Any, value: Any) -> Any:
-        """Nothing is taken back here."""
         raise AssertionError("values stay")
 
     def merge(self, state: Any, other: Any) -> Any:
@@ -190,16 +189,17 @@ class Extreme(Kernel):
 
 
 class _Counted(Kernel):
-    """How often there is each value, as it is `findable`: what needs all if some may go."""
+    """Base class for kernels that count the occurrences of each value to support retraction.
+
+    Values are normalized with `findable`, so that NaN works as a key.
+    """
 
     def add(self, state: dict[Any, int] | None, value: Any) -> dict[Any, int]:
-        """With a value."""
         counts, value = {} if state is None else state, findable(value)
         counts[value] = counts.get(value, 0) + 1
         return counts
 
     def retract(self, state: dict[Any, int] | None, value: Any) -> dict[Any, int]:
-        """Without it."""
         counts, value = {} if state is None else state, findable(value)
         left = counts.get(value, 0) - 1
         if left:
@@ -216,7 +216,7 @@ class _Counted(Kernel):
 
 
 class RetractableExtreme(_Counted):
-    """The least or greatest value of rows that may go."""
+    """Kernel for MIN and MAX on updating input."""
 
     def __init__(self, choose: Callable[..., Any]) -> None:
         self._choose = choose
@@ -226,47 +226,45 @@ class RetractableExtreme(_Counted):
 
 
 class MultisetOf(_Counted):
-    """How often there is each value, as a MULTISET."""
+    """Kernel for COLLECT, which returns the count of each value as a MULTISET."""
 
     def result(self, state: dict[Any, int] | None) -> dict[Any, int]:
-        """A copy: the state goes on."""
+        """Return a copy of the counts, because later updates mutate the state."""
         return {given(value): count for value, count in (state or {}).items()}
 
 
 class _Listed(Kernel):
-    """All values, in their order."""
+    """Base class for kernels that store all values in arrival order."""
 
     start = ()
 
     def add(self, state: tuple[Any, ...], value: Any) -> tuple[Any, ...]:
-        """With a value behind them."""
         return (*state, value)
 
     def retract(self, state: tuple[Any, ...], value: Any) -> tuple[Any, ...]:
-        """Without it."""
-        place = place_of(value, state)
-        return state[:place] + state[place + 1 :]
+        index = place_of(value, state)
+        return state[:index] + state[index + 1 :]
 
     def merge(self, state: tuple[Any, ...], other: tuple[Any, ...]) -> tuple[Any, ...]:
         return state + other
 
 
 class ArrayOf(_Listed):
-    """An array of the values."""
+    """Kernel for ARRAY_AGG."""
 
     def result(self, state: tuple[Any, ...]) -> list[Any] | None:
-        """The values; NULL without any."""
+        """Return the values as a list, or NULL for an empty group."""
         return list(state) or None
 
 
 class SingleValue(_Listed):
-    """The only value."""
+    """Kernel for SINGLE_VALUE, which returns the result of a scalar subquery."""
 
     def result(self, state: tuple[Any, ...]) -> Any:
-        """The value; NULL without any.
+        """Return the only value, or NULL for an empty group.
 
         Raises:
-            SqlError: there are several.
+            SqlError: If the group has more than one value.
         """
         if len(state) > 1:
             raise SqlError(
@@ -277,7 +275,7 @@ class SingleValue(_Listed):
 
 
 class JoinedTexts(_Listed):
-    """Texts with something between them."""
+    """Kernel for LISTAGG, which joins strings with a separator (a comma by default)."""
 
     def result(self, state: tuple[Any, ...]) -> str | None:
         if not state:
@@ -288,21 +286,21 @@ class JoinedTexts(_Listed):
 
 
 class JsonArrayOf(_Listed):
-    """A JSON array of values that are JSON already."""
+    """Kernel for JSON_ARRAYAGG. The input values are already JSON-encoded."""
 
     def result(self, state: tuple[str, ...]) -> str:
-        """The array as a text."""
+        """Return the JSON array as a string."""
         return f"[{','.join(state)}]"
 
 
 class JsonObjectOf(_Listed):
-    """A JSON object of keys, and values that are JSON already."""
+    """Kernel for JSON_OBJECTAGG. The input is pairs of a key and a JSON-encoded value."""
 
     def result(self, state: tuple[tuple[str, str], ...]) -> str:
-        """The object as a text.
+        """Return the JSON object as a string.
 
         Raises:
-            SqlError: a key is there twice.
+            SqlError: If a key occurs more than once.
         """
         keys = [key for key, _ in state]
         if len(set(keys)) < len(keys):
@@ -315,7 +313,7 @@ class JsonObjectOf(_Listed):
 
 
 class FirstOrLast(Kernel):
-    """The first or last value of rows that stay."""
+    """Kernel for FIRST_VALUE and LAST_VALUE on insert-only input."""
 
     def __init__(self, first: bool) -> None:
         self._first = first
@@ -324,7 +322,6 @@ class FirstOrLast(Kernel):
         return value if state is None or not self._first else state
 
     def retract(self, state: Any, value: Any) -> Any:
-        """Nothing is taken back here."""
         raise AssertionError("values stay")
 
     def merge(self, state: Any, other: Any) -> Any:
@@ -332,7 +329,7 @@ class FirstOrLast(Kernel):
 
 
 class RetractableFirstOrLast(_Listed):
-    """The first or last value of rows that may go."""
+    """Kernel for FIRST_VALUE and LAST_VALUE on updating input."""
 
     def __init__(self, first: bool) -> None:
         self._place = 0 if first else -1
@@ -342,51 +339,48 @@ class RetractableFirstOrLast(_Listed):
 
 
 class Lag(Kernel):
-    """The value so many rows before, NULL among them."""
+    """Kernel for LAG, which returns a value from an earlier row and does not skip NULLs."""
 
     start = ()
 
     def add(self, state: tuple[Any, ...], value: Any) -> tuple[Any, ...]:
-        """With the values of a row: what is asked for, how far back, what stands for none."""
-        back = value[1] if len(value) > 1 else 1
-        return (*state, value)[-back - 1 :]
+        """Add a row's arguments: the value, and optionally the offset and the default."""
+        offset = value[1] if len(value) > 1 else 1
+        return (*state, value)[-offset - 1 :]
 
     def retract(self, state: tuple[Any, ...], value: Any) -> tuple[Any, ...]:
-        """A frame has no effect."""
+        """Return the state unchanged, because LAG ignores the window frame."""
         return state
 
     def merge(self, state: tuple[Any, ...], other: tuple[Any, ...]) -> tuple[Any, ...]:
-        """Rows are not merged."""
         raise AssertionError("rows come one by one")
 
     def result(self, state: tuple[Any, ...]) -> Any:
-        """The value, or what stands for none."""
+        """Return the value at the offset, or the default if there is no such row."""
         last = state[-1]
-        back = last[1] if len(last) > 1 else 1
-        if len(state) == back + 1:
+        offset = last[1] if len(last) > 1 else 1
+        if len(state) == offset + 1:
             return state[0][0]
         return last[2] if len(last) > 2 else None
 
 
 class Deviation(Kernel):
-    """Variance or standard deviation, by the sums of values and squares."""
+    """Kernel for variance and standard deviation, based on the count, sum, and sum of squares."""
 
     start = (0, 0.0, 0.0)
 
     def __init__(self, result: DataType, of_sample: bool, root: bool) -> None:
         self._fit = fitting(result)
-        whole = result.name not in ("DECIMAL", *FLOATS)
-        self._kind = Decimal if result.name == "DECIMAL" else int if whole else float
+        is_integer = result.name not in ("DECIMAL", *FLOATS)
+        self._kind = Decimal if result.name == "DECIMAL" else int if is_integer else float
         self._of_sample = of_sample
         self._root = root
 
     def add(self, state: tuple[int, float, float], value: Any) -> tuple[int, float, float]:
-        """With a value."""
         number = float(value)
         return state[0] + 1, state[1] + number, state[2] + number * number
 
     def retract(self, state: tuple[int, float, float], value: Any) -> tuple[int, float, float]:
-        """Without it."""
         number = float(value)
         return state[0] - 1, state[1] - number, state[2] - number * number
 
@@ -404,7 +398,7 @@ class Deviation(Kernel):
 
 
 class Distinct(Kernel):
-    """Another aggregate of each value once."""
+    """Kernel for DISTINCT, which passes each distinct value to another kernel once."""
 
     start = None
 
@@ -412,7 +406,7 @@ class Distinct(Kernel):
         self._inner = inner
 
     def add(self, state: Any, value: Any) -> Any:
-        """With a value, if it is new."""
+        """Count the value, and add it to the inner kernel on its first occurrence."""
         start: tuple[dict[Any, int], Any] = ({}, self._inner.start)
         counts, inner = start if state is None else state
         key = findable(value)
@@ -421,7 +415,7 @@ class Distinct(Kernel):
         return counts, inner if seen else self._inner.add(inner, value)
 
     def retract(self, state: Any, value: Any) -> Any:
-        """Without a value, if it was the last of its kind."""
+        """Decrement the value's count, and retract it from the inner kernel at zero."""
         (counts, inner), key = state, findable(value)
         counts[key] -= 1
         if counts[key]:
@@ -430,7 +424,7 @@ class Distinct(Kernel):
         return counts, self._inner.retract(inner, value)
 
     def merge(self, state: Any, other: Any) -> Any:
-        """The values of both, each once."""
+        """Merge two states, aggregating each distinct value once."""
         if other is None or state is None:
             return state if other is None else other
         counts, inner = dict(state[0]), state[1]
@@ -445,13 +439,13 @@ class Distinct(Kernel):
 
 
 class UserAggregateKernel(Kernel):
-    """An `AggregateFunction` of the user's; its accumulators may change."""
+    """Kernel for a user-defined `AggregateFunction`, whose accumulators are mutable."""
 
     def __init__(self, function: Any) -> None:
         self._function = function
 
     def add(self, state: Any, value: Any) -> Any:
-        """Accumulate; `value` has all arguments."""
+        """Accumulate a row. `value` is the tuple of all arguments."""
         accumulator = self._function.create_accumulator() if state is None else state
         self._function.accumulate(accumulator, *value)
         return accumulator
@@ -462,9 +456,11 @@ class UserAggregateKernel(Kernel):
         return accumulator
 
     def merge(self, state: Any, other: Any) -> Any:
-        """Merge into a new accumulator: others may hold these."""
+        """Merge into a new accumulator, because the inputs may be shared."""
         accumulator = self._function.create_accumulator()
-        self._function.merge(accumulator, [one for one in (state, other) if one is not None])
+        self._function.merge(
+            accumulator, [partial for partial in (state, other) if partial is not None]
+        )
         return accumulator
 
     def result(self, state: Any) -> Any:
@@ -472,7 +468,7 @@ class UserAggregateKernel(Kernel):
         return self._function.get_value(accumulator)
 
 
-# ----------------------------------------------------------------------------------- by name
+# ---------------------------------------------------------------------------------- lookup by name
 
 
 def _number(types: Sequence[DataType]) -> DataType | None:
@@ -508,17 +504,16 @@ def _array(types: Sequence[DataType]) -> DataType:
 
 
 def _multiset(types: Sequence[DataType]) -> DataType | None:
-    """Of values that have a hash in Python."""
+    """Return the result type of COLLECT, or None if the values are not hashable in Python."""
     has_hash = types[0].name not in ("ARRAY", "MAP", "MULTISET", "ROW")
     return DataTypes.MULTISET(types[0], False) if has_hash else None
 
 
-#: Name of an aggregate -> the number of its arguments at most, and the function that gives the type
-#: of its result.
+#: Aggregate name -> (maximum number of arguments, function that infers the result type).
 AGGREGATES: Final[dict[str, tuple[int, Callable[[Sequence[DataType]], DataType | None]]]] = {
     "COUNT": (1, lambda _: DataTypes.BIGINT(False)),
     "SUM": (1, _sum_type),
-    "SUM0": (1, lambda types: (found := _sum_type(types)) and with_nullability(found, False)),
+    "SUM0": (1, lambda types: (sum_type := _sum_type(types)) and with_nullability(sum_type, False)),
     "AVG": (1, _average_type),
     "MIN": (1, _same),
     "MAX": (1, _same),
@@ -540,7 +535,7 @@ AGGREGATES: Final[dict[str, tuple[int, Callable[[Sequence[DataType]], DataType |
 
 
 def kernel(name: str, result: DataType, retracts: bool) -> Kernel:
-    """A built-in aggregate; `retracts`: rows may be taken back."""
+    """Create the kernel for a built-in aggregate, with retraction support if `retracts` is set."""
     match name:
         case "COUNT":
             return Count()

@@ -1,4 +1,4 @@
-"""Functions of a row's place among the rows of its window: RANK, NTILE, LEAD and their like."""
+"""Window functions that depend on a row's position, such as RANK, NTILE, and LEAD."""
 
 from __future__ import annotations
 
@@ -14,8 +14,8 @@ from flowyarn.table.functions.type_rules import with_nullability
 _BIGINT: Final = DataTypes.BIGINT(False)
 _DOUBLE: Final = DataTypes.DOUBLE(False)
 
-#: Name of a function -> the least and the largest number of its arguments, and the function that
-#: gives the type of its result.
+#: Function name -> (minimum number of arguments, maximum number of arguments, function that infers
+#: the result type).
 PLACES: Final[dict[str, tuple[int, int, Callable[[Sequence[DataType]], DataType]]]] = {
     "ROW_NUMBER": (0, 0, lambda _: _BIGINT),
     "RANK": (0, 0, lambda _: _BIGINT),
@@ -29,8 +29,8 @@ PLACES: Final[dict[str, tuple[int, int, Callable[[Sequence[DataType]], DataType]
 
 
 def function_names() -> list[str]:
-    """The names of all functions that are built in."""
-    return sorted([one for one in (*built_ins(), *AGGREGATES, *PLACES) if one[0].isalpha()])
+    """Return the sorted names of all built-in functions."""
+    return sorted([name for name in (*built_ins(), *AGGREGATES, *PLACES) if name[0].isalpha()])
 
 
 def values_by_place(
@@ -39,13 +39,13 @@ def values_by_place(
     rows: Sequence[tuple[Any, ...]],
     peers: Sequence[tuple[int, int]],
 ) -> list[Any]:
-    """What a function of `PLACES` says of each row.
+    """Evaluate a function from `PLACES` for each row of a partition.
 
     Args:
-        name: of the function.
-        arguments: fields of the rows.
-        rows: of a key, in order.
-        peers: of each row: where those begin and end that are equal to it in the order.
+        name: The function name.
+        arguments: The indexes of the row fields that hold the arguments.
+        rows: The rows of one partition, sorted.
+        peers: For each row, the start and exclusive end index of the rows with the same sort key.
     """
     count = len(rows)
     match name:
@@ -67,9 +67,9 @@ def values_by_place(
     values = []
     for number, row in enumerate(rows):
         distance = row[arguments[1]] if len(arguments) > 1 else 1
-        place = number + distance if name == "LEAD" else number - distance
-        if 0 <= place < count:
-            values.append(rows[place][arguments[0]])
+        index = number + distance if name == "LEAD" else number - distance
+        if 0 <= index < count:
+            values.append(rows[index][arguments[0]])
         else:
             values.append(row[arguments[2]] if len(arguments) > 2 else None)
     return values

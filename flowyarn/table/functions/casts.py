@@ -1,4 +1,4 @@
-"""CAST: a value in another type, with the texts that Flink gives and takes."""
+"""Implementation of CAST, with the same string formats as Flink."""
 
 from __future__ import annotations
 
@@ -28,7 +28,7 @@ _TIMESTAMP: Final = re.compile(
 
 
 def converter(given: DataType, wanted: DataType, zone: datetime.tzinfo) -> Converter | None:
-    """What makes a value of one type one of the other; None where it is one already."""
+    """Return a function that casts from `given` to `wanted`, or None if no cast is needed."""
     if same_kind(given, wanted) or given.name == "NULL":
         return None
     if {given.name, wanted.name} <= INTEGERS.keys() and INTEGERS[given.name] <= INTEGERS[
@@ -44,10 +44,10 @@ def converter(given: DataType, wanted: DataType, zone: datetime.tzinfo) -> Conve
         return _row_converter(given, wanted, zone)
     if wanted.name == "ARRAY":
         element = converter(given.parameters[0], wanted.parameters[0], zone)
-        return element and (lambda values: [_unless_null(element, one) for one in values])
+        return element and (lambda values: [_unless_null(element, item) for item in values])
     if wanted.name == "MULTISET":
         value_of = converter(given.parameters[0], wanted.parameters[0], zone) or _same
-        return lambda counts: {value_of(one): count for one, count in counts.items()}
+        return lambda counts: {value_of(item): count for item, count in counts.items()}
     if wanted.name == "MAP":
         key, value = (
             converter(parameter, other, zone) or _same
@@ -80,23 +80,25 @@ def _unless_null(convert: Converter, value: Any) -> Any:
 
 def _row_converter(given: RowType, wanted: RowType, zone: datetime.tzinfo) -> Converter:
     pairs = zip(given.field_types(), wanted.field_types(), strict=True)
-    converters = [converter(one, other, zone) or _same for one, other in pairs]
+    converters = [
+        converter(source_field, target_field, zone) or _same for source_field, target_field in pairs
+    ]
     return lambda row: tuple([_unless_null(c, v) for c, v in zip(converters, row, strict=True)])
 
 
 def _sized(convert: Converter, wanted: DataType, pads: str | bytes) -> Converter:
-    """Texts and bytes are cut off at their length; those of a fixed length are filled up."""
+    """Wrap a converter to truncate to the type's length and to pad CHAR and BINARY values."""
     length = wanted.parameters[0]
     if wanted.name in ("CHAR", "BINARY"):
         return lambda value: (convert(value) + pads * length)[:length]
     return convert if length == LENGTH_MAX else lambda value: convert(value)[:length]
 
 
-# ------------------------------------------------------------------------------------- to text
+# --------------------------------------------------------------------------------------- to string
 
 
 def text_of(given: DataType, zone: datetime.tzinfo) -> Converter:
-    """What writes values of a type as Flink does."""
+    """Return a function that formats values of a type as strings, as Flink does."""
     name = given.name
     if name in TEXTS:
         return _same
@@ -117,9 +119,9 @@ def text_of(given: DataType, zone: datetime.tzinfo) -> Converter:
         return lambda value: f"{value:%H:%M:%S}{_fraction(value.microsecond, given.parameters[0])}"
     if name == "ARRAY":
         element = text_of(given.parameters[0], zone)
-        return lambda values: f"[{', '.join([_or_null(element, one) for one in values])}]"
+        return lambda values: f"[{', '.join([_or_null(element, item) for item in values])}]"
     if name in ("MAP", "MULTISET"):
-        key, value = (text_of(one, zone) for one in (*given.parameters, DataTypes.INT())[:2])
+        key, value = (text_of(item, zone) for item in (*given.parameters, DataTypes.INT())[:2])
 
         def map_text(pairs: dict[Any, Any]) -> str:
             texts = [f"{_or_null(key, k)}={_or_null(value, v)}" for k, v in pairs.items()]
@@ -144,7 +146,7 @@ def _timestamp_text(value: datetime.datetime, digits: int) -> str:
     return f"{value:%Y-%m-%d %H:%M:%S}{_fraction(value.microsecond, digits)}"
 
 
-# ----------------------------------------------------------------------------------- from text
+# ------------------------------------------------------------------------------------- from string
 
 
 def _from_text(wanted: DataType, zone: datetime.tzinfo) -> Converter:
@@ -176,7 +178,7 @@ def _timestamp_of(text: str) -> datetime.datetime:
 
 
 def _parts(form: re.Pattern[str], text: str, missing: str) -> Sequence[str]:
-    """The parts of a date or time, of which some may be missing."""
+    """Split a date or time string into its components, using `missing` for omitted ones."""
     match = form.fullmatch(text.strip())
     if match is None:
         raise ValueError(f"{text!r} is no date or time such as 2026-01-31 12:30:00.123")
@@ -184,7 +186,7 @@ def _parts(form: re.Pattern[str], text: str, missing: str) -> Sequence[str]:
 
 
 def _clock(parts: Sequence[str]) -> tuple[int, int, int, int]:
-    """Hour, minute, second and microsecond."""
+    """Return the hour, minute, second, and microsecond as integers."""
     hour, minute, second, fraction = parts
     return int(hour), int(minute), int(second), int(fraction[:6].ljust(6, "0"))
 
@@ -220,9 +222,9 @@ def _checked(number: int, wanted: DataType) -> int:
 
 
 def _to_integer(wanted: DataType) -> Converter:
-    """Digits behind the point are cut off; what is too large wraps around, as Java's does.
+    """Return a converter that truncates the fraction and wraps around on overflow, as in Java.
 
-    Floats end at the greatest and least number instead.
+    Floats are clamped to the range of the type instead.
     """
     wrap, limit = fitting(wanted), 2 ** (BITS[wanted.name] - 1)
     assert wrap is not None, "integers have a limit"
@@ -244,15 +246,15 @@ def _to_decimal(wanted: DataType) -> Converter:
 
 
 def _to_time(given: DataType, wanted: DataType, zone: datetime.tzinfo) -> Converter:
-    is_moment, to_moment = given.name == "TIMESTAMP_LTZ", wanted.name == "TIMESTAMP_LTZ"
+    from_ltz, to_ltz = given.name == "TIMESTAMP_LTZ", wanted.name == "TIMESTAMP_LTZ"
 
     def convert(value: Any) -> Any:
         if isinstance(value, datetime.time):
             value = datetime.datetime.combine(EPOCH, value)
         elif not isinstance(value, datetime.datetime):
             value = datetime.datetime(value.year, value.month, value.day)
-        if is_moment != to_moment:
-            value = to_local(value, zone) if is_moment else from_local(value, zone)
+        if from_ltz != to_ltz:
+            value = to_local(value, zone) if from_ltz else from_local(value, zone)
         if wanted.name == "DATE":
             return value.date()
         if wanted.name == "TIME":

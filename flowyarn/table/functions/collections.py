@@ -1,4 +1,4 @@
-"""Functions of arrays, maps and rows."""
+"""Built-in functions for arrays, maps, and rows."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ def _array_type(types: Sequence[DataType]) -> DataType | None:
 
 @builtin("ARRAY", "any*", _array_type, strict=False, alike="common")
 def array(*values: Any) -> list[Any]:
-    """An array of values."""
+    """Create an array from the arguments."""
     return list(values)
 
 
@@ -30,7 +30,7 @@ def _map_type(types: Sequence[DataType]) -> DataType | None:
 
 @builtin("MAP", "any*", _map_type, strict=False)
 def make_map(*pairs: Any) -> dict[Any, Any]:
-    """A map of keys and values in turn."""
+    """Create a map from alternating keys and values."""
     return dict(zip(pairs[::2], pairs[1::2], strict=True))
 
 
@@ -40,7 +40,7 @@ def _row_type(types: Sequence[DataType]) -> DataType:
 
 @builtin("ROW", "any*", _row_type, strict=False)
 def make_row(*values: Any) -> tuple[Any, ...]:
-    """A row of values."""
+    """Create a row from the arguments."""
     return values
 
 
@@ -52,7 +52,7 @@ def _item_type(types: Sequence[DataType]) -> DataType | None:
 
 @builtin("ITEM", "any, any", _item_type, may_be_null=True)
 def item(collection: Any, key: Any) -> Any:
-    """An array's element, from 1 on, or a map's value; NULL if there is none."""
+    """Return an array element by 1-based index or a map value by key, or NULL if absent."""
     if isinstance(collection, dict):
         return collection.get(key)
     return collection[key - 1] if 0 < key <= len(collection) else None
@@ -60,19 +60,19 @@ def item(collection: Any, key: Any) -> Any:
 
 @builtin("FIELD", "any, word", lambda types: types[1], may_be_null=True)
 def field(row: Any, index: int) -> Any:
-    """A row's field, by its position."""
+    """Return the field of a row at a 0-based index."""
     return row[index]
 
 
 @builtin("CARDINALITY", "any", DataTypes.INT())
 def cardinality(collection: Any) -> int:
-    """How many elements there are."""
+    """Return the number of elements in a collection."""
     return len(collection)
 
 
 @builtin("ELEMENT", "array", lambda types: types[0].parameters[0], may_be_null=True)
 def element(values: list[Any]) -> Any:
-    """The only element of an array."""
+    """Return the only element of an array, or NULL if the array is empty."""
     if len(values) > 1:
         raise ValueError("ELEMENT was called with an array of more than one element")
     return values[0] if values else None
@@ -80,13 +80,13 @@ def element(values: list[Any]) -> Any:
 
 @builtin("ARRAY_CONTAINS", "array, any", DataTypes.BOOLEAN())
 def array_contains(values: list[Any], value: Any) -> bool:
-    """Whether an array has a value."""
+    """Return whether an array contains a value."""
     return value in values
 
 
 @builtin("ARRAY_DISTINCT", "array", first)
 def array_distinct(values: list[Any]) -> list[Any]:
-    """An array without repetitions."""
+    """Return an array with duplicates removed."""
     distinct: list[Any] = []
     for value in values:
         if value not in distinct:
@@ -95,68 +95,68 @@ def array_distinct(values: list[Any]) -> list[Any]:
 
 
 def _with_element(types: Sequence[DataType]) -> DataType | None:
-    """An array that may also have the second argument."""
+    """Return an array type that can hold both the array's elements and the second argument."""
     element = common_type([types[0].parameters[0], types[1]])
     return element and DataTypes.ARRAY(element, types[0].nullable)
 
 
 @builtin("$TIMES", "number", DataTypes.ARRAY(DataTypes.INT(False)))
 def times(count: int) -> list[int]:
-    """An array of so many values; without any for less than one."""
+    """Return an array of `count` elements, which is empty if `count` is less than 1."""
     return list(range(count))
 
 
 @builtin("ARRAY_APPEND", "array, any", _with_element, strict=False)
 def array_append(values: list[Any] | None, value: Any) -> list[Any] | None:
-    """An array with one value more at its end."""
+    """Return an array with a value appended."""
     return None if values is None else [*values, value]
 
 
 @builtin("ARRAY_PREPEND", "array, any", _with_element, strict=False)
 def array_prepend(values: list[Any] | None, value: Any) -> list[Any] | None:
-    """An array with one value more at its start."""
+    """Return an array with a value prepended."""
     return None if values is None else [value, *values]
 
 
 @builtin("ARRAY_REMOVE", "array, any", first, strict=False)
 def array_remove(values: list[Any] | None, value: Any) -> list[Any] | None:
-    """An array without a value."""
-    return None if values is None else [one for one in values if one != value]
+    """Return an array with all occurrences of a value removed."""
+    return None if values is None else [element for element in values if element != value]
 
 
 def _same_arrays(types: Sequence[DataType]) -> DataType | None:
-    """An array of what all of them have."""
+    """Return an array type with the common element type of all arguments."""
     element = common_type([data_type.parameters[0] for data_type in types])
     return element and DataTypes.ARRAY(element)
 
 
 @builtin("ARRAY_CONCAT", "array, array*", _same_arrays)
 def array_concat(*arrays: list[Any]) -> list[Any]:
-    """Arrays one behind the other."""
-    return [value for one in arrays for value in one]
+    """Concatenate arrays."""
+    return [value for values in arrays for value in values]
 
 
 @builtin("ARRAY_UNION", "array, array", _same_arrays)
 def array_union(left: list[Any], right: list[Any]) -> list[Any]:
-    """The values of both arrays, each once."""
+    """Return the distinct elements that are in either array."""
     return array_distinct([*left, *right])
 
 
 @builtin("ARRAY_INTERSECT", "array, array", _same_arrays)
 def array_intersect(left: list[Any], right: list[Any]) -> list[Any]:
-    """The values that are in both arrays, each once."""
-    return array_distinct([one for one in left if one in right])
+    """Return the distinct elements that are in both arrays."""
+    return array_distinct([value for value in left if value in right])
 
 
 @builtin("ARRAY_EXCEPT", "array, array", _same_arrays)
 def array_except(left: list[Any], right: list[Any]) -> list[Any]:
-    """The values that are not in the second array, each once."""
-    return array_distinct([one for one in left if one not in right])
+    """Return the distinct elements of the first array that are not in the second."""
+    return array_distinct([value for value in left if value not in right])
 
 
 @builtin("ARRAY_SLICE", "array, integer, integer?", first)
 def array_slice(values: list[Any], start: int, end: int | None = None) -> list[Any]:
-    """A part of an array, from 1 on; negative positions count from its end."""
+    """Return a slice between inclusive, 1-based positions. Negative ones count from the end."""
     count = len(values)
     begin = start + count + 1 if start < 0 else max(start, 1)
     last = count if end is None else end + count + 1 if end < 0 else end
@@ -167,28 +167,30 @@ def array_slice(values: list[Any], start: int, end: int | None = None) -> list[A
 def array_sort(
     values: list[Any], ascending: bool = True, nulls_first: bool | None = None
 ) -> list[Any]:
-    """An array in order; NULLs are where its least values are, if nothing else is said."""
-    known = sorted([one for one in values if one is not None], reverse=not ascending)
-    nulls = [None] * (len(values) - len(known))
+    """Sort an array. By default, NULLs sort as the smallest values."""
+    non_null = sorted([value for value in values if value is not None], reverse=not ascending)
+    nulls = [None] * (len(values) - len(non_null))
     before = ascending if nulls_first is None else nulls_first
-    return [*nulls, *known] if before else [*known, *nulls]
+    return [*nulls, *non_null] if before else [*non_null, *nulls]
 
 
 @builtin("ARRAY_POSITION", "array, any", DataTypes.INT())
 def array_position(values: list[Any], value: Any) -> int:
-    """Where an array has a value, from 1 on; 0: nowhere."""
+    """Return the 1-based position of the first occurrence of a value, or 0 if it is absent."""
     return values.index(value) + 1 if value in values else 0
 
 
 @builtin("ARRAY_REVERSE", "array", first)
 def array_reverse(values: list[Any]) -> list[Any]:
-    """An array from its end."""
+    """Return an array in reverse order."""
     return values[::-1]
 
 
 @builtin("ARRAY_JOIN", "array, text, text?", DataTypes.STRING())
 def array_join(values: list[Any], separator: str, for_null: str | None = None) -> str:
-    """An array's texts with something between them."""
+    """Join an array's strings with a separator, replacing NULLs with `for_null` or skipping
+    them.
+    """
     texts = [for_null if value is None else value for value in values]
     return separator.join([text for text in texts if text is not None])
 
@@ -199,25 +201,25 @@ def _element_type(types: Sequence[DataType]) -> DataType:
 
 @builtin("ARRAY_MAX", "array", _element_type, may_be_null=True)
 def array_max(values: list[Any]) -> Any:
-    """The greatest element."""
+    """Return the largest non-NULL element of an array."""
     return max([value for value in values if value is not None], default=None)
 
 
 @builtin("ARRAY_MIN", "array", _element_type, may_be_null=True)
 def array_min(values: list[Any]) -> Any:
-    """The least element."""
+    """Return the smallest non-NULL element of an array."""
     return min([value for value in values if value is not None], default=None)
 
 
 @builtin("MAP_KEYS", "map", lambda types: DataTypes.ARRAY(types[0].parameters[0]))
 def map_keys(values: dict[Any, Any]) -> list[Any]:
-    """A map's keys."""
+    """Return the keys of a map as an array."""
     return list(values)
 
 
 @builtin("MAP_VALUES", "map", lambda types: DataTypes.ARRAY(types[0].parameters[1]))
 def map_values(values: dict[Any, Any]) -> list[Any]:
-    """A map's values."""
+    """Return the values of a map as an array."""
     return list(values.values())
 
 
@@ -228,7 +230,7 @@ def _entries_type(types: Sequence[DataType]) -> DataType:
 
 @builtin("MAP_ENTRIES", "map", _entries_type)
 def map_entries(values: dict[Any, Any]) -> list[tuple[Any, Any]]:
-    """A map's pairs."""
+    """Return the entries of a map as an array of key-value rows."""
     return list(values.items())
 
 
@@ -238,7 +240,7 @@ def map_entries(values: dict[Any, Any]) -> list[tuple[Any, Any]]:
     lambda types: DataTypes.MAP(types[0].parameters[0], types[1].parameters[0]),
 )
 def map_from_arrays(keys: list[Any], values: list[Any]) -> dict[Any, Any]:
-    """A map of keys and values that stand in two arrays."""
+    """Create a map from an array of keys and an array of values."""
     if len(keys) != len(values):
         raise ValueError("MAP_FROM_ARRAYS needs as many values as keys")
     return dict(zip(keys, values, strict=True))
@@ -246,12 +248,12 @@ def map_from_arrays(keys: list[Any], values: list[Any]) -> dict[Any, Any]:
 
 @builtin("MAP_UNION", "map, map*", lambda types: common_type(types))
 def map_union(*maps: dict[Any, Any]) -> dict[Any, Any]:
-    """The pairs of all maps; the last one counts."""
-    return {key: value for one in maps for key, value in one.items()}
+    """Merge maps. For a duplicate key, the last map takes precedence."""
+    return {key: value for mapping in maps for key, value in mapping.items()}
 
 
 @builtin("STR_TO_MAP", "text, text?, text?", DataTypes.MAP(DataTypes.STRING(), DataTypes.STRING()))
 def text_to_map(text: str, between: str = ",", behind_key: str = "=") -> dict[str, str | None]:
-    """The map that a text is, as `a=1,b=2`."""
+    """Parse a string such as `a=1,b=2` into a map."""
     pairs = [part.partition(behind_key) for part in text.split(between)]
     return {key: value if separator else None for key, separator, value in pairs}

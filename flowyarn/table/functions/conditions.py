@@ -1,4 +1,4 @@
-"""Functions that choose among values."""
+"""Built-in conditional functions."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ def _first_with_value(types: Sequence[DataType]) -> DataType | None:
 
 @builtin("COALESCE, IFNULL", "any, any*", _first_with_value, strict=False, alike="common")
 def coalesce(*values: Any) -> Any:
-    """The first value that is none of NULL."""
+    """Return the first value that is not NULL."""
     for value in values:
         if value is not None:
             return value
@@ -33,7 +33,7 @@ def _nullable_first(types: Sequence[DataType]) -> DataType | None:
 
 @builtin("NULLIF", "any, any", _nullable_first, strict=False, alike="compared")
 def null_if(value: Any, other: Any) -> Any:
-    """The value, or NULL if it equals the other."""
+    """Return `value`, or NULL if it equals `other`."""
     return None if value == other else value
 
 
@@ -43,25 +43,25 @@ def _branches(types: Sequence[DataType]) -> DataType | None:
 
 @builtin("IF", "boolean, any, any", _branches, strict=False, alike="common")
 def choose(condition: bool | None, yes: Any, no: Any) -> Any:
-    """One of two values."""
+    """Return `yes` if the condition is true, and `no` otherwise."""
     return yes if condition else no
 
 
 @builtin("GREATEST", "any, any*", common_type, alike="common")
 def greatest(*values: Any) -> Any:
-    """The greatest value; NULL if one is."""
+    """Return the greatest value. The SQL result is NULL if any argument is NULL."""
     return reduce(greater, values)
 
 
 @builtin("LEAST", "any, any*", common_type, alike="common")
 def least(*values: Any) -> Any:
-    """The least value; NULL if one is."""
+    """Return the least value. The SQL result is NULL if any argument is NULL."""
     return reduce(lesser, values)
 
 
 @builtin("$NOT_NULL", "any, any", lambda types: with_nullability(types[0], False), strict=False)
 def not_null(value: Any, column: str) -> Any:
-    """A value for a column that takes no NULL."""
+    """Return a value for a NOT NULL column, or raise `SqlError` if the value is NULL."""
     if value is None:
         raise SqlError(
             f"NULL came for the column {column!r}, which is NOT NULL",
@@ -72,25 +72,25 @@ def not_null(value: Any, column: str) -> Any:
 
 @builtin("TYPEOF", "any, boolean?", DataTypes.STRING(False), strict=False)
 def type_of(value: Any, serializable: bool = False) -> str:
-    """The type of an expression, which is known when it is bound."""
+    """Declare TYPEOF, which the binder replaces with the type of its argument."""
     raise AssertionError("the binder knows it")
 
 
 @builtin("IS_ALPHA", "text", DataTypes.BOOLEAN(False), strict=False)
 def is_alpha(text: str | None) -> bool:
-    """Whether a text has letters only."""
+    """Return whether a string is non-empty and contains only letters."""
     return bool(text) and str(text).isalpha()
 
 
 @builtin("IS_DIGIT", "text", DataTypes.BOOLEAN(False), strict=False)
 def is_digit(text: str | None) -> bool:
-    """Whether a text has digits only."""
+    """Return whether a string is non-empty and contains only digits."""
     return bool(text) and str(text).isdigit()
 
 
 @builtin("IS_DECIMAL", "text", DataTypes.BOOLEAN(False), strict=False)
 def is_decimal(text: str | None) -> bool:
-    """Whether a text is a number."""
+    """Return whether a string can be parsed as a number."""
     if not text:
         return False
     try:

@@ -1,7 +1,8 @@
-"""Values as queries have them, and as records outside of queries do.
+"""Conversion between the internal values of queries and the values of external records.
 
-A point in time is an `Instant` outside, a number read from a text has any number of digits, and
-some formats have no type for times: they get texts. All this also within rows, arrays and maps.
+A TIMESTAMP_LTZ is an `Instant` in external records. Decimals parsed from text can have any number
+of digits and must be rounded. Formats without a timestamp type receive strings. The conversions
+also apply inside rows, arrays and maps.
 """
 
 from __future__ import annotations
@@ -25,8 +26,8 @@ _TEXT: Final = DataTypes.STRING()
 
 
 def _to_instant(moment: datetime.datetime) -> Instant:
-    since = moment - EPOCH
-    return Instant(since.days * 86400 + since.seconds, since.microseconds * 1000)
+    elapsed = moment - EPOCH
+    return Instant(elapsed.days * 86400 + elapsed.seconds, elapsed.microseconds * 1000)
 
 
 def _from_instant(instant: Instant) -> datetime.datetime:
@@ -34,7 +35,7 @@ def _from_instant(instant: Instant) -> datetime.datetime:
 
 
 def _text_of(time: datetime.datetime, between: str, behind: str) -> str:
-    """A time as formats write it: its fraction has as many digits as it needs."""
+    """Format a timestamp without trailing zeros in its fractional seconds."""
     fraction = f".{time.microsecond:06d}".rstrip("0") if time.microsecond else ""
     return f"{time:%Y-%m-%d}{between}{time:%H:%M:%S}{fraction}{behind}"
 
@@ -42,7 +43,7 @@ def _text_of(time: datetime.datetime, between: str, behind: str) -> str:
 def _within(
     convert_of: Callable[[DataType], Convert | None], data_type: DataType
 ) -> Convert | None:
-    """What converts a value, or the values in it; None: nothing has to be."""
+    """Return a converter for a value or its nested values, or None if none is needed."""
     convert = convert_of(data_type)
     if convert is not None:
         return convert
@@ -50,7 +51,7 @@ def _within(
     types = data_type.field_types() if row else data_type.parameters  # type: ignore[attr-defined]
     if not row and data_type.name not in ("ARRAY", "MAP"):
         return None
-    parts = [_within(convert_of, one) for one in types]
+    parts = [_within(convert_of, nested_type) for nested_type in types]
     if not any(parts):
         return None
     converters = [_unless_null(part) for part in parts]
@@ -83,12 +84,12 @@ def _to_record(data_type: DataType) -> Convert | None:
 def _to_text(between: str, data_type: DataType) -> Convert | None:
     if data_type.name not in TIMESTAMPS:
         return None
-    behind = "Z" if data_type.name == "TIMESTAMP_LTZ" else ""
-    return partial(_text_of, between=between, behind=behind)
+    suffix = "Z" if data_type.name == "TIMESTAMP_LTZ" else ""
+    return partial(_text_of, between=between, behind=suffix)
 
 
 def replaced(data_type: DataType, change: Callable[[DataType], DataType]) -> DataType:
-    """A type with others in place of some; a function tells which, also of those inside of it."""
+    """Return a type with `change` applied to its leaf types, preserving nullability."""
     if isinstance(data_type, RowType):
         fields = [
             RowField(field.name, replaced(field.data_type, change)) for field in data_type.fields
@@ -101,20 +102,21 @@ def replaced(data_type: DataType, change: Callable[[DataType], DataType]) -> Dat
 
 
 def as_text(data_type: DataType) -> DataType:
-    """A text in place of a time with a date."""
+    """Return STRING for a timestamp type, and any other type unchanged."""
     return _TEXT if data_type.name in TIMESTAMPS else data_type
 
 
 def as_local(data_type: DataType) -> DataType:
-    """What clocks show in place of a point in time."""
+    """Return TIMESTAMP for TIMESTAMP_LTZ, and any other type unchanged."""
     is_moment = data_type.name == "TIMESTAMP_LTZ"
     return DataTypes.TIMESTAMP(data_type.parameters[0]) if is_moment else data_type
 
 
-#: Built-in function -> for a data type, the conversion of its values, or None if they need none.
+#: Built-in function name -> factory that returns a data type's converter, or None if none is
+#: needed.
 _FUNCTIONS: Final[dict[str, Callable[[DataType], Convert | None]]] = {
     "$FROM_RECORD": _from_record,
-    # For formats whose decimals have the declared number of digits already.
+    # For formats whose decimals already have the declared precision and scale.
     "$FROM_TYPED_RECORD": _from_typed,
     "$TO_RECORD": _to_record,
     "$TO_TEXT ": partial(_to_text, " "),
@@ -123,7 +125,7 @@ _FUNCTIONS: Final[dict[str, Callable[[DataType], Convert | None]]] = {
 
 
 def changes(function: str, data_type: DataType) -> bool:
-    """Whether a function of this module does anything to values of a type."""
+    """Return whether the named conversion function affects values of a type."""
     return _within(_FUNCTIONS[function], data_type) is not None
 
 

@@ -1,6 +1,6 @@
-"""Functions of JSON texts.
+"""Built-in JSON functions.
 
-What SQL says between their arguments (`NULL ON EMPTY`) comes as words: see
+SQL clauses such as `NULL ON EMPTY` are passed as keyword strings. See
 `flowyarn.table.sql.json_calls`.
 """
 
@@ -25,16 +25,16 @@ _EMPTY_VALUES: Final[dict[str, Any]] = {"EMPTY ARRAY": "[]", "EMPTY OBJECT": "{}
 
 
 class _Missing(Exception):
-    """There is nothing at a path."""
+    """A path has no value, which triggers the ON EMPTY behavior."""
 
 
 class _NoJson(Exception):
-    """A text is no JSON, or has something else at a path."""
+    """Invalid JSON or a path mismatch, which triggers the ON ERROR behavior."""
 
 
 @lru_cache(maxsize=256)
 def _steps(path: str) -> tuple[bool, tuple[str | int, ...]]:
-    """Whether a path may lead nowhere, and its steps: names, positions, and `*`."""
+    """Parse a JSON path into a lax mode flag and its segments (names, indexes and `*`)."""
     mode = re.match(r"\s*(lax|strict)\s+", path)
     text = path[mode.end() if mode else 0 :].strip()
     steps: list[str | int] = []
@@ -70,7 +70,7 @@ def _found(value: Any, steps: tuple[str | int, ...]) -> Iterator[Any]:
 
 
 def _at(text: str, path: str) -> Any:
-    """What is at a path."""
+    """Return the value at a path, or a list of all matches if the path has a wildcard."""
     may_be_empty, steps = _steps(path)
     try:
         matches = list(_found(json.loads(text), steps))
@@ -84,7 +84,7 @@ def _at(text: str, path: str) -> Any:
 
 
 def _instead(behavior: str, default: Any, reason: Exception) -> Any:
-    """What a query wants where there is no value."""
+    """Apply an ON EMPTY or ON ERROR behavior by returning its fallback value or raising."""
     if behavior == "ERROR":
         raise SqlError(str(reason), hint="NULL ON EMPTY NULL ON ERROR gives NULL in its place")
     return default if behavior == "DEFAULT" else _EMPTY_VALUES.get(behavior)
@@ -105,7 +105,7 @@ def json_value(
     on_error: str = "NULL",
     for_error: str | None = None,
 ) -> str | None:
-    """The text, number or truth at a path."""
+    """Return the scalar at a path as a string."""
     if text is None or path is None:
         return None
     try:
@@ -125,7 +125,7 @@ def json_value(
 def json_query(
     text: str, path: str, wrapper: str = "WITHOUT", on_empty: str = "NULL", on_error: str = "NULL"
 ) -> str | None:
-    """The object or array at a path, as JSON."""
+    """Return the object or array at a path as a JSON string."""
     try:
         matches = _at(text, path)
         if wrapper == "UNCONDITIONAL" or (
@@ -145,7 +145,7 @@ def json_query(
 
 @builtin("JSON_EXISTS", "text, text, word?", DataTypes.BOOLEAN(), may_be_null=True)
 def json_exists(text: str, path: str, on_error: str = "FALSE") -> bool | None:
-    """Whether there is something at a path."""
+    """Return whether a value exists at a path."""
     try:
         return bool(_at(text, path) != [])
     except _Missing:
@@ -158,7 +158,7 @@ def json_exists(text: str, path: str, on_error: str = "FALSE") -> bool | None:
 
 @builtin("IS JSON", "text, word", DataTypes.BOOLEAN())
 def is_json(text: str, kind: str) -> bool:
-    """Whether a text is JSON: any VALUE, an OBJECT, an ARRAY, or a SCALAR."""
+    """Return whether a string is JSON of a kind: VALUE (any), OBJECT, ARRAY or SCALAR."""
     try:
         value = json.loads(text)
     except ValueError:
@@ -167,16 +167,16 @@ def is_json(text: str, kind: str) -> bool:
     return is_kind.get(kind, kind == "VALUE" or not isinstance(value, dict | list))
 
 
-# ------------------------------------------------------------------------------------ making JSON
+# ------------------------------------------------------------------------------- JSON construction
 
 
 def _written(value: Any) -> str:
-    """A value as JSON, as short as it can be."""
+    """Serialize a value as compact JSON."""
     return json.dumps(value, separators=(",", ":"), ensure_ascii=False, default=_plain)
 
 
 def _plain(value: Any) -> Any:
-    """What JSON has for a value of SQL."""
+    """Convert a decimal, binary or temporal SQL value to a JSON-serializable value."""
     if isinstance(value, Decimal):
         return int(value) if value == value.to_integral_value() else float(value)
     if isinstance(value, bytes):
@@ -185,7 +185,7 @@ def _plain(value: Any) -> Any:
 
 
 def _text_type(types: Sequence[DataType]) -> DataType | None:
-    """JSON is a text. Rows do not know the names of their fields here."""
+    """Return STRING, or None for ROW arguments, whose values have no field names here."""
     return (
         None if any(["ROW" in str(data_type) for data_type in types]) else DataTypes.STRING(False)
     )
@@ -193,19 +193,19 @@ def _text_type(types: Sequence[DataType]) -> DataType | None:
 
 @builtin("JSON_STRING", "any", _text_type)
 def json_string(value: Any) -> str:
-    """A value as JSON."""
+    """Serialize a value as a JSON string."""
     return _written(value)
 
 
 @builtin("$JSON", "text", DataTypes.STRING())
 def json_part(text: str) -> Any:
-    """JSON that goes into other JSON: not as a text."""
+    """Parse JSON so that it is nested in other JSON instead of quoted as a string."""
     return json.loads(text)
 
 
 @builtin("JSON_OBJECT", "word, any*", _text_type, strict=False)
 def json_object(on_null: str, *pairs: Any) -> str:
-    """An object of keys and values in turn."""
+    """Build a JSON object from alternating keys and values."""
     members = dict(zip(pairs[::2], pairs[1::2], strict=True))
     return _written(
         {key: value for key, value in members.items() if value is not None or on_null == "NULL"}
@@ -214,5 +214,5 @@ def json_object(on_null: str, *pairs: Any) -> str:
 
 @builtin("JSON_ARRAY", "word, any*", _text_type, strict=False)
 def json_array(on_null: str, *values: Any) -> str:
-    """An array of values."""
+    """Build a JSON array from the values."""
     return _written([value for value in values if value is not None or on_null == "NULL"])

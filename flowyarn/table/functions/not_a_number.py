@@ -1,7 +1,7 @@
-"""NaN among values: greater than all numbers, and one value, as GROUP BY and DISTINCT have it.
+"""SQL semantics for NaN: greater than all numbers, and a single value in GROUP BY and DISTINCT.
 
-To Python it is neither less nor greater than a number, nor equal to itself, so the result of a sort
-or a search depends on where it stands.
+In Python, NaN is neither less nor greater than a number and does not equal itself. The result of a
+sort or search would therefore depend on its position.
 """
 
 from __future__ import annotations
@@ -12,17 +12,17 @@ from typing import Any
 
 
 def greater(one: Any, other: Any) -> Any:
-    """The greater one of two values; the first if they are equal."""
+    """Return the greater of two values, or the first if they are equal."""
     return other if other > one or (other != other and one == one) else one
 
 
 def lesser(one: Any, other: Any) -> Any:
-    """The lesser one of two values; the first if they are equal."""
+    """Return the lesser of two values, or the first if they are equal."""
     return other if other < one or (one != one and other == other) else one
 
 
 def findable(value: Any) -> Any:
-    """A value, or the values of a row, such that dicts and comparisons find it again."""
+    """Replace NaN in a value or row with `...`, so that lookups and equality tests work."""
     if type(value) is not tuple:
         return ... if value != value else value
     if float not in map(type, value):
@@ -31,29 +31,31 @@ def findable(value: Any) -> Any:
 
 
 def given(value: Any) -> Any:
-    """What `findable` was given."""
+    """Restore the NaN values that `findable` replaced."""
     if type(value) is tuple:
         return tuple(map(given, value))
     return math.nan if value is ... else value
 
 
 def place_of(value: Any, values: Sequence[Any]) -> int:
-    """Where a value is first among others; -1: it is not there."""
+    """Return the index of the first occurrence of a value, or -1. NaN matches NaN."""
     if value in values:
         return values.index(value)
-    wanted = findable(value)
-    if wanted is value:
+    target = findable(value)
+    if target is value:
         return -1
-    return next((place for place, one in enumerate(values) if findable(one) == wanted), -1)
+    return next(
+        (index for index, candidate in enumerate(values) if findable(candidate) == target), -1
+    )
 
 
 def greatest(values: Collection[Any]) -> Any:
-    """The greatest one of `findable` values."""
+    """Return the maximum of values that were encoded with `findable`."""
     return math.nan if ... in values else max(values)
 
 
 def least(values: Collection[Any]) -> Any:
-    """The least one of `findable` values."""
+    """Return the minimum of values that were encoded with `findable`."""
     if ... not in values:
         return min(values)
     return min([value for value in values if value is not ...], default=math.nan)

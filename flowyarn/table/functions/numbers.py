@@ -1,4 +1,4 @@
-"""Functions of numbers."""
+"""Built-in numeric functions."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ _DOUBLE = DataTypes.DOUBLE()
 
 
 def _of_double(names: str, function: Callable[[float], float]) -> None:
-    """A function that is not defined everywhere: there it is NaN or infinite, as in Java."""
+    """Register a DOUBLE function that returns NaN or infinity on errors, as in Java."""
 
     def calculate(value: Any) -> float:
         try:
@@ -58,7 +58,7 @@ for _names, _function in (
 
 @builtin("LOG", "number, number?", _DOUBLE)
 def log(base: Any, value: Any = None) -> float:
-    """The natural logarithm of one number; of two, that of the second to the base of the first."""
+    """Return the logarithm of `value` to `base`, or the natural logarithm of a sole argument."""
     if value is None:
         return -math.inf if base == 0 else math.log(base) if base > 0 else math.nan
     return math.log(value) / math.log(base)
@@ -66,7 +66,7 @@ def log(base: Any, value: Any = None) -> float:
 
 @builtin("POWER", "number, number", _DOUBLE)
 def power(value: Any, exponent: Any) -> float:
-    """One number to the power of another."""
+    """Return `value` raised to the power of `exponent`."""
     try:
         return math.pow(value, exponent)
     except OverflowError:
@@ -77,31 +77,31 @@ def power(value: Any, exponent: Any) -> float:
 
 @builtin("ATAN2", "number, number", _DOUBLE)
 def atan2(y: Any, x: Any) -> float:
-    """The angle of a point."""
+    """Return the polar angle of the point (x, y) in radians."""
     return math.atan2(y, x)
 
 
 @builtin("PI", "", DataTypes.DOUBLE(False))
 def pi() -> float:
-    """The constant."""
+    """Return the constant pi."""
     return math.pi
 
 
 @builtin("E", "", DataTypes.DOUBLE(False))
 def e() -> float:
-    """The constant."""
+    """Return Euler's number."""
     return math.e
 
 
 @builtin("ABS", "number", first, fits=True)
 def absolute(value: Any) -> Any:
-    """A number without its sign."""
+    """Return the absolute value of a number."""
     return value.copy_abs() if isinstance(value, Decimal) else abs(value)
 
 
 @builtin("SIGN", "number", first, fits=True)
 def sign(value: Any) -> Any:
-    """-1, 0 or 1."""
+    """Return the sign of a number as -1, 0 or 1."""
     return type(value)((value > 0) - (value < 0))
 
 
@@ -109,10 +109,10 @@ def sign(value: Any) -> Any:
 
 
 def _whole_decimal(types: Sequence[DataType]) -> DataType:
-    given = types[0]
-    if given.name != "DECIMAL":
-        return given
-    return DataTypes.DECIMAL(given.parameters[0], 0)
+    input_type = types[0]
+    if input_type.name != "DECIMAL":
+        return input_type
+    return DataTypes.DECIMAL(input_type.parameters[0], 0)
 
 
 def _rounded(value: Any, digits: int, rounding: str) -> Any:
@@ -127,7 +127,7 @@ def _rounded(value: Any, digits: int, rounding: str) -> Any:
 
 @builtin("FLOOR", "any, word?", _whole_decimal, fits=True, moments="local")
 def floor(value: Any, unit: str | None = None) -> Any:
-    """The next whole number below, or the beginning of a time's unit."""
+    """Round a number down to an integer, or a time down to the start of `unit`."""
     if unit is not None:
         from flowyarn.table.functions.temporal import floor_time
 
@@ -137,7 +137,7 @@ def floor(value: Any, unit: str | None = None) -> Any:
 
 @builtin("CEIL, CEILING", "any, word?", _whole_decimal, fits=True, moments="local")
 def ceiling(value: Any, unit: str | None = None) -> Any:
-    """The next whole number above, or the end of a time's unit."""
+    """Round a number up to an integer, or a time up to a boundary of `unit`."""
     if unit is not None:
         from flowyarn.table.functions.temporal import ceiling_time
 
@@ -146,24 +146,24 @@ def ceiling(value: Any, unit: str | None = None) -> Any:
 
 
 def _rounded_type(types: Sequence[DataType], values: Sequence[Any]) -> DataType:
-    given, digits = types[0], values[1] if len(types) == 2 else 0
-    if given.name != "DECIMAL" or digits is None:
-        return given
-    precision, scale = given.parameters
+    input_type, digits = types[0], values[1] if len(types) == 2 else 0
+    if input_type.name != "DECIMAL" or digits is None:
+        return input_type
+    precision, scale = input_type.parameters
     if digits >= scale:
-        return given
+        return input_type
     return bounded_decimal(precision - scale + 1 + max(digits, 0), max(digits, 0))
 
 
 @builtin("ROUND", "number, integer?", first, fits=True, by_value=_rounded_type)
 def round_half_up(value: Any, digits: int = 0) -> Any:
-    """A number with so many digits behind the point; half goes away from zero."""
+    """Round a number to `digits` decimal places, with ties rounded away from zero."""
     return _rounded(value, digits, ROUND_HALF_UP)
 
 
 @builtin("TRUNCATE", "number, integer?", first, fits=True, by_value=_rounded_type)
 def truncate(value: Any, digits: int = 0) -> Any:
-    """A number cut off behind so many digits."""
+    """Truncate a number to `digits` decimal places."""
     return _rounded(value, digits, ROUND_DOWN)
 
 
@@ -172,13 +172,15 @@ def truncate(value: Any, digits: int = 0) -> Any:
 
 @builtin("RAND", "integer?", DataTypes.DOUBLE(False), volatile=0)
 def rand(seed: int | None = None) -> float:
-    """A number from 0 to 1."""
+    """Return a random number in the range [0, 1)."""
     return random.random() if seed is None else random.Random(seed).random()
 
 
 @builtin("RAND_INTEGER", "integer, integer?", DataTypes.INT(), volatile=1)
 def rand_integer(first_value: int, second: int | None = None) -> int:
-    """A whole number below a bound; with two arguments the first is the seed."""
+    """Return a random non-negative integer below a bound. With two arguments, the first is the
+    seed.
+    """
     if second is None:
         return random.randrange(first_value)
     return random.Random(first_value).randrange(second)
@@ -186,17 +188,17 @@ def rand_integer(first_value: int, second: int | None = None) -> int:
 
 @builtin("UUID", "", DataTypes.CHAR(36, False), volatile=0)
 def random_uuid() -> str:
-    """A random identifier."""
+    """Return a random UUID string."""
     return str(uuid.uuid4())
 
 
 @builtin("BIN", "integer", DataTypes.STRING())
 def binary(value: int) -> str:
-    """A whole number in binary form."""
+    """Return the binary representation of an integer."""
     return f"{value % 2**64:b}"
 
 
 @builtin("HEX", "any", DataTypes.STRING())
 def hexadecimal(value: Any) -> str:
-    """A number or text in hexadecimal form."""
+    """Return the hexadecimal representation of an integer or string."""
     return value.encode().hex().upper() if isinstance(value, str) else f"{value % 2**64:X}"

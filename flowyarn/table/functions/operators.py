@@ -1,4 +1,4 @@
-"""Operators: arithmetic, comparison and logic, as Java computes them for Flink."""
+"""Arithmetic, comparison and logical operators, with Flink's Java semantics."""
 
 from __future__ import annotations
 
@@ -26,7 +26,7 @@ _BOOLEAN: Final = DataTypes.BOOLEAN()
 
 
 def _arithmetic_source(sign: str) -> Callable[[Sequence[DataType], DataType], str | None]:
-    """Python's own operator, with what Java does where the result has no room."""
+    """Return a code generator that inlines the Python operator with Java's integer overflow."""
 
     def source(types: Sequence[DataType], result: DataType) -> str | None:
         if result.name in BITS:
@@ -43,7 +43,7 @@ def _arithmetic_source(sign: str) -> Callable[[Sequence[DataType], DataType], st
 
 
 def _arithmetic(sign: str, function: Callable[[Any, Any], Any]) -> Callable[..., Any]:
-    """For numbers of any type, and times with intervals."""
+    """Return an operator implementation for all numeric types and for time arithmetic."""
     exact = {"+": EXACT.add, "-": EXACT.subtract, "*": EXACT.multiply}[sign]
 
     def calculate(left: Any, right: Any) -> Any:
@@ -87,7 +87,7 @@ for _sign, _function in (("+", _plus), ("-", _minus), ("*", operator.mul)):
 
 @builtin("/", "number, number", _result_of("/"), fits=True, alike="computed")
 def divide(left: Any, right: Any) -> Any:
-    """Whole numbers are cut off towards zero; floats know infinity."""
+    """Divide two numbers. Integers truncate toward zero, and floats can yield infinity or NaN."""
     if isinstance(left, int) and isinstance(right, int):
         quotient = abs(left) // abs(right)
         return quotient if (left < 0) == (right < 0) else -quotient
@@ -102,7 +102,7 @@ def divide(left: Any, right: Any) -> Any:
 
 @builtin("%, MOD", "number, number", _result_of("%"), fits=True, alike="computed")
 def remainder(left: Any, right: Any) -> Any:
-    """What a division leaves: it has the sign of the dividend."""
+    """Return the remainder of a division, which has the sign of the dividend."""
     if isinstance(left, int) and isinstance(right, int):
         rest = abs(left) % abs(right)
         return -rest if left < 0 else rest
@@ -117,14 +117,15 @@ def _if_signed(types: Sequence[DataType]) -> DataType | None:
 
 @builtin("NEGATE", "any", _if_signed, fits=True)
 def negate(value: Any) -> Any:
-    """A number or interval with the other sign."""
+    """Negate a number or an interval."""
     return EXACT.minus(value) if isinstance(value, Decimal) else -value
 
 
 def fitting(data_type: DataType) -> Callable[[Any], Any] | None:
-    """What makes a computed number one of its type: rounds it, or gives NULL if it is too large.
+    """Return a function that coerces a computed number to a type, or None if none is needed.
 
-    None where nothing is to be done.
+    Integers wrap around, and FLOAT and DECIMAL values are rounded. A DECIMAL that overflows becomes
+    NULL.
     """
     if data_type.name in BITS:
         bits = BITS[data_type.name]
@@ -182,7 +183,7 @@ def _comparable_not_null(types: Sequence[DataType]) -> DataType | None:
     alike="compared",
 )
 def is_same(left: Any, right: Any) -> bool:
-    """Equal, where NULL equals NULL."""
+    """Return whether two values are equal, treating NULL as equal to NULL."""
     return bool(left == right)
 
 
@@ -195,7 +196,7 @@ def is_same(left: Any, right: Any) -> bool:
     alike="compared",
 )
 def is_distinct(left: Any, right: Any) -> bool:
-    """Unequal, where NULL equals NULL."""
+    """Return whether two values differ, treating NULL as equal to NULL."""
     return bool(left != right)
 
 
@@ -207,7 +208,7 @@ def is_distinct(left: Any, right: Any) -> bool:
     source=lambda types, result: "({0} is None)" if types[0].nullable else "False",
 )
 def is_null(value: Any) -> bool:
-    """Whether there is no value."""
+    """Return whether a value is NULL."""
     return value is None
 
 
@@ -219,7 +220,7 @@ def is_null(value: Any) -> bool:
     source=lambda types, result: "({0} is True)",
 )
 def is_true(value: bool | None) -> bool:
-    """True, and neither false nor NULL."""
+    """Return whether a value is TRUE rather than FALSE or NULL."""
     return value is True
 
 
@@ -231,7 +232,7 @@ def is_true(value: bool | None) -> bool:
     source=lambda types, result: "({0} is False)",
 )
 def is_false(value: bool | None) -> bool:
-    """False, and neither true nor NULL."""
+    """Return whether a value is FALSE rather than TRUE or NULL."""
     return value is False
 
 
@@ -243,7 +244,10 @@ def _in_type(types: Sequence[DataType]) -> DataType | None:
 
 @builtin("IN", "any, any, any*", _in_type, strict=False, alike="compared")
 def is_in(value: Any, *choices: Any) -> bool | None:
-    """Whether a value is among others; not known where NULL is, and none fits."""
+    """Return whether `value` is among `choices`.
+
+    The result is NULL if `value` is NULL, or if no choice matches and a choice is NULL.
+    """
     if value is None:
         return None
     if value in choices:
@@ -256,7 +260,7 @@ def is_in(value: Any, *choices: Any) -> bool | None:
 
 @builtin("NOT", "boolean", _BOOLEAN, source=lambda types, result: "(not {0})")
 def negation(value: bool) -> bool:
-    """The other truth."""
+    """Return the logical negation of a value."""
     return not value
 
 
@@ -268,7 +272,7 @@ def _logical(types: Sequence[DataType]) -> DataType:
 #: that skips the second operand if the first decides.
 @builtin("AND", "boolean, boolean", _logical, strict=False)
 def both(left: bool | None, right: bool | None) -> bool | None:
-    """Whether both are true; NULL is not known."""
+    """Return the AND of two values in three-valued logic."""
     if left is False or right is False:
         return False
     return None if left is None or right is None else True
@@ -276,7 +280,7 @@ def both(left: bool | None, right: bool | None) -> bool | None:
 
 @builtin("OR", "boolean, boolean", _logical, strict=False)
 def either(left: bool | None, right: bool | None) -> bool | None:
-    """Whether one is true; NULL is not known."""
+    """Return the OR of two values in three-valued logic."""
     if left is True or right is True:
         return True
     return None if left is None or right is None else False
@@ -298,17 +302,17 @@ def _like_pattern(pattern: str, escape: str) -> re.Pattern[str]:
 
 @builtin("LIKE", "text, text, text?", _BOOLEAN)
 def like(value: str, pattern: str, escape: str = "\\") -> bool:
-    """Whether a text has a form in which % is any text and _ any character."""
+    """Return whether a string matches a pattern, where % is any string and _ any character."""
     return _like_pattern(pattern, escape).fullmatch(value) is not None
 
 
 @lru_cache(maxsize=256)
 def _similar_pattern(pattern: str) -> re.Pattern[str]:
-    translated = "".join([{"%": ".*", "_": "."}.get(one, one) for one in pattern])
+    translated = "".join([{"%": ".*", "_": "."}.get(character, character) for character in pattern])
     return re.compile(translated, re.DOTALL)
 
 
 @builtin("SIMILAR TO", "text, text", _BOOLEAN)
 def similar(value: str, pattern: str) -> bool:
-    """Whether a text matches a regular expression in which % and _ are as in LIKE."""
+    """Return whether a string matches a regular expression with LIKE's % and _ wildcards."""
     return _similar_pattern(pattern).fullmatch(value) is not None

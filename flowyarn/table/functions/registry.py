@@ -1,4 +1,4 @@
-"""How built-in functions are described, and found by name."""
+"""Definition and lookup of built-in functions."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ from flowyarn.table.functions.type_rules import BYTES, FLOATS, INTEGERS, NUMBERS
 
 F = TypeVar("F", bound=Callable[..., Any])
 
-#: Families of types, as `@builtin` names them -> the data types in them.
+#: Type family name, as used in `@builtin` -> the data types in the family.
 FAMILIES: Final[Mapping[str, tuple[str, ...]]] = {
     "text": TEXTS,
     "integer": tuple(INTEGERS),
@@ -30,38 +30,41 @@ FAMILIES: Final[Mapping[str, tuple[str, ...]]] = {
     "word": (),
 }
 
-#: Gives the type of a function's result for the types of its arguments; None if these do not fit
-#: together.
+#: Infers a function's result type from its argument types. Returns None if they are incompatible.
 ResultType = Callable[[Sequence[DataType]], DataType | None]
 
 
 @dataclass(frozen=True)
 class BuiltIn:
-    """A built-in function.
+    """The definition of a built-in function.
 
     Attributes:
-        parameters: kinds of `FAMILIES`; "?" behind one that may be missing, "*" behind one that may
-            come any number of times.
-        result_type: see `ResultType`; whether NULL is possible follows from the arguments, unless
-            the function is not strict.
-        function: takes the values of the arguments.
-        strict: NULL among the arguments gives NULL, and the function is not called.
-        may_be_null: it may also give NULL for values.
-        zoned: it is given the session's time zone, a `tzinfo`, before all arguments.
-        source: from the arguments' types and the result's, Python source in place of a call:
-            `{0}`, `{1}` are the arguments, `{t}` is a variable for it alone. Or None.
-        fits: what the function computes is to be rounded to the result's type.
-        typed: the function is given the types of the arguments, and gives what takes their values.
-        volatile: with so many arguments, or fewer, it may give another value each time.
-        by_value: the type of the result, where it also follows from the values of arguments that
-            are constants (others are None).
-        alike: into which types arguments are brought before the function is given them. "compared":
-            such as can be compared. "common": those of the kind "any" into one type, since the
-            result is, or holds, one of them. "computed": DECIMAL into DOUBLE, beside a float.
-        moments: how a TIMESTAMP_LTZ is taken. "local": it goes in, and comes out, as the session's
-            clocks show it: days begin by them. "exact": as it is, where all times are such: how
-            long it is between them does not depend on clocks that are put forward. None: as a
-            TIMESTAMP by the session's clocks, where a time is wanted.
+        parameters: A key of `FAMILIES` for each parameter. The suffix "?" marks an optional
+            parameter, and "*" marks a variadic parameter.
+        result_type: See `ResultType`. For a strict function, nullability is derived from the
+            arguments.
+        function: The implementation, which receives the argument values.
+        strict: Whether a NULL argument yields NULL without calling the function.
+        may_be_null: Whether the result can be NULL for non-NULL arguments.
+        zoned: Whether the function receives the session time zone, a `tzinfo`, before its
+            arguments.
+        source: An optional code generator. It receives the argument types and the result type, and
+            returns Python source to inline, or None to use a call. `{0}` and `{1}` are the
+            arguments, and `{t}` is a unique temporary variable.
+        fits: Whether the computed value must be rounded to the result type.
+        typed: Whether `function` is a factory that receives the argument types and returns the
+            implementation.
+        volatile: The largest argument count for which the function is non-deterministic, or -1 if
+            it is always deterministic.
+        by_value: Infers a result type that also depends on the values of constant arguments. Other
+            arguments are passed as None.
+        alike: The implicit casts applied to the arguments. "compared" casts them to comparable
+            types. "common" casts the "any" arguments to one type, because the result is or contains
+            one of them. "computed" casts DECIMAL to DOUBLE if another argument is a float.
+        moments: The handling of TIMESTAMP_LTZ. "local" converts to the session time zone and back,
+            so that days start at local midnight. "exact" skips the conversion if all time arguments
+            are TIMESTAMP_LTZ, so that daylight saving time does not affect durations. None casts to
+            TIMESTAMP in the session time zone where a time is expected.
     """
 
     name: str
@@ -81,18 +84,18 @@ class BuiltIn:
 
     @property
     def signature(self) -> str:
-        """What it takes, as messages say it."""
+        """The function name and parameter list, for error messages."""
         return f"{self.name}({', '.join(self.parameters)})"
 
     def parameter_kinds(self, count: int) -> list[str] | None:
-        """The kind of each of so many arguments; None if it does not take so many."""
+        """Return the type family of each of `count` arguments, or None if the count is invalid."""
         kinds = [parameter for parameter in self.parameters if parameter[-1] != "*"]
-        least = sum(one[-1] != "?" for one in kinds)
+        required_count = sum(kind[-1] != "?" for kind in kinds)
         repeated = [parameter for parameter in self.parameters if parameter[-1] == "*"]
-        if count < least or (count > len(kinds) and not repeated):
+        if count < required_count or (count > len(kinds) and not repeated):
             return None
         kinds = kinds[:count] + repeated * (count - len(kinds))
-        return [one.rstrip("?*") for one in kinds]
+        return [kind.rstrip("?*") for kind in kinds]
 
 
 _MODULES: Final = (
@@ -111,16 +114,16 @@ _functions: dict[str, BuiltIn] = {}
 def builtin(
     names: str, parameters: str, result: DataType | ResultType, **details: Any
 ) -> Callable[[F], F]:
-    """Decorates what a built-in function does.
+    """Return a decorator that registers the implementation of a built-in function.
 
     Args:
-        names: its names, with commas between them.
-        parameters: as in `BuiltIn`, with commas between them.
-        result: the type of the result, or how it follows from the arguments'.
-        details: further attributes of `BuiltIn`.
+        names: The comma-separated SQL names of the function.
+        parameters: The comma-separated parameters, as described in `BuiltIn`.
+        result: The result type, or a function that infers it from the argument types.
+        details: Additional attributes of `BuiltIn`.
     """
     kinds = tuple(parameters.split(", ")) if parameters else ()
-    assert {one.rstrip("?*") for one in kinds} <= FAMILIES.keys(), parameters
+    assert {kind.rstrip("?*") for kind in kinds} <= FAMILIES.keys(), parameters
     result_type = (lambda _: result) if isinstance(result, DataType) else result
 
     def register(function: F) -> F:
@@ -134,12 +137,12 @@ def builtin(
 
 @cache
 def built_ins() -> Mapping[str, BuiltIn]:
-    """All built-in functions by name."""
+    """Return all built-in functions by name."""
     for module in _MODULES:
         importlib.import_module(f"flowyarn.table.functions.{module}")
     return _functions
 
 
 def first(types: Sequence[DataType]) -> DataType:
-    """The result is of the first argument's type."""
+    """Return the type of the first argument as the result type."""
     return types[0]

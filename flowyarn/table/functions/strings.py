@@ -1,4 +1,4 @@
-"""Functions of texts."""
+"""Built-in string functions."""
 
 from __future__ import annotations
 
@@ -20,19 +20,19 @@ _BOOLEAN = DataTypes.BOOLEAN()
 
 @builtin("||", "text, text", _TEXT, source=lambda types, result: "({0} + {1})")
 def join_two(left: str, right: str) -> str:
-    """One text behind another."""
+    """Concatenate two strings."""
     return left + right
 
 
 @builtin("CONCAT", "text*", _TEXT)
 def concat(*texts: str) -> str:
-    """Texts one behind the other; NULL if one is."""
+    """Concatenate strings. The SQL result is NULL if any argument is NULL."""
     return "".join(texts)
 
 
 @builtin("CONCAT_WS", "text, text*", _TEXT, strict=False)
 def concat_ws(separator: str | None, *texts: str | None) -> str | None:
-    """Texts with something between them; NULL is left out."""
+    """Join strings with a separator, skipping NULL values."""
     if separator is None:
         return None
     return separator.join([text for text in texts if text is not None])
@@ -45,31 +45,31 @@ def concat_ws(separator: str | None, *texts: str | None) -> str | None:
     source=lambda types, result: "len({0})",
 )
 def length(text: str) -> int:
-    """How many characters a text has."""
+    """Return the number of characters in a string."""
     return len(text)
 
 
 @builtin("UPPER, UCASE", "text", _TEXT, source=lambda types, result: "{0}.upper()")
 def upper(text: str) -> str:
-    """A text in capital letters."""
+    """Convert a string to uppercase."""
     return text.upper()
 
 
 @builtin("LOWER, LCASE", "text", _TEXT, source=lambda types, result: "{0}.lower()")
 def lower(text: str) -> str:
-    """A text in small letters."""
+    """Convert a string to lowercase."""
     return text.lower()
 
 
 @builtin("INITCAP", "text", _TEXT)
 def capitalized(text: str) -> str:
-    """Each word with a capital letter, and small ones behind it."""
+    """Convert the first letter of each word to uppercase and the rest to lowercase."""
     return re.sub(r"[^\W_]+", lambda word: word[0].capitalize(), text)
 
 
 @builtin("TRIM", "word, text, text?", _TEXT)
 def trim(side: str, text: str, characters: str = " ") -> str:
-    """A text without certain characters at its ends."""
+    """Remove `characters` from the start, the end or both ends of a string."""
     if side == "LEADING":
         return text.lstrip(characters)
     return text.rstrip(characters) if side == "TRAILING" else text.strip(characters)
@@ -77,19 +77,19 @@ def trim(side: str, text: str, characters: str = " ") -> str:
 
 @builtin("LTRIM", "text, text?", _TEXT)
 def left_trim(text: str, characters: str = " ") -> str:
-    """A text without certain characters at its beginning."""
+    """Remove `characters` from the start of a string."""
     return text.lstrip(characters)
 
 
 @builtin("RTRIM, BTRIM", "text, text?", _TEXT)
 def right_trim(text: str, characters: str = " ") -> str:
-    """A text without certain characters at its end."""
+    """Remove `characters` from the end of a string."""
     return text.rstrip(characters)
 
 
 @builtin("SUBSTRING, SUBSTR", "text, integer, integer?", _TEXT, may_be_null=True)
 def substring(text: str, start: int, count: int | None = None) -> str | None:
-    """A part of a text, from a position on (1 is the first, -1 the last character)."""
+    """Return the substring that begins at `start` (1 is the first character, -1 the last)."""
     if count is not None and count < 0:
         return None
     if start < 0 and -start > len(text):
@@ -100,43 +100,43 @@ def substring(text: str, start: int, count: int | None = None) -> str | None:
 
 @builtin("LEFT", "text, integer", _TEXT)
 def left(text: str, count: int) -> str:
-    """The first characters."""
+    """Return the first `count` characters."""
     return text[: max(0, count)]
 
 
 @builtin("RIGHT", "text, integer", _TEXT)
 def right(text: str, count: int) -> str:
-    """The last characters."""
+    """Return the last `count` characters."""
     return text[-count:] if count > 0 else ""
 
 
 @builtin("POSITION", "text, text", _INT)
 def position(part: str, text: str) -> int:
-    """Where a text is in another, from 1 on; 0: nowhere."""
+    """Return the 1-based position of `part` in `text`, or 0 if it does not occur."""
     return text.find(part) + 1
 
 
 @builtin("INSTR", "text, text", _INT)
 def instr(text: str, part: str) -> int:
-    """Where a text has another, from 1 on; 0: nowhere."""
+    """Return the 1-based position of `part` in `text`, or 0 if it does not occur."""
     return text.find(part) + 1
 
 
 @builtin("LOCATE", "text, text, integer?", _INT)
 def locate(part: str, text: str, start: int = 1) -> int:
-    """Where a text is in another, behind a position."""
+    """Return the 1-based position of `part` in `text` at or after `start`, or 0."""
     return text.find(part, start - 1) + 1
 
 
 @builtin("REPLACE", "text, text, text", _TEXT)
 def replace(text: str, old: str, new: str) -> str:
-    """A text with each occurrence of another exchanged."""
+    """Replace every occurrence of `old` with `new`."""
     return text.replace(old, new)
 
 
 @builtin("OVERLAY", "text, text, integer, integer?", _TEXT)
 def overlay(text: str, other: str, start: int, count: int | None = None) -> str:
-    """A text with a part exchanged."""
+    """Replace the substring at the 1-based position `start` with `other`."""
     if not 0 < start <= len(text):
         return text
     end = start - 1 + (len(other) if count is None else count)
@@ -145,19 +145,19 @@ def overlay(text: str, other: str, start: int, count: int | None = None) -> str:
 
 @builtin("REPEAT", "text, integer", _TEXT)
 def repeat(text: str, count: int) -> str:
-    """A text several times."""
+    """Repeat a string `count` times."""
     return text * count
 
 
 @builtin("REVERSE", "text", _TEXT)
 def reverse(text: str) -> str:
-    """A text from its end."""
+    """Reverse a string."""
     return text[::-1]
 
 
 @builtin("LPAD", "text, integer, text", _TEXT, may_be_null=True)
 def left_pad(text: str, size: int, filling: str) -> str | None:
-    """A text of a length, filled up at its beginning."""
+    """Left-pad or truncate a string to `size` characters."""
     if size < 0 or not filling:
         return None
     missing = size - len(text)
@@ -166,7 +166,7 @@ def left_pad(text: str, size: int, filling: str) -> str | None:
 
 @builtin("RPAD", "text, integer, text", _TEXT, may_be_null=True)
 def right_pad(text: str, size: int, filling: str) -> str | None:
-    """A text of a length, filled up at its end."""
+    """Right-pad or truncate a string to `size` characters."""
     if size < 0 or not filling:
         return None
     return (text + filling * max(0, size - len(text)))[:size]
@@ -174,26 +174,26 @@ def right_pad(text: str, size: int, filling: str) -> str | None:
 
 @builtin("ASCII", "text", _INT)
 def ascii_code(text: str) -> int:
-    """The number of the first character."""
+    """Return the first byte of a string's UTF-8 encoding, or 0 for an empty string."""
     return text.encode()[0] if text else 0
 
 
 @builtin("CHR", "integer", _TEXT)
 def character(number: int) -> str:
-    """The character of a number."""
+    """Return the character with the code `number` modulo 256."""
     return chr(number % 256)
 
 
 @builtin("SPLIT_INDEX", "text, text, integer", _TEXT, may_be_null=True)
 def split_index(text: str, separator: str, index: int) -> str | None:
-    """The part of a text at a position, from 0 on."""
+    """Split a string and return the part at the 0-based `index`."""
     parts = text.split(separator) if separator else [text]
     return parts[index] if 0 <= index < len(parts) else None
 
 
 @builtin("SPLIT", "text, text", DataTypes.ARRAY(DataTypes.STRING()))
 def split(text: str, separator: str) -> list[str]:
-    """The parts of a text."""
+    """Split a string at a separator, or into characters if the separator is empty."""
     return text.split(separator) if separator else list(text)
 
 
@@ -207,35 +207,35 @@ def _pattern(pattern: str) -> re.Pattern[str]:
 
 @builtin("REGEXP", "text, text", _BOOLEAN)
 def regexp(text: str, pattern: str) -> bool:
-    """Whether a regular expression is somewhere in a text."""
+    """Return whether any substring matches a regular expression."""
     return bool(pattern) and _pattern(pattern).search(text) is not None
 
 
 @builtin("REGEXP_EXTRACT", "text, text, integer?", _TEXT, may_be_null=True)
 def regexp_extract(text: str, pattern: str, group: int = 0) -> str | None:
-    """What a regular expression, or a group in it, finds first."""
+    """Return the first match of a regular expression, or a group of that match."""
     match = _pattern(pattern).search(text)
     return match[group] if match and group <= match.re.groups else None
 
 
 @builtin("REGEXP_REPLACE", "text, text, text", _TEXT)
 def regexp_replace(text: str, pattern: str, replacement: str) -> str:
-    """A text with all that a regular expression finds exchanged."""
+    """Replace every match of a regular expression with a literal string."""
     return _pattern(pattern).sub(lambda _: replacement, text)
 
 
-# -------------------------------------------------------------------------------------- encoded
+# ---------------------------------------------------------------------------------------- encoding
 
 
 @builtin("TO_BASE64", "text", _TEXT)
 def to_base64(text: str) -> str:
-    """A text in base 64."""
+    """Encode a string as Base64."""
     return base64.b64encode(text.encode()).decode()
 
 
 @builtin("FROM_BASE64", "text", _TEXT, may_be_null=True)
 def from_base64(text: str) -> str | None:
-    """The text that is written in base 64."""
+    """Decode a Base64 string, or return NULL if it is invalid."""
     try:
         return base64.b64decode(text, validate=True).decode()
     except (binascii.Error, UnicodeDecodeError):
@@ -244,13 +244,13 @@ def from_base64(text: str) -> str | None:
 
 @builtin("ENCODE", "text, text", DataTypes.BYTES())
 def encode(text: str, charset: str) -> bytes:
-    """A text's bytes."""
+    """Encode a string with a character set."""
     return text.encode(charset)
 
 
 @builtin("DECODE", "bytes, text", _TEXT)
 def decode(data: bytes, charset: str) -> str:
-    """The text that bytes are."""
+    """Decode bytes with a character set, replacing invalid sequences."""
     return data.decode(charset, "replace")
 
 
@@ -267,13 +267,17 @@ for _name in ("md5", "sha1", "sha224", "sha256", "sha384", "sha512"):
 
 @builtin("SHA2", "text, integer", _TEXT)
 def sha2(text: str, bits: int) -> str:
-    """A text's SHA-2 digest of so many bits."""
+    """Return the hexadecimal SHA-2 digest of a string, with a length of `bits` bits."""
     return hashlib.new(f"sha{bits}", text.encode()).hexdigest()
 
 
 @builtin("PARSE_URL", "text, text, text?", _TEXT, may_be_null=True)
 def parse_url(url: str, part: str, key: str | None = None) -> str | None:
-    """A part of a URL: HOST, PATH, QUERY (or one key of it), REF, PROTOCOL, AUTHORITY, FILE."""
+    """Return a part of a URL.
+
+    The part is HOST, PATH, QUERY, REF, PROTOCOL, AUTHORITY, USERINFO or FILE. For QUERY, `key`
+    selects a single parameter.
+    """
     parts: Any = urlsplit(url)
     if key is not None:
         return parse_qs(parts.query).get(key, [None])[0] if part == "QUERY" else None
@@ -292,5 +296,5 @@ def parse_url(url: str, part: str, key: str | None = None) -> str | None:
 
 @builtin("CURRENT_DATABASE", "", DataTypes.STRING(False))
 def current_database() -> str:
-    """A constant of the session's, which the binder writes in its place."""
+    """Declare CURRENT_DATABASE, which the binder replaces with a session constant."""
     raise AssertionError("only a session has databases")

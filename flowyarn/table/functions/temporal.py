@@ -1,8 +1,8 @@
-"""Functions of times.
+"""Built-in temporal functions.
 
-A TIMESTAMP is a `datetime` without zone. So is a TIMESTAMP_LTZ, in UTC: where its local time
-counts, the binder casts it first. An interval of days and less is a `timedelta`, one of months an
-int.
+A TIMESTAMP is a naive `datetime`. A TIMESTAMP_LTZ is a naive `datetime` in UTC, which the binder
+casts first if a function needs local time. A day-time interval is a `timedelta`, and a year-month
+interval is an int number of months.
 """
 
 from __future__ import annotations
@@ -38,19 +38,19 @@ _Time = Any  # a date, time or datetime
 
 
 def now() -> datetime.datetime:
-    """The time in UTC, in milliseconds, without zone."""
+    """Return the current UTC time as a naive `datetime` with millisecond precision."""
     return EPOCH + datetime.timedelta(milliseconds=SystemClock().now_ms())
 
 
 def to_local(moment: datetime.datetime, zone: _Zone) -> datetime.datetime:
-    """A point in time as clocks in a zone show it."""
+    """Convert a naive UTC time to the local time in `zone`."""
     return (
         moment if zone is UTC else moment.replace(tzinfo=UTC).astimezone(zone).replace(tzinfo=None)
     )
 
 
 def from_local(time: datetime.datetime, zone: _Zone) -> datetime.datetime:
-    """The point in time at which clocks in a zone show this."""
+    """Convert a local time in `zone` to a naive UTC time."""
     return time if zone is UTC else time.replace(tzinfo=zone).astimezone(UTC).replace(tzinfo=None)
 
 
@@ -61,13 +61,13 @@ def from_local(time: datetime.datetime, zone: _Zone) -> datetime.datetime:
     volatile=0,
 )
 def current_timestamp() -> datetime.datetime:
-    """The time now."""
+    """Return the current time in UTC."""
     return now()
 
 
 @builtin(WATERMARK, "any", lambda types: DataType(types[0].name, (3,)), strict=False, volatile=1)
 def current_watermark(time: datetime.datetime) -> datetime.datetime:
-    """Refused: where it can be computed, a column has it (see `Translation`)."""
+    """Raise `SqlError`. `Translation` replaces the supported calls with a column reference."""
     raise SqlError(
         f"{WATERMARK} cannot be computed here", hint="write it in SELECT or WHERE, of one table"
     )
@@ -75,19 +75,19 @@ def current_watermark(time: datetime.datetime) -> datetime.datetime:
 
 @builtin("LOCALTIMESTAMP", "", DataTypes.TIMESTAMP(3, False), zoned=True, volatile=0)
 def local_timestamp(zone: _Zone) -> datetime.datetime:
-    """The time now, as clocks show it."""
+    """Return the current timestamp in the session time zone."""
     return to_local(now(), zone)
 
 
 @builtin("CURRENT_DATE", "", DataTypes.DATE(False), zoned=True, volatile=0)
 def current_date(zone: _Zone) -> datetime.date:
-    """Today."""
+    """Return the current date in the session time zone."""
     return to_local(now(), zone).date()
 
 
 @builtin("LOCALTIME, CURRENT_TIME", "", DataTypes.TIME(0, False), zoned=True, volatile=0)
 def local_time(zone: _Zone) -> datetime.time:
-    """The time of day now."""
+    """Return the current time of day in the session time zone."""
     return to_local(now(), zone).time().replace(microsecond=0)
 
 
@@ -95,7 +95,7 @@ def local_time(zone: _Zone) -> datetime.time:
 
 
 def add_interval(time: _Time, interval: datetime.timedelta | int) -> _Time:
-    """A time so much later. The 31st of a month becomes the last day of a shorter one."""
+    """Add an interval to a time. Adding months clamps the day to the end of a shorter month."""
     if isinstance(interval, int):
         months = time.year * 12 + time.month - 1 + interval
         year, month = months // 12, months % 12 + 1
@@ -127,7 +127,7 @@ def _later_type(types: Sequence[DataType]) -> DataType:
 
 @builtin("TIMESTAMPADD", "word, integer, time", _later_type, moments="exact")
 def timestamp_add(unit: str, count: int, time: _Time) -> _Time:
-    """A time so many units later."""
+    """Add `count` units to a time."""
     if unit in _MONTHS:
         return add_interval(time, count * _MONTHS[unit])
     if unit not in _UNITS:
@@ -137,7 +137,7 @@ def timestamp_add(unit: str, count: int, time: _Time) -> _Time:
 
 @builtin("TIMESTAMPDIFF", "word, time, time", _INT, moments="exact")
 def timestamp_difference(unit: str, start: _Time, end: _Time) -> int:
-    """How many whole units there are from one time to the other."""
+    """Return the number of whole units from `start` to `end`."""
     start, end = _as_datetime(start), _as_datetime(end)
     if end < start:
         return -timestamp_difference(unit, end, start)
@@ -185,7 +185,7 @@ _PARTS: Final[dict[str, Any]] = {
 
 @builtin("EXTRACT", "word, time", _BIGINT)
 def extract(unit: str, time: _Time) -> int:
-    """A part of a time."""
+    """Return the field of a time that `unit` names."""
     if unit not in _PARTS:
         raise _known_unit(unit, "EXTRACT")
     if isinstance(time, datetime.date) and not isinstance(time, datetime.datetime):
@@ -213,7 +213,7 @@ for _name, _unit in (
 
 
 def floor_time(time: _Time, unit: str) -> _Time:
-    """The beginning of a time's unit."""
+    """Round a time down to the start of `unit`."""
     if unit in _MONTHS:
         months = _MONTHS[unit]
         first = time.replace(month=(time.month - 1) // months * months + 1, day=1)
@@ -229,7 +229,7 @@ def floor_time(time: _Time, unit: str) -> _Time:
 
 
 def ceiling_time(time: _Time, unit: str) -> _Time:
-    """The next beginning of a unit; the time itself if it is one."""
+    """Round a time up to a boundary of `unit`. A time on a boundary is unchanged."""
     floored = floor_time(time, unit)
     return floored if floored == time else timestamp_add(unit, 1, floored)
 
@@ -238,18 +238,18 @@ def _midnight(time: datetime.datetime) -> datetime.datetime:
     return time.replace(hour=0, minute=0, second=0, microsecond=0)
 
 
-# --------------------------------------------------------------------------------------- as text
+# -------------------------------------------------------------------------- formatting and parsing
 
 
 @builtin("DATE_FORMAT", "timestamp, text", _TEXT)
 def date_format(time: datetime.datetime, pattern: str) -> str:
-    """A time in a form."""
+    """Format a timestamp with a Java date-time pattern."""
     return time_patterns.writer(pattern)(time)
 
 
 @builtin("TO_TIMESTAMP", "text, text?", _TIMESTAMP, may_be_null=True)
 def to_timestamp(text: str, pattern: str | None = None) -> datetime.datetime | None:
-    """The time that a text is; NULL if it is none."""
+    """Parse a string as a timestamp, or return NULL if it is invalid."""
     if pattern is not None:
         return time_patterns.reader(pattern)(text)
     try:
@@ -260,14 +260,14 @@ def to_timestamp(text: str, pattern: str | None = None) -> datetime.datetime | N
 
 @builtin("TO_DATE", "text, text?", DataTypes.DATE(), may_be_null=True)
 def to_date(text: str, pattern: str = "yyyy-MM-dd") -> datetime.date | None:
-    """The day that a text is; NULL if it is none."""
+    """Parse a string as a date, or return NULL if it is invalid."""
     time = time_patterns.reader(pattern)(text)
     return None if time is None else time.date()
 
 
 @builtin("TO_TIMESTAMP_LTZ", "number, integer?", _MOMENT, may_be_null=True)
 def to_timestamp_ltz(number: Any, precision: int = 3) -> datetime.datetime | None:
-    """The point in time so many seconds (precision 0) or milliseconds (3) after 1970."""
+    """Convert epoch seconds (precision 0) or milliseconds (precision 3) to a TIMESTAMP_LTZ."""
     if precision not in (0, 3):
         raise SqlError(f"the precision of TO_TIMESTAMP_LTZ is 0 or 3, not {precision}")
     try:
@@ -278,7 +278,7 @@ def to_timestamp_ltz(number: Any, precision: int = 3) -> datetime.datetime | Non
 
 @builtin("FROM_UNIXTIME", "integer, text?", _TEXT, zoned=True)
 def from_unixtime(zone: _Zone, seconds: int, pattern: str = time_patterns.DEFAULT) -> str:
-    """The time so many seconds after 1970, as text."""
+    """Format epoch seconds as a timestamp string in the session time zone."""
     moment = EPOCH + datetime.timedelta(seconds=seconds)
     return time_patterns.writer(pattern)(to_local(moment, zone))
 
@@ -287,7 +287,7 @@ def from_unixtime(zone: _Zone, seconds: int, pattern: str = time_patterns.DEFAUL
 def unix_timestamp(
     zone: _Zone, text: str | None = None, pattern: str = time_patterns.DEFAULT
 ) -> int:
-    """Seconds since 1970, now or at a time that a text is."""
+    """Return the epoch seconds of a timestamp string, or of the current time by default."""
     if text is None:
         return int((now() - EPOCH) // _UNITS["SECOND"])
     time = time_patterns.reader(pattern)(text)
@@ -298,7 +298,7 @@ def unix_timestamp(
 
 @builtin("CONVERT_TZ", "text, text, text", _TEXT, may_be_null=True)
 def convert_tz(text: str, given: str, wanted: str) -> str | None:
-    """A time's text in another zone."""
+    """Convert a timestamp string from one time zone to another."""
     time = time_patterns.reader(time_patterns.DEFAULT)(text)
     if time is None:
         return None
@@ -308,7 +308,7 @@ def convert_tz(text: str, given: str, wanted: str) -> str | None:
 
 @builtin("OVERLAPS", "time, any, time, any", DataTypes.BOOLEAN())
 def overlap(start: _Time, end: Any, other_start: _Time, other_end: Any) -> bool:
-    """Whether two times have a moment in common; an end may be given as an interval."""
+    """Return whether two time periods overlap. Each end can be a time or an interval."""
     periods = []
     for begin, until in ((start, end), (other_start, other_end)):
         if isinstance(until, int | datetime.timedelta):

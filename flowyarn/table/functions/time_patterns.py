@@ -1,4 +1,4 @@
-"""Java's patterns for times, `yyyy-MM-dd HH:mm:ss`: writing and reading."""
+"""Formatting and parsing with Java date-time patterns such as `yyyy-MM-dd HH:mm:ss`."""
 
 from __future__ import annotations
 
@@ -32,7 +32,7 @@ Moment = datetime.datetime
 
 
 class _Letter(NamedTuple):
-    """What a letter stands for: its text in a time, and the expression that reads it."""
+    """A pattern letter's formatter and the builder of the regular expression that parses it."""
 
     write: Callable[[Moment, int], str]
     read: Callable[[int], str]
@@ -87,7 +87,7 @@ _LETTERS["u"] = _LETTERS["y"]
 
 
 def _parts(pattern: str) -> list[tuple[_Letter | None, str]]:
-    """Letters that mean something, and text between them."""
+    """Split a pattern into pattern letters and literal text."""
     parts: list[tuple[_Letter | None, str]] = []
     for match in _PART.finditer(pattern):
         text, letter = match[0], match[1]
@@ -106,16 +106,16 @@ def _parts(pattern: str) -> list[tuple[_Letter | None, str]]:
 
 @lru_cache(maxsize=64)
 def writer(pattern: str) -> Callable[[Moment], str]:
-    """A function that writes times in a form.
+    """Return a function that formats timestamps with a pattern.
 
     Raises:
-        SqlError: the pattern has letters that are not supported.
+        SqlError: If the pattern contains unsupported letters.
     """
     parts = _parts(pattern)
 
     def write(moment: Moment) -> str:
         return "".join(
-            [text if one is None else one.write(moment, len(text)) for one, text in parts]
+            [text if letter is None else letter.write(moment, len(text)) for letter, text in parts]
         )
 
     return write
@@ -123,17 +123,22 @@ def writer(pattern: str) -> Callable[[Moment], str]:
 
 @lru_cache(maxsize=64)
 def reader(pattern: str) -> Callable[[str], Moment | None]:
-    """A function that reads times of a form, and gives None for any other text.
+    """Return a function that parses timestamps with a pattern, or returns None on failure.
 
     Raises:
-        SqlError: the pattern has letters that are not supported.
+        SqlError: If the pattern contains unsupported letters.
     """
-    form = re.compile(
-        "".join([re.escape(t) if one is None else one.read(len(t)) for one, t in _parts(pattern)])
+    regex = re.compile(
+        "".join(
+            [
+                re.escape(t) if letter is None else letter.read(len(t))
+                for letter, t in _parts(pattern)
+            ]
+        )
     )
 
     def read(text: str) -> Moment | None:
-        match = form.fullmatch(text.strip())
+        match = regex.fullmatch(text.strip())
         if match is None:
             return None
         values = {name: value for name, value in match.groupdict().items() if value is not None}

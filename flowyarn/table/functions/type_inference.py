@@ -1,4 +1,4 @@
-"""Data types of what comes from outside: of streams' type information, and of Python's values."""
+"""Inference of data types from DataStream type information and from Python values."""
 
 from __future__ import annotations
 
@@ -64,10 +64,10 @@ _VALUES: Final[dict[type, DataType]] = {
 
 
 def data_type_of(kind: TypeInformation) -> DataType:
-    """The data type of a stream's field.
+    """Return the data type that corresponds to a stream field's type information.
 
     Raises:
-        ProgramError: nothing is known of the field.
+        ProgramError: If the type information has no corresponding data type.
     """
     if isinstance(kind, ExternalTypeInfo):
         return data_type_of(kind._type_info)
@@ -75,7 +75,9 @@ def data_type_of(kind: TypeInformation) -> DataType:
         return _BASIC[kind._basic_type]
     if isinstance(kind, RowTypeInfo | TupleTypeInfo):
         pairs = zip(kind.get_field_names(), kind.get_field_types(), strict=True)
-        return DataTypes.ROW([RowField(name, data_type_of(one)) for name, one in pairs])
+        return DataTypes.ROW(
+            [RowField(name, data_type_of(field_type)) for name, field_type in pairs]
+        )
     if conversion.is_bytes(kind):
         return DataTypes.BYTES()
     if isinstance(kind, _ArrayTypeInfo):
@@ -101,15 +103,15 @@ def data_type_of(kind: TypeInformation) -> DataType:
 
 
 def type_of_values(column: Iterable[Any]) -> DataType:
-    """The data type that holds all values of a column.
+    """Return the data type that can represent all values of a column.
 
     Raises:
-        ProgramError: there is none.
+        ProgramError: If the values have no common type.
     """
     values = list(column)
-    common = common_type([_type_of(one) for one in values])
+    common = common_type([_type_of(value) for value in values])
     if common is None:
-        kinds = ", ".join(sorted({type(one).__name__ for one in values}))
+        kinds = ", ".join(sorted({type(value).__name__ for value in values}))
         raise ProgramError(
             f"a column has values of several types: {kinds}",
             hint="declare the columns: DataTypes.ROW([DataTypes.FIELD('a', DataTypes.INT()), ...])",
@@ -127,7 +129,8 @@ def _type_of(value: Any) -> DataType:
     if isinstance(value, Row | tuple):
         names = getattr(value, "_fields", None) or [f"f{n}" for n in range(len(value))]
         fields = [
-            RowField(name, type_of_values([one])) for name, one in zip(names, value, strict=True)
+            RowField(name, type_of_values([field_value]))
+            for name, field_value in zip(names, value, strict=True)
         ]
         return DataTypes.ROW(fields)
     raise ProgramError(f"{value!r} is no value of a table")
@@ -136,13 +139,13 @@ def _type_of(value: Any) -> DataType:
 def inside(
     data_type: DataType, convert_of: Callable[[DataType], Callable[[Any], Any] | None]
 ) -> Callable[[Any], Any] | None:
-    """What converts the elements of an ARRAY or the values of a MAP; None: nothing has to be."""
+    """Return a converter for ARRAY elements or MAP values, or None if none is needed."""
     inner = convert_of(data_type.parameters[-1]) if data_type.name in ("ARRAY", "MAP") else None
     if inner is None:
         return None
     if data_type.name == "ARRAY":
-        return lambda values: [_converted(inner, one) for one in values]
-    return lambda values: {key: _converted(inner, one) for key, one in values.items()}
+        return lambda values: [_converted(inner, item) for item in values]
+    return lambda values: {key: _converted(inner, item) for key, item in values.items()}
 
 
 def _converted(convert: Callable[[Any], Any] | None, value: Any) -> Any:
@@ -150,7 +153,7 @@ def _converted(convert: Callable[[Any], Any] | None, value: Any) -> Any:
 
 
 def without_names(row_type: RowType) -> Callable[[Row], Row]:
-    """What gives a Row without the names of its fields, as PyFlink collects rows."""
+    """Return a function that strips the field names from a Row, as PyFlink's collect does."""
     inner = [_plain(field_type) for field_type in row_type.field_types()]
     if not any(inner):
         return lambda row: Row.of_kind(row.get_row_kind(), *row)
@@ -164,9 +167,9 @@ def without_names(row_type: RowType) -> Callable[[Row], Row]:
 
 
 def _plain(data_type: DataType) -> Callable[[Any], Any] | None:
-    """The same for rows inside of a value; None where nothing has to be done.
+    """Return a converter that strips field names from nested rows, or None if none is needed.
 
-    A FLOAT has the digits that Java writes: 1.1, not 1.100000023841858.
+    The converter also rounds a FLOAT to the digits that Java prints: 1.1, not 1.100000023841858.
     """
     if data_type.name == "FLOAT":
         return lambda value: float(java_float(value, True))

@@ -1,7 +1,8 @@
-"""Which types go together, and what comes out: the rules of Calcite and Flink.
+"""Type compatibility and result type rules, following Calcite and Flink.
 
-Sources: "Data Types" and "Casting" in Flink's documentation; for DECIMAL also the rules that
-Flink shares with SQL Server (precision at most 38, at least 6 digits kept behind the point).
+The rules are from "Data Types" and "Casting" in Flink's documentation. DECIMAL also follows the
+rules that Flink shares with SQL Server: the precision is at most 38, and the scale is not reduced
+below 6.
 """
 
 from __future__ import annotations
@@ -29,7 +30,7 @@ NULL: Final = DataType("NULL")
 
 
 def with_nullability(data_type: DataType, nullable: bool) -> DataType:
-    """The same type, with or without NULL."""
+    """Return the same type with the specified nullability."""
     if data_type.nullable == nullable:
         return data_type
     if isinstance(data_type, RowType):
@@ -38,7 +39,7 @@ def with_nullability(data_type: DataType, nullable: bool) -> DataType:
 
 
 def same_kind(left: DataType, right: DataType) -> bool:
-    """Whether two types are equal but for NULL."""
+    """Return whether two types are equal, ignoring top-level nullability."""
     return with_nullability(left, True) == with_nullability(right, True)
 
 
@@ -46,7 +47,7 @@ def same_kind(left: DataType, right: DataType) -> bool:
 
 
 def as_decimal(data_type: DataType) -> tuple[int, int]:
-    """Precision and scale that hold all values of a DECIMAL or integer type."""
+    """Return the precision and scale that cover all values of a DECIMAL or integer type."""
     if data_type.name == "DECIMAL":
         precision, scale = data_type.parameters
         return precision, scale
@@ -54,7 +55,7 @@ def as_decimal(data_type: DataType) -> tuple[int, int]:
 
 
 def bounded_decimal(precision: int, scale: int, nullable: bool = True) -> DataType:
-    """A DECIMAL of at most 38 digits: digits behind the point make room for those before it."""
+    """Return a DECIMAL of at most 38 digits, reducing the scale in favor of integer digits."""
     if precision > PRECISION_MAX:
         scale = max(scale - (precision - PRECISION_MAX), min(scale, _SCALE_KEPT))
         precision = PRECISION_MAX
@@ -62,7 +63,7 @@ def bounded_decimal(precision: int, scale: int, nullable: bool = True) -> DataTy
 
 
 def _digits_of_both(left: DataType, right: DataType) -> tuple[int, int]:
-    """How many digits before and behind the point the values of two types need."""
+    """Return the numbers of integer and fractional digits that cover both types."""
     (p1, s1), (p2, s2) = as_decimal(left), as_decimal(right)
     return max(p1 - s1, p2 - s2), max(s1, s2)
 
@@ -80,11 +81,11 @@ def _decimal_result(operator: str, left: DataType, right: DataType) -> DataType:
     return bounded_decimal(whole + scale + 1, scale)
 
 
-# ------------------------------------------------------------------------------ several types
+# --------------------------------------------------------------------------------- combining types
 
 
 def arithmetic_type(operator: str, left: DataType, right: DataType) -> DataType | None:
-    """The type of a sum, difference, product, quotient or remainder; None if there is none."""
+    """Return the result type of an arithmetic operator, or None for unsupported operands."""
     nullable = left.nullable or right.nullable
     names = {left.name, right.name}
     if "NULL" in names:
@@ -108,7 +109,7 @@ def arithmetic_type(operator: str, left: DataType, right: DataType) -> DataType 
 
 
 def may_overflow(given: DataType, wanted: DataType) -> bool:
-    """Whether a cast gives NULL for values with too many digits."""
+    """Return whether a cast to DECIMAL can overflow and yield NULL."""
     if wanted.name != "DECIMAL":
         return False
     if given.name not in (*INTEGERS, "DECIMAL"):
@@ -117,13 +118,13 @@ def may_overflow(given: DataType, wanted: DataType) -> bool:
     return p1 - s1 >= p2 - s2 + (s1 <= s2)
 
 
-#: Types with parts. If the parts may be NULL in one of two types, they may be so in the common
+#: Composite types. A component of the common type is nullable if it is nullable in either input
 #: type.
 _WITH_PARTS: Final = ("ROW", "ARRAY", "MAP", "MULTISET")
 
 
 def common_type(types: Sequence[DataType]) -> DataType | None:
-    """The least type that holds the values of all these; None if there is none."""
+    """Return the narrowest type that covers all the types, or None if there is none."""
     common: DataType | None = types[0]
     for data_type in types[1:]:
         common = common and _common(common, data_type)
@@ -143,7 +144,7 @@ def _common(left: DataType, right: DataType) -> DataType | None:
             length = max(left.parameters[0], right.parameters[0])
             return DataType(long, (length,))
     if names in ({"TIMESTAMP"}, {"TIMESTAMP_LTZ"}, {"TIME"}):
-        return max(left, right, key=lambda one: one.parameters)
+        return max(left, right, key=lambda data_type: data_type.parameters)
     if names.issubset(("DATE", *TIMESTAMPS)):
         return right if left.name == "DATE" or right.name == "TIMESTAMP_LTZ" else left
     if isinstance(left, RowType) and isinstance(right, RowType) and len(left) == len(right):
@@ -164,15 +165,18 @@ def _common_number(left: DataType, right: DataType) -> DataType:
     if "FLOAT" in names:
         return DataTypes.FLOAT()
     if "DECIMAL" in names:
-        # Calcite's rule: digits before the decimal point are kept, those behind it get the rest.
+        # As in Calcite, preserve the integer digits and use the remaining precision for the scale.
         whole, scale = _digits_of_both(left, right)
         scale = min(scale, PRECISION_MAX - whole)
         return DataTypes.DECIMAL(whole + scale, scale)
-    return max(left, right, key=lambda one: INTEGERS[one.name])
+    return max(left, right, key=lambda data_type: INTEGERS[data_type.name])
 
 
 def comparable_type(left: DataType, right: DataType) -> DataType | None:
-    """The type in which two values are compared: as in Calcite, texts become the other type."""
+    """Return the type in which two values are compared, or None if they are not comparable.
+
+    As in Calcite, a string is cast to the type of the other operand.
+    """
     if "DECIMAL" in (left.name, right.name) and {left.name, right.name} <= {"DECIMAL", *INTEGERS}:
         # Numbers are compared with all their decimal places.
         whole, scale = _digits_of_both(left, right)
@@ -189,7 +193,7 @@ def comparable_type(left: DataType, right: DataType) -> DataType | None:
 # ------------------------------------------------------------------------------------- casts
 
 _FROM_TEXT: Final = ("BOOLEAN", *NUMBERS, *TIMES, *TEXTS, *BYTES)
-#: Type -> the types it can be cast to, beside those of its own family and texts.
+#: Type -> the types it can be cast to, in addition to itself and the string types.
 _CASTS: Final[dict[str, tuple[str, ...]]] = {
     "NULL": ("ARRAY", "MAP", "ROW", *INTERVALS, *_FROM_TEXT),
     "CHAR": _FROM_TEXT,
@@ -209,7 +213,7 @@ _CASTS: Final[dict[str, tuple[str, ...]]] = {
 
 
 def can_cast(given: DataType, wanted: DataType) -> bool:
-    """Whether CAST goes from one type to the other."""
+    """Return whether CAST supports a conversion from `given` to `wanted`."""
     if isinstance(given, RowType) and isinstance(wanted, RowType):
         pairs = zip(given.field_types(), wanted.field_types(), strict=False)
         return len(given) == len(wanted) and all(can_cast(*pair) for pair in pairs)
@@ -221,9 +225,10 @@ def can_cast(given: DataType, wanted: DataType) -> bool:
 
 
 def fits_implicitly(given: DataType, wanted: DataType) -> bool:
-    """Whether a value may go into a sink's column, or an argument, without CAST.
+    """Return whether a value can be assigned to a sink column or parameter without CAST.
 
-    As in Flink: within numbers, within texts, within times; nothing becomes text by itself.
+    As in Flink, implicit casts stay within the numeric, string, binary or date and timestamp types.
+    No other type is implicitly cast to a string.
     """
     if given.name == "NULL" or given.name == wanted.name:
         return can_cast(given, wanted)

@@ -1,8 +1,8 @@
-"""What users' functions return, as values of the types that were declared for them.
+"""Conversion of user-defined function results to their declared types.
 
-As in PyFlink, whose values pass through C here: an integer keeps the whole part of a number, times
-lose digits that their type does not have. What has no such form is an error, so that no column
-holds values of another type than its own.
+The rules match PyFlink, which converts these values in C. Integer types truncate the fractional
+part, and timestamps are truncated to their precision. A value that cannot be converted raises an
+error, so a column never contains values of another type.
 """
 
 from __future__ import annotations
@@ -27,14 +27,13 @@ Convert = Callable[[Any], Any]
 
 
 def declared(data_type: DataType, function: str) -> Convert:
-    """What makes values that a function returns those of its type.
+    """Return a converter from a function's return values to its declared type.
+
+    The converter raises `TypeMismatchError` if a value cannot be converted or is out of range.
 
     Args:
-        data_type: of the values.
-        function: its name, for messages.
-
-    Raises (when it is called):
-        TypeMismatchError: a value has no such form, or is too large.
+        data_type: The declared result type.
+        function: The function name, for error messages.
     """
     convert = _converter(data_type)
 
@@ -64,7 +63,7 @@ def _converter(data_type: DataType) -> Convert:
         return partial(_timestamp, step, name == "TIMESTAMP_LTZ")
     if name == "ARRAY":
         element = _converter(data_type.parameters[0])
-        return lambda values: [None if one is None else element(one) for one in _plain(values)]
+        return lambda values: [None if item is None else element(item) for item in _plain(values)]
     if name == "MAP":
         return partial(_map, *map(_converter, data_type.parameters))
     if isinstance(data_type, RowType):
@@ -95,7 +94,7 @@ def _float(value: Any) -> float:
 
 def _decimal(unit: Decimal, limit: Decimal, value: Any) -> Decimal:
     if isinstance(value, float):
-        # `repr` gives the short form: 0.1, not the 55 digits of its binary value.
+        # `repr` returns the short form: 0.1, not the 55 digits of its binary value.
         value = repr(float(value))
     elif not isinstance(value, Decimal):
         value = operator.index(value)
@@ -128,34 +127,38 @@ def _of(kind: type, value: Any) -> Any:
 
 
 def _timestamp(step: int, is_moment: bool, value: Any) -> datetime.datetime:
-    """A time without the digits behind a `step` of microseconds.
+    """Return a naive timestamp truncated to a multiple of `step` microseconds.
 
-    A point in time without a zone is in UTC; else it is what its clocks show that counts.
+    For TIMESTAMP_LTZ (`is_moment`), an aware value is converted to UTC and a naive value is assumed
+    to be in UTC. For TIMESTAMP, the time zone is dropped and the local time is used.
     """
     time: datetime.datetime = _of(datetime.datetime, value)
     if time.tzinfo is not None:
         time = (time.astimezone(datetime.UTC) if is_moment else time).replace(tzinfo=None)
-    left = time.microsecond % step
-    return time.replace(microsecond=time.microsecond - left) if left else time
+    remainder = time.microsecond % step
+    return time.replace(microsecond=time.microsecond - remainder) if remainder else time
 
 
 def _map(key_of: Convert, value_of: Convert, value: Any) -> dict[Any, Any]:
     return {
-        key_of(key): None if one is None else value_of(one) for key, one in _of(dict, value).items()
+        key_of(key): None if item is None else value_of(item)
+        for key, item in _of(dict, value).items()
     }
 
 
 def _row(names: list[str], converters: list[Convert], value: Any) -> tuple[Any, ...]:
-    """A row as queries have it: a tuple. The fields of a Row are found by their names."""
+    """Convert a row to its internal tuple form. The fields of a Row are matched by name."""
     values = value.get_fields_by_names(names) if isinstance(value, Row) else _plain(value)
     if len(values) != len(names):
         raise ValueError(f"it has {len(values)} fields, and {len(names)} are declared")
     pairs = zip(converters, values, strict=True)
-    return tuple([None if one is None else convert(one) for convert, one in pairs])
+    return tuple(
+        [None if field_value is None else convert(field_value) for convert, field_value in pairs]
+    )
 
 
 def _plain(values: Any) -> Any:
-    """A list or tuple; arrays of numpy become lists."""
+    """Return a list or tuple unchanged, and convert a NumPy array to a list."""
     return _of(list | tuple, values.tolist() if hasattr(values, "tolist") else values)  # type: ignore[arg-type]
 
 

@@ -1,1 +1,1 @@
-"""What a query means: typed expressions and relations, made of syntax trees by the binder."""
+"""Logical plans: the typed expressions and relations that the binder builds from syntax trees."""

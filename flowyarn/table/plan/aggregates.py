@@ -1,4 +1,4 @@
-"""Relations of groups: one row for the rows of a key, or of a key and a window."""
+"""Aggregation relations, which produce one row per key or per key and window."""
 
 from __future__ import annotations
 
@@ -14,13 +14,14 @@ from flowyarn.table.plan.windows import WindowColumns, Windows, window_fields
 
 @dataclass(frozen=True)
 class Aggregate:
-    """An aggregate of some columns.
+    """A call of an aggregate function on input columns.
 
     Attributes:
-        name: in `flowyarn.table.functions.aggregates`, or as the query calls a user's.
-        arguments: columns of the input.
-        condition: a column; only rows for which it is true count.
-        function: an `AggregateFunction` of the user's.
+        name: The name in `flowyarn.table.functions.aggregates`, or the name by which the query
+            calls a user-defined function.
+        arguments: The indices of the argument columns in the input.
+        condition: The index of the filter column. Only rows for which it is true are aggregated.
+        function: The user-defined `AggregateFunction`, or None for a built-in function.
     """
 
     name: str
@@ -39,7 +40,10 @@ class Aggregate:
 
 @dataclass(frozen=True, eq=False)
 class GroupAggregate(SingleRel):
-    """Aggregates by key: keys come first, then the aggregates. A change of one changes its row."""
+    """An aggregation by key, whose columns are the keys followed by the aggregates.
+
+    A key's row is updated whenever one of its aggregates changes.
+    """
 
     keys: tuple[int, ...]
     aggregates: tuple[Aggregate, ...]
@@ -66,10 +70,13 @@ class GroupAggregate(SingleRel):
 
 @dataclass(frozen=True, eq=False)
 class WindowAggregate(SingleRel):
-    """Aggregates by key and window: keys, the window's three columns, and the aggregates.
+    """An aggregation by key and window.
+
+    The output columns are the keys, the three window columns and the aggregates.
 
     Attributes:
-        windows: by the column `time`; None: rows have their window, whose end is in `time`.
+        windows: The windows to assign by the `time` column. If None, the rows are already assigned
+            to windows, and the `time` column contains the window end.
     """
 
     keys: tuple[int, ...]
@@ -80,7 +87,7 @@ class WindowAggregate(SingleRel):
 
     @property
     def in_event_time(self) -> bool:
-        """Whether windows end by event time."""
+        """Whether the windows close in event time rather than processing time."""
         if self.windows is None:
             assert self.input.window is not None, "rows have a window"
             return self.input.window.in_event_time
@@ -88,7 +95,6 @@ class WindowAggregate(SingleRel):
 
     @property
     def fields(self) -> tuple[RowField, ...]:
-        """Keys, the window and aggregates."""
         types = [self.input.fields[key].data_type for key in self.keys]
         types += [aggregate.data_type for aggregate in self.aggregates]
         fields = [
@@ -108,7 +114,7 @@ class WindowAggregate(SingleRel):
 
     @cached_property
     def traits(self) -> Traits:
-        """The result of a window comes once, when it is over."""
+        """Insert-only traits, because each window emits its result once, when it closes."""
         end = self.window.end
         return Traits(
             is_updating=False,
@@ -120,7 +126,6 @@ class WindowAggregate(SingleRel):
 
     @property
     def summary(self) -> str:
-        """Keys, aggregates and windows."""
         keys = listed(self.input.names[key] for key in self.keys)
         window = self.windows or "of the rows"
         return (

@@ -1,7 +1,7 @@
-"""Typed expressions: data, never code. They compute a value of a row of some relation.
+"""Typed expressions that compute a value from a row of a relation.
 
-Specs carry them to the tasks, where `flowyarn.table.runtime.evaluation` makes them into Python
-functions and Arrow calls.
+Expressions are pure data and contain no generated code. Operator specs ship them to the tasks,
+where `flowyarn.table.runtime.evaluation` compiles them into Python functions and Arrow calls.
 """
 
 from __future__ import annotations
@@ -19,23 +19,23 @@ from flowyarn.table.sql.balanced_trees import chained
 
 @dataclass(frozen=True)
 class Expression:
-    """A value of each row."""
+    """Base class for typed expressions that are evaluated once per row."""
 
     data_type: DataType
 
     @property
     def operands(self) -> tuple[Expression, ...]:
-        """What it is computed from."""
+        """The direct subexpressions."""
         return ()
 
     def with_operands(self, operands: tuple[Expression, ...]) -> Expression:
-        """The same of other operands, in the order of `operands`."""
+        """Return this expression with its operands replaced, in the same order."""
         return self
 
 
 @dataclass(frozen=True)
 class Reference(Expression):
-    """A column, by its position."""
+    """A reference to a column by its index."""
 
     index: int
 
@@ -48,17 +48,20 @@ _are_hidden = ContextVar("_are_hidden", default=False)
 
 @contextmanager
 def hidden_constants() -> Iterator[None]:
-    """Within it texts of expressions show no values: they may be private, and others see a plan."""
-    before = _are_hidden.set(True)
+    """Mask constants in the string form of expressions while the context is active.
+
+    Constants may be sensitive, and plans are visible to other users.
+    """
+    token = _are_hidden.set(True)
     try:
         yield
     finally:
-        _are_hidden.reset(before)
+        _are_hidden.reset(token)
 
 
 @dataclass(frozen=True)
 class Constant(Expression):
-    """One value for all rows."""
+    """A literal that has the same value for all rows."""
 
     value: Any
 
@@ -70,7 +73,7 @@ class Constant(Expression):
 
 @dataclass(frozen=True)
 class Apply(Expression):
-    """A built-in function or operator, by its name in `flowyarn.table.functions`."""
+    """A call of a built-in function or operator, by its name in `flowyarn.table.functions`."""
 
     function: str
     arguments: tuple[Expression, ...]
@@ -91,7 +94,7 @@ class Apply(Expression):
 
 @dataclass(frozen=True)
 class CastTo(Expression):
-    """A value in another type; `safe`: NULL where it has no such form, else the job fails."""
+    """A type cast. An invalid value becomes NULL if `safe` is set and fails the job otherwise."""
 
     value: Expression
     safe: bool = False
@@ -109,10 +112,10 @@ class CastTo(Expression):
 
 @dataclass(frozen=True)
 class Conditional(Expression):
-    """The value behind the first condition that is true, else the last one.
+    """A CASE expression, which selects the value of the first true condition or the ELSE value.
 
     Attributes:
-        parts: condition, value, condition, value ..., otherwise.
+        parts: Alternating conditions and values, followed by the ELSE value.
     """
 
     parts: tuple[Expression, ...]
@@ -130,11 +133,11 @@ class Conditional(Expression):
 
 @dataclass(frozen=True)
 class UserCall(Expression):
-    """A Python function of the user's.
+    """A call of a user-defined Python function.
 
     Attributes:
-        function: a `ScalarFunction`.
-        name: as the query calls it.
+        function: The `ScalarFunction` to call.
+        name: The function's name in the query.
     """
 
     function: Any
@@ -152,13 +155,13 @@ class UserCall(Expression):
         return f"{self.name}({', '.join(map(str, self.arguments))})"
 
 
-# ------------------------------------------------------------------------------------ making them
+# ----------------------------------------------------------------------------------------- helpers
 
 TRUE = Constant(DataTypes.BOOLEAN(False), True)
 
 
 def walk(expression: Expression) -> Iterator[Expression]:
-    """An expression and all that it is made of."""
+    """Yield an expression and all its subexpressions in pre-order."""
     yield expression
     for operand in expression.operands:
         yield from walk(operand)
@@ -167,7 +170,10 @@ def walk(expression: Expression) -> Iterator[Expression]:
 def rewrite(
     expression: Expression, change: Callable[[Expression], Expression | None]
 ) -> Expression:
-    """The expression with parts exchanged: `change` gives another one, or None to look inside."""
+    """Return the expression with subexpressions replaced, from the top down.
+
+    `change` returns the replacement for a subexpression, or None to descend into its operands.
+    """
     changed = change(expression)
     if changed is not None:
         return changed
@@ -176,49 +182,49 @@ def rewrite(
 
 
 def substitute(expression: Expression, columns: tuple[Expression, ...]) -> Expression:
-    """The expression over other columns: each reference becomes what stands in its place."""
+    """Replace each column reference with the expression at its index in `columns`."""
     return rewrite(
-        expression, lambda one: columns[one.index] if isinstance(one, Reference) else None
+        expression, lambda node: columns[node.index] if isinstance(node, Reference) else None
     )
 
 
 def shifted(expression: Expression, by: int) -> Expression:
-    """The expression over a row that has so many more columns in front."""
+    """Return the expression with `by` added to the index of each column reference."""
     return rewrite(
         expression,
-        lambda one: replace(one, index=one.index + by) if isinstance(one, Reference) else None,
+        lambda node: replace(node, index=node.index + by) if isinstance(node, Reference) else None,
     )
 
 
 def references(expression: Expression) -> frozenset[int]:
-    """The columns that it looks at."""
-    return frozenset(one.index for one in walk(expression) if isinstance(one, Reference))
+    """Return the indices of the columns that the expression reads."""
+    return frozenset(node.index for node in walk(expression) if isinstance(node, Reference))
 
 
 def uncast(expression: Expression) -> Expression:
-    """What has another value for each value of the expression: it without casts that lose none."""
+    """Strip outer lossless casts and `$NOT_NULL` calls, which keep distinct values distinct."""
     if isinstance(expression, Apply) and expression.function == "$NOT_NULL":
         return uncast(expression.arguments[0])
     if isinstance(expression, CastTo):
-        given, wanted = expression.value.data_type, expression.data_type
-        widens = INTEGERS.get(given.name, 99) <= INTEGERS.get(wanted.name, 0)
+        source_type, target_type = expression.value.data_type, expression.data_type
+        widens = INTEGERS.get(source_type.name, 99) <= INTEGERS.get(target_type.name, 0)
         if widens or (
-            given.name in TEXTS
-            and wanted.name == "VARCHAR"
-            and given.parameters <= wanted.parameters
+            source_type.name in TEXTS
+            and target_type.name == "VARCHAR"
+            and source_type.parameters <= target_type.parameters
         ):
             return uncast(expression.value)
     return expression
 
 
 def origin(expression: Expression) -> int | None:
-    """The column of which an expression has another value for each value; None if there is none."""
+    """Return the index of the column that the expression maps one-to-one, or None."""
     column = uncast(expression)
     return column.index if isinstance(column, Reference) else None
 
 
 def conjuncts(condition: Expression | None) -> list[Expression]:
-    """The parts of a condition that AND joins."""
+    """Split a condition into its AND-connected terms."""
     if condition is None:
         return []
     if isinstance(condition, Apply) and condition.function == "AND":
@@ -227,25 +233,26 @@ def conjuncts(condition: Expression | None) -> list[Expression]:
 
 
 def conjunction(conditions: list[Expression]) -> Expression | None:
-    """One condition that is true where all are; None for none."""
+    """Combine conditions with AND, or return None if the list is empty."""
     return chained(conditions, _both) if conditions else None
 
 
 def _both(left: Expression, right: Expression) -> Expression:
-    """What is true where two conditions are."""
+    """Combine two conditions with AND."""
     nullable = left.data_type.nullable or right.data_type.nullable
     return Apply(DataTypes.BOOLEAN(nullable), "AND", (left, right))
 
 
 def without_widening(expression: Expression) -> Expression:
-    """The time behind casts that only give it more digits: these change no value.
+    """Strip outer casts that only increase a timestamp's precision and so preserve its value.
 
-    Such casts are made where a TIMESTAMP(3) meets a TIMESTAMP(6), as lake tables have them.
+    Such casts are inserted when a TIMESTAMP(3) is combined with a TIMESTAMP(6), which is common in
+    data lake tables.
     """
     while isinstance(expression, CastTo):
-        given, wanted = expression.value.data_type, expression.data_type
-        is_time = given.name == wanted.name and given.name.startswith("TIMESTAMP")
-        if not is_time or wanted.parameters < given.parameters:
+        source_type, target_type = expression.value.data_type, expression.data_type
+        is_time = source_type.name == target_type.name and source_type.name.startswith("TIMESTAMP")
+        if not is_time or target_type.parameters < source_type.parameters:
             break
         expression = expression.value
     return expression

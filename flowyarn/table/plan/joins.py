@@ -1,4 +1,4 @@
-"""Relations of two inputs; see `relations.py`."""
+"""Join relations. See `relations.py` for the base classes."""
 
 from __future__ import annotations
 
@@ -33,11 +33,11 @@ if TYPE_CHECKING:
 
 @dataclass(frozen=True)
 class Interval:
-    """How near to each other the event times of joined rows are.
+    """The event-time bounds of an interval join.
 
     Attributes:
-        lower_ms, upper_ms: how far the right time may be before and after the left one.
-        left, right: the columns that have them.
+        lower_ms, upper_ms: The bounds of the right row's time, relative to the left row's time.
+        left, right: The indices of the time columns in the left and right inputs.
     """
 
     lower_ms: int
@@ -47,7 +47,7 @@ class Interval:
 
     @property
     def reach_ms(self) -> int:
-        """How far a row may be behind the watermark when its last partner comes."""
+        """The maximum time by which a row can trail the watermark when its last match arrives."""
         return max(self.upper_ms, -self.lower_ms, 0)
 
     def __str__(self) -> str:
@@ -56,14 +56,15 @@ class Interval:
 
 @dataclass(frozen=True, eq=False)
 class Join(Relation):
-    """Pairs of rows.
+    """A regular, window or interval join of two relations.
 
     Attributes:
         kind: "INNER", "LEFT", "RIGHT", "FULL", "SEMI" or "ANTI".
-        keys: what is equal: of the columns of the left input, and of those of the right one.
-        condition: what must be true besides, of the columns of both.
-        windowed: both have windows, which are equal: results come when these end.
-        interval: how near their times are to each other: rows are only kept as long.
+        keys: The equi-join keys, as pairs of expressions over the left and the right input.
+        condition: The remaining join condition, over the columns of both inputs.
+        windowed: Whether the inputs are joined on equal windows. Results are then emitted when a
+            window closes.
+        interval: The time bounds of an interval join, which also limit how long rows are retained.
     """
 
     kind: str
@@ -80,7 +81,7 @@ class Join(Relation):
 
     @property
     def fields(self) -> tuple[RowField, ...]:
-        """Those of both; of the side that may be missing with NULL."""
+        """The output columns. In an outer join, the null-padded side is nullable."""
         if self.kind in ("SEMI", "ANTI"):
             return self.left.fields
         left = _nullable(self.left.fields, self.kind in ("RIGHT", "FULL"))
@@ -88,10 +89,10 @@ class Join(Relation):
 
     @cached_property
     def traits(self) -> Traits:
-        """See `_order` and `_keys`; rows of joined windows, and of times near each other, stay."""
+        """The traits of the result, which is always insert-only for window and interval joins."""
         left, right, width = self.left.traits, self.right.traits, len(self.left.fields)
-        stays = self.windowed or self.interval is not None
-        is_updating = not stays and (
+        is_time_bounded = self.windowed or self.interval is not None
+        is_updating = not is_time_bounded and (
             self.kind not in ("INNER", "SEMI") or left.is_updating or right.is_updating
         )
         left_times, right_times = left.times, right.times
@@ -113,7 +114,7 @@ class Join(Relation):
             times={
                 column: time_kind
                 for column, time_kind in times.items()
-                if stays or time_kind == PROCTIME
+                if is_time_bounded or time_kind == PROCTIME
             },
             window=window,
         )
@@ -128,40 +129,50 @@ class Join(Relation):
 
     @cached_property
     def _equal(self) -> list[tuple[int | None, int | None]]:
-        """The columns of both inputs, by their places here, that are equal; None: no column is."""
+        """The output column indices of each join key pair, with None for a computed key."""
         width, pairs = len(self.left.fields), []
         for left, right in self.keys:
-            place = origin(right)
-            pairs.append((origin(left), None if place is None else place + width))
+            right_column = origin(right)
+            pairs.append((origin(left), None if right_column is None else right_column + width))
         return pairs
 
     @property
     def _order(self) -> Family:
-        """A key's subtask tells of all its pairs, if it hears of both rows in order."""
+        """The order trait of the result.
+
+        A join key's subtask emits all changes for that key. They are in order if the subtask
+        receives the changes of both input rows in order.
+        """
         left, right = self.left.traits.order, self.right.traits.order
         if self.kind in ("SEMI", "ANTI"):
-            return joined(left, *[_any_of([one]) for one, _ in self._equal])
-        # In an outer join the columns of the side that may be missing cannot tell to which key a
-        # row belongs.
+            return joined(left, *[_any_of([left_column]) for left_column, _ in self._equal])
+        # In an outer join, the columns of the null-padded side do not identify a row's join key.
         by_key = {
             "INNER": [_any_of(pair) for pair in self._equal],
-            "LEFT": [_any_of([one]) for one, _ in self._equal],
-            "RIGHT": [_any_of([other]) for _, other in self._equal],
-            "FULL": [joined(_any_of([one]), _any_of([other])) for one, other in self._equal],
+            "LEFT": [_any_of([left_column]) for left_column, _ in self._equal],
+            "RIGHT": [_any_of([right_column]) for _, right_column in self._equal],
+            "FULL": [
+                joined(_any_of([left_column]), _any_of([right_column]))
+                for left_column, right_column in self._equal
+            ],
         }[self.kind]
         right = shifted_family(right, len(self.left.fields))
         return self._in_other_words(joined(left, right, *by_key))
 
     @property
     def _keys(self) -> Family:
-        """A pair is known by both rows' keys; by that of one which has one partner at most."""
+        """The unique keys of the result.
+
+        A joined row is identified by the keys of both inputs. The key of one input is enough if
+        each of its rows has at most one match.
+        """
         left = self.left.traits.keys
         if self.kind in ("SEMI", "ANTI"):
             return left
         right = shifted_family(self.right.traits.keys, len(self.left.fields))
         if self.kind == "FULL":
-            # A row without a right partner and one without a left partner could both be all NULL.
-            # So a unique key must include a column that is never NULL.
+            # An unmatched left row and an unmatched right row could both be all NULL, so a unique
+            # key must include a non-nullable column.
             fields = (*self.left.fields, *self.right.fields)
             never_null = {n for n, field in enumerate(fields) if not field.data_type.nullable}
             return frozenset([columns for columns in joined(left, right) if columns & never_null])
@@ -172,19 +183,22 @@ class Join(Relation):
         return self._in_other_words(keys)
 
     def _in_other_words(self, family: Family) -> Family:
-        """The family also by the columns that have the same values; a missing side's have not."""
-        others: dict[int, set[int]] = {}
+        """Extend a family with the equivalent column sets that the equi-join keys imply.
+
+        A column of a null-padded side is never used as a substitute, because it can be NULL.
+        """
+        equivalents: dict[int, set[int]] = {}
         for left, right in self._equal:
             if left is not None and right is not None:
                 if self.kind in ("INNER", "LEFT"):
-                    others.setdefault(right, {right}).add(left)
+                    equivalents.setdefault(right, {right}).add(left)
                 if self.kind in ("INNER", "RIGHT"):
-                    others.setdefault(left, {left}).add(right)
-        return renamed(family, lambda column: others.get(column, (column,)))
+                    equivalents.setdefault(left, {left}).add(right)
+        return renamed(family, lambda column: equivalents.get(column, (column,)))
 
 
 def _any_of(columns: Iterable[int | None]) -> Family:
-    """Each of some columns by itself, but for those that are none."""
+    """Return a family with one single-column set per column, skipping None."""
     return frozenset(frozenset({column}) for column in columns if column is not None)
 
 
@@ -200,13 +214,14 @@ def _nullable(fields: tuple[RowField, ...], nullable: bool) -> tuple[RowField, .
 
 @dataclass(frozen=True, eq=False)
 class LookupJoin(SingleRel):
-    """Each row with those that a table outside has for it when the row comes.
+    """A join that looks up the matches of each row in an external table when the row arrives.
 
     Attributes:
         kind: "INNER" or "LEFT".
-        table: what is asked, with the columns that it gives.
-        keys: of the rows' columns, and the names of the table's that are equal to them.
-        retry: how often the table is asked again if it has none, and how long before (ms).
+        table: The lookup table and the columns that it returns.
+        keys: Pairs of an expression over the input and the name of the table column that must equal
+            it.
+        retry: The number of retries after a lookup miss, and the delay before each in milliseconds.
     """
 
     kind: str
@@ -217,16 +232,16 @@ class LookupJoin(SingleRel):
 
     @property
     def fields(self) -> tuple[RowField, ...]:
-        """Those of both; of the table with NULL, if it may have no row."""
+        """The input columns, then the table's columns, which are nullable in a LEFT join."""
         return (*self.input.fields, *_nullable(self.table.fields, self.kind == "LEFT"))
 
     @cached_property
     def traits(self) -> Traits:
-        """The input's; a row stays one if the table is asked by its key."""
+        """The input's traits. Unique keys are preserved only if the lookup uses the primary key."""
         key = self.table.table.schema.primary_key
-        asked_by_key = key and set(key) <= {name for _, name in self.keys}
-        given = self.input.traits
-        return given if asked_by_key else replace(given, keys=OF_NONE)
+        uses_primary_key = key and set(key) <= {name for _, name in self.keys}
+        input_traits = self.input.traits
+        return input_traits if uses_primary_key else replace(input_traits, keys=OF_NONE)
 
     @property
     def summary(self) -> str:
@@ -236,13 +251,13 @@ class LookupJoin(SingleRel):
 
 @dataclass(frozen=True, eq=False)
 class TemporalJoin(Relation):
-    """Each row with what a table's row of the same key was at its time.
+    """A join of each row with the version of a table's row that was valid at its event time.
 
     Attributes:
         kind: "INNER" or "LEFT".
-        keys: what is equal: of the columns of the left input, and of those of the table.
-        left_time: the event time of each row.
-        right_time: from when on a row of the table holds.
+        keys: The equi-join keys, as pairs of expressions over the left input and the table.
+        left_time: The index of the left input's event-time column.
+        right_time: The index of the table column with the time from which a version is valid.
     """
 
     kind: str
@@ -259,17 +274,17 @@ class TemporalJoin(Relation):
 
     @property
     def fields(self) -> tuple[RowField, ...]:
-        """Those of both; of the table with NULL, if it may have no row."""
+        """The left columns, then the table's columns, which are nullable in a LEFT join."""
         return (*self.left.fields, *_nullable(self.right.fields, self.kind == "LEFT"))
 
     @cached_property
     def traits(self) -> Traits:
-        """The left input's: a row has one version at most, which stays the same."""
-        given = self.left.traits
+        """Traits based on the left input's, since a row matches at most one immutable version."""
+        left_traits = self.left.traits
         columns = [origin(left) for left, _ in self.keys]
         joined_by = OF_NONE if None in columns else columns_of(*columns)  # type: ignore[arg-type]
-        order = joined(given.order, joined_by) if given.is_updating else OF_ALL
-        return replace(given, order=order, times=waiting_for(self.left, self.left_time))
+        order = joined(left_traits.order, joined_by) if left_traits.is_updating else OF_ALL
+        return replace(left_traits, order=order, times=waiting_for(self.left, self.left_time))
 
     @property
     def summary(self) -> str:

@@ -1,4 +1,4 @@
-"""Relations that go by an order of rows, or by which one came last; see `relations.py`."""
+"""Relations that depend on the sort order or arrival order of rows. See `relations.py`."""
 
 from __future__ import annotations
 
@@ -41,14 +41,16 @@ class Order:
 
 @dataclass(frozen=True, eq=False)
 class Rank(SingleRel):
-    """The rows of each key from one place to another in an order.
+    """A Top-N relation, which selects a range of ranks within each partition.
 
     Attributes:
-        keys: columns; none: there is one order for all.
-        first, last: places from 1 on; `last` None: to the end.
-        numbered: a last column has the place.
-        latest_first: of rows that are equal in the order, the later one stands first.
-        windowed: keys have a window: results come when it ends.
+        keys: The partition columns. If empty, all rows are ranked together.
+        first, last: The inclusive rank range, starting at 1. If `last` is None, the range has no
+            upper bound.
+        numbered: Whether the rank is appended as the last column.
+        latest_first: Whether the later row ranks first in a tie.
+        windowed: Whether the keys include a window. Results are then emitted when the window
+            closes.
     """
 
     keys: tuple[int, ...]
@@ -61,15 +63,15 @@ class Rank(SingleRel):
 
     @property
     def fields(self) -> tuple[RowField, ...]:
-        """The input's, and the place."""
+        """The input columns, followed by the rank if `numbered` is set."""
         number = (RowField("$rank", DataTypes.BIGINT(False)),) if self.numbered else ()
         return (*self.input.fields, *number)
 
     @property
     def by_time(self) -> bool:
-        """Whether rows are ranked as time goes on: once it has come so far, none has another place.
+        """Whether rows are ranked by ascending time, so a rank is final once its time is reached.
 
-        LIMIT does not wait for that: what there is comes at once, and may be replaced.
+        This is false for LIMIT, which emits rows immediately and may replace them later.
         """
         if self.windowed or self.input.is_updating or len(self.order) != 1:
             return False
@@ -78,17 +80,17 @@ class Rank(SingleRel):
 
     @property
     def _times(self) -> Mapping[int, str]:
-        """Those of rows that are not pushed out."""
+        """The time attributes of an insert-only result."""
         return waiting_for(self.input, self.order[0].column) if self.by_time else self.input.times
 
     @cached_property
     def traits(self) -> Traits:
-        """A later row may push others out; where time orders them, none does."""
-        given = self.input.traits
-        is_updating = bool(self.order) or given.is_updating
+        """Updating traits if a later row can displace others, which it cannot in time order."""
+        input_traits = self.input.traits
+        is_updating = bool(self.order) or input_traits.is_updating
         if self.windowed or self.by_time:
             is_updating = False
-        keys = OF_NONE if self.numbered and is_updating else given.keys
+        keys = OF_NONE if self.numbered and is_updating else input_traits.keys
         if self.numbered:
             keys = either(keys, columns_of(*self.keys, len(self.input.fields)))
         if self.first == self.last:
@@ -98,12 +100,11 @@ class Rank(SingleRel):
             order=columns_of(*self.keys) if is_updating else OF_ALL,
             keys=keys,
             times={} if is_updating else self._times,
-            window=None if is_updating else given.window,
+            window=None if is_updating else input_traits.window,
         )
 
     @property
     def summary(self) -> str:
-        """Keys, order and places."""
         keys = listed(self.input.names[key] for key in self.keys)
         takes_first = self.by_time and (self.first, self.last) != (1, None)
         name = "WindowRank" if self.windowed else "TimeRank" if takes_first else "Rank"
@@ -116,21 +117,28 @@ class Rank(SingleRel):
 
 @dataclass(frozen=True, eq=False)
 class Sort(SingleRel):
-    """All rows in an order: at the end of a bounded input, or by event time."""
+    """A sort of all rows, either at the end of a bounded input or by event time."""
 
     order: tuple[Order, ...]
 
     @cached_property
     def traits(self) -> Traits:
-        """Rows come when none before them can change; sorted by time, they come as it goes on."""
-        given, first = self.input.traits, self.order[0]
-        by_time = not given.is_updating and not first.descending and first.column in given.times
+        """Insert-only traits, because a row is emitted only when all preceding rows are final.
+
+        Rows that are sorted by time are emitted as time advances.
+        """
+        input_traits, first = self.input.traits, self.order[0]
+        by_time = (
+            not input_traits.is_updating
+            and not first.descending
+            and first.column in input_traits.times
+        )
         return Traits(
             is_updating=False,
             order=OF_ALL,
-            keys=given.keys,
+            keys=input_traits.keys,
             times=waiting_for(self.input, first.column) if by_time else {},
-            window=given.window if by_time else None,
+            window=input_traits.window if by_time else None,
         )
 
     @property
@@ -140,12 +148,12 @@ class Sort(SingleRel):
 
 @dataclass(frozen=True)
 class Frame:
-    """Which rows around a row count for it.
+    """The frame of an OVER window, which selects the rows to aggregate for the current row.
 
     Attributes:
-        unit: "ROWS", or "RANGE": rows that are equal in the order count together.
-        first, last: where it begins and ends: so many rows behind the row, or so much behind its
-            value in the order; negative: before it. None: it has no end there.
+        unit: "ROWS" or "RANGE". With "RANGE", rows with equal sort keys are aggregated together.
+        first, last: The frame's bounds, as offsets from the current row in rows or in sort key
+            values. Negative means PRECEDING, positive means FOLLOWING, and None means UNBOUNDED.
     """
 
     unit: str = "RANGE"
@@ -154,18 +162,19 @@ class Frame:
 
     def __str__(self) -> str:
         ends = [
-            "UNBOUNDED" if one is None else "CURRENT ROW" if not one else str(one)
-            for one in (self.first, self.last)
+            "UNBOUNDED" if bound is None else "CURRENT ROW" if not bound else str(bound)
+            for bound in (self.first, self.last)
         ]
         return f"{self.unit} BETWEEN {' AND '.join(ends)}"
 
 
 @dataclass(frozen=True, eq=False)
 class OverAggregate(SingleRel):
-    """Each row with functions of the rows around it.
+    """An OVER aggregation, which appends window function results to each row.
 
     Attributes:
-        obstacle: why a row's result is not known when it comes; None: it is.
+        obstacle: The error that explains why a row's result cannot be computed when the row
+            arrives, or None if it can.
     """
 
     keys: tuple[int, ...]
@@ -176,7 +185,7 @@ class OverAggregate(SingleRel):
 
     @property
     def fields(self) -> tuple[RowField, ...]:
-        """The input's, and the functions'."""
+        """The input columns, followed by one column per aggregate."""
         added = [
             RowField(f"$over{n}", aggregate.data_type)
             for n, aggregate in enumerate(self.aggregates)
@@ -185,14 +194,13 @@ class OverAggregate(SingleRel):
 
     @cached_property
     def traits(self) -> Traits:
-        """The input's; rows wait for the time that they are ordered by."""
-        given = self.input.traits
-        times = waiting_for(self.input, self.order[0].column) if self.order else given.times
-        return replace(given, times=times)
+        """The input's traits, adjusted for rows being buffered until their sort time is reached."""
+        input_traits = self.input.traits
+        times = waiting_for(self.input, self.order[0].column) if self.order else input_traits.times
+        return replace(input_traits, times=times)
 
     @property
     def summary(self) -> str:
-        """Keys, order and functions."""
         keys = listed(self.input.names[key] for key in self.keys)
         return (
             f"OverAggregate(partitionBy=[{keys}], orderBy=[{listed(self.order)}], "
@@ -202,14 +210,15 @@ class OverAggregate(SingleRel):
 
 @dataclass(frozen=True)
 class MatchValue:
-    """A value of the rows that a match has.
+    """A value computed from the rows of a MATCH_RECOGNIZE match.
 
     Attributes:
-        variable: whose rows; "": those of all.
-        values: of each row: what is picked, or the aggregate's arguments.
-        from_end: counted from the last row on; else from the first.
-        offset: how many rows before or behind that one; where there is none, it is NULL.
-        aggregate: of all rows, over `values`; None: it is the value of one row.
+        variable: The pattern variable whose rows are used, or "" for all rows.
+        values: The expression to evaluate on the selected row, or the aggregate's arguments.
+        from_end: Whether `offset` counts backward from the last row instead of forward from the
+            first.
+        offset: The number of rows to skip. The value is NULL if there is no such row.
+        aggregate: The aggregate of `values` over all rows, or None to use a single row.
     """
 
     variable: str
@@ -220,7 +229,7 @@ class MatchValue:
 
     @property
     def data_type(self) -> DataType:
-        """The type of the value, which may be NULL."""
+        """The type of the value, which is always nullable unless it is an aggregate."""
         from flowyarn.table.functions.type_rules import with_nullability
 
         if self.aggregate is not None:
@@ -229,18 +238,18 @@ class MatchValue:
 
     def __str__(self) -> str:
         name = "LAST" if self.from_end else "FIRST"
-        what = self.aggregate or f"{name}({listed(self.values)}, {self.offset})"
-        return f"{self.variable or '*'}.{what}"
+        call = self.aggregate or f"{name}({listed(self.values)}, {self.offset})"
+        return f"{self.variable or '*'}.{call}"
 
 
 @dataclass(frozen=True)
 class Variable:
-    """A part of a row pattern.
+    """A pattern variable of MATCH_RECOGNIZE, with its quantifier and condition.
 
     Attributes:
-        least, most: how many rows it stands for; `most` None: any number.
-        picks: what its condition is computed from.
-        condition: over these; None: any row will do.
+        least, most: The minimum and maximum number of rows. If `most` is None, there is no maximum.
+        picks: The values that the condition reads.
+        condition: An expression over `picks`, or None to match any row.
     """
 
     name: str
@@ -258,12 +267,12 @@ class Variable:
 
 @dataclass(frozen=True, eq=False)
 class Match(SingleRel):
-    """What is picked of the rows that follow a pattern: the keys, and the picks.
+    """A MATCH_RECOGNIZE relation, which emits the partition keys and `picks` for each match.
 
     Attributes:
-        order: the first column is a time attribute.
-        skip, skip_to: as in the syntax tree.
-        within_ms: a match takes less time; None: any.
+        order: The sort columns, the first of which is a time attribute.
+        skip, skip_to: The AFTER MATCH SKIP strategy and its target, as in the syntax tree.
+        within_ms: The exclusive upper bound on the duration of a match, or None for no limit.
     """
 
     keys: tuple[int, ...]
@@ -276,22 +285,20 @@ class Match(SingleRel):
 
     @property
     def fields(self) -> tuple[RowField, ...]:
-        """The keys, and the picks."""
         picked = [RowField(f"$pick{n}", pick.data_type) for n, pick in enumerate(self.picks)]
         return (*[self.input.fields[key] for key in self.keys], *picked)
 
     @cached_property
     def traits(self) -> Traits:
-        """Matches come, and stay; the time of one is that of its last row."""
+        """Insert-only traits. The time of a match is the time of its last row."""
         time = self.order[0].column
         last = MatchValue("", (self.input.reference(time),))
         time_kind, width = self.input.times[time], len(self.keys)
-        times = {width + place: time_kind for place, pick in enumerate(self.picks) if pick == last}
+        times = {width + index: time_kind for index, pick in enumerate(self.picks) if pick == last}
         return Traits(is_updating=False, order=OF_ALL, keys=OF_NONE, times=times, window=None)
 
     @property
     def summary(self) -> str:
-        """Keys, order and pattern."""
         keys = listed(self.input.names[key] for key in self.keys)
         within = "" if self.within_ms is None else f", within=[{self.within_ms} ms]"
         return (
@@ -303,8 +310,10 @@ class Match(SingleRel):
 
 @dataclass(frozen=True, eq=False)
 class ChangelogNormalize(SingleRel):
-    """The changes of a table of which only the latest rows are known: its key's row before comes
-    first."""
+    """A conversion of an upsert stream to a full changelog.
+
+    Each update is preceded by the previous row for its key.
+    """
 
     keys: tuple[int, ...]
 
@@ -320,7 +329,7 @@ class ChangelogNormalize(SingleRel):
 
 @dataclass(frozen=True, eq=False)
 class Upserts(SingleRel):
-    """The rows of a table by its key, where changes of one row may overtake each other."""
+    """A materialization of rows by sink key, for changes that may arrive out of order."""
 
     keys: tuple[int, ...]
 

@@ -1,8 +1,9 @@
-"""Relations: what a query is after names and types are settled.
+"""Relations, the logical plan of a query after names and types are resolved.
 
-A relation has columns, and promises something of its records: see `flowyarn.table.plan.traits`.
-Each states all of it, since a promise that is passed on by default is a wrong answer later.
-`flowyarn.table.translation` makes streams of them.
+A relation has columns and traits, which are guarantees about its records (see
+`flowyarn.table.plan.traits`). Each relation must declare all its traits explicitly, because a
+guarantee that is inherited by accident leads to wrong results. `flowyarn.table.translation`
+translates relations into streams.
 """
 
 from __future__ import annotations
@@ -46,87 +47,87 @@ PROCTIME: Final = "PROCTIME"
 
 @dataclass(frozen=True, eq=False)
 class Relation(ABC):
-    """Rows with named columns."""
+    """A node of the logical plan, which produces rows with named columns."""
 
     @property
     @abstractmethod
     def traits(self) -> Traits:
-        """What holds of its records."""
+        """The guarantees about this relation's records."""
 
     @property
     def inputs(self) -> tuple[Relation, ...]:
-        """What its rows are made of."""
+        """The input relations."""
         return ()
 
     @property
     def fields(self) -> tuple[RowField, ...]:
-        """The columns."""
+        """The output columns."""
         return self.inputs[0].fields
 
     @property
     def is_updating(self) -> bool:
-        """See `Traits`."""
+        """Whether rows can be updated or retracted."""
         return self.traits.is_updating
 
     @property
     def times(self) -> Mapping[int, str]:
-        """See `Traits`."""
+        """The time attributes, as a mapping from column index to ROWTIME or PROCTIME."""
         return self.traits.times
 
     @property
     def window(self) -> WindowColumns | None:
-        """See `Traits`."""
+        """The window columns, or None if the rows are not assigned to windows."""
         return self.traits.window
 
     @property
     def types(self) -> list[DataType]:
-        """The columns' types."""
+        """The column types."""
         return [field.data_type for field in self.fields]
 
     @property
     def names(self) -> list[str]:
-        """The columns' names."""
+        """The column names."""
         return [field.name for field in self.fields]
 
     @property
     def summary(self) -> str:
-        """The relation in a line, without its inputs."""
+        """A one-line description of the relation, without its inputs."""
         return type(self).__name__
 
     def reference(self, index: int) -> Reference:
-        """A column as an expression."""
+        """Return a reference to the column at `index`."""
         return Reference(self.fields[index].data_type, index)
 
     def references(self) -> tuple[Reference, ...]:
-        """All columns as expressions."""
+        """Return references to all columns."""
         return tuple(map(self.reference, range(len(self.fields))))
 
     def explained(self, depth: int = 0, *, changes: bool = False) -> Iterator[str]:
-        """The plan, a relation a line, inputs further to the right.
+        """Yield the plan as one line per relation, with inputs indented.
 
         Args:
-            depth: how far to the right.
-            changes: also which changes each relation gives.
+            depth: The indentation level.
+            changes: Whether to include each relation's changelog mode and traits.
         """
         mode = ""
         if changes:
             kinds = "I,UB,UA,D" if self.is_updating else "I"
             mode = f", changelogMode=[{kinds}], {self.traits}"
         yield f"{'   ' * (depth - 1)}{'+- ' if depth else ''}{self.summary}{mode}"
-        for one in self.inputs:
-            yield from one.explained(depth + 1, changes=changes)
+        for child in self.inputs:
+            yield from child.explained(depth + 1, changes=changes)
 
 
 def all_of(relation: Relation) -> Iterator[Relation]:
-    """A relation and all that it is made of."""
+    """Yield a relation and all its direct and indirect inputs in pre-order."""
     yield relation
-    for one in relation.inputs:
-        yield from all_of(one)
+    for child in relation.inputs:
+        yield from all_of(child)
 
 
 @dataclass(frozen=True, eq=False)
 class SingleRel(Relation):
-    """A relation made of one other."""
+    """A relation with a single input."""
 
     input: Relation
 
@@ -136,7 +137,7 @@ class SingleRel(Relation):
 
 
 def listed(what: Any) -> str:
-    """Things with commas between them, for a summary."""
+    """Format items as a comma-separated list for a plan summary."""
     return ", ".join(map(str, what))
 
 
@@ -145,11 +146,11 @@ def listed(what: Any) -> str:
 
 @dataclass(frozen=True, eq=False)
 class TableScan(Relation):
-    """The physical columns of a table, and the metadata that are asked for.
+    """A scan of a table's physical columns and the requested metadata columns.
 
     Attributes:
-        gives_changes: rows may be changed or taken back.
-        watermarks: those that the connector makes.
+        gives_changes: Whether rows can be updated or retracted.
+        watermarks: The watermarks that the connector generates.
     """
 
     name: str
@@ -163,7 +164,7 @@ class TableScan(Relation):
 
     @cached_property
     def traits(self) -> Traits:
-        """Rows come, or change by the table's key; without one a change has the whole row."""
+        """Traits based on the primary key. Without one, changes are identified by the whole row."""
         is_updating = self.gives_changes
         key = columns_of(*map(self.names.index, self.table.schema.primary_key))
         if not self.table.schema.primary_key:
@@ -183,13 +184,13 @@ class TableScan(Relation):
 
 @dataclass(frozen=True, eq=False)
 class StreamScan(Relation):
-    """The records of a stream, which are Rows.
+    """A scan of a DataStream of `Row` records.
 
     Attributes:
-        kinds: they may be changes.
-        with_timestamp: a last column has the record's timestamp.
-        key: columns by which changes are in order, if the program says so.
-        watermarks: those that are made of its records; None: the stream's own.
+        kinds: Whether the stream is a changelog.
+        with_timestamp: Whether the last column contains the record's timestamp.
+        key: The columns by which changes are ordered, if the program declares them.
+        watermarks: The watermarks to generate from the records, or None to use the stream's own.
     """
 
     stream: DataStream
@@ -205,7 +206,7 @@ class StreamScan(Relation):
 
     @cached_property
     def traits(self) -> Traits:
-        """Changes are in order as the stream has them: in one subtask, or by key."""
+        """Traits with the stream's change order, which is global at parallelism 1, else per key."""
         key = columns_of(*self.key) if self.key else OF_NONE
         order = key or columns_of(*range(len(self.fields)))
         if not self.kinds or self.stream._transformation.parallelism == 1:
@@ -219,7 +220,7 @@ class StreamScan(Relation):
 
 @dataclass(frozen=True, eq=False)
 class LogicalValues(Relation):
-    """Rows that are written down."""
+    """A relation of literal rows."""
 
     columns: tuple[RowField, ...]
     rows: tuple[tuple[Any, ...], ...]
@@ -230,7 +231,6 @@ class LogicalValues(Relation):
 
     @cached_property
     def traits(self) -> Traits:
-        """Rows come, and stay."""
         keys = OF_ALL if len(self.rows) < 2 else OF_NONE
         return Traits(is_updating=False, order=OF_ALL, keys=keys, times={}, window=None)
 
@@ -239,7 +239,7 @@ class LogicalValues(Relation):
         return f"Values(rows=[{len(self.rows)}], fields=[{listed(self.names)}])"
 
 
-# ------------------------------------------------------------------------------- row by row
+# ------------------------------------------------------------------------------- per-row relations
 
 
 @dataclass(frozen=True, eq=False)
@@ -247,7 +247,7 @@ class Calc(SingleRel):
     """A filter and a projection.
 
     Attributes:
-        columns: names and what they are computed from.
+        columns: The name and expression of each output column.
     """
 
     condition: Expression | None
@@ -255,36 +255,45 @@ class Calc(SingleRel):
 
     @property
     def fields(self) -> tuple[RowField, ...]:
-        return tuple([RowField(name, one.data_type) for name, one in self.columns])
+        return tuple([RowField(name, expression.data_type) for name, expression in self.columns])
 
     @cached_property
     def _places(self) -> dict[int, list[int]]:
-        """A column of the input -> those of the new ones that tell its values apart."""
-        places: dict[int, list[int]] = {}
+        """A mapping from each input column to the output columns that preserve it one-to-one."""
+        output_columns: dict[int, list[int]] = {}
         for index, (_, column) in enumerate(self.columns):
             source = origin(column)
             if source is not None:
-                places.setdefault(source, []).append(index)
-        return places
+                output_columns.setdefault(source, []).append(index)
+        return output_columns
 
     @cached_property
     def traits(self) -> Traits:
-        """The input's, as far as its columns are passed on."""
-        given, places = self.input.traits, self._places
+        """The input's traits, restricted to the columns that the projection forwards."""
+        input_traits, output_columns = self.input.traits, self._places
         window = None
-        if given.window and given.window.start in places and given.window.end in places:
-            start, end = places[given.window.start][0], places[given.window.end][0]
-            window = replace(given.window, start=start, end=end)
+        if (
+            input_traits.window
+            and input_traits.window.start in output_columns
+            and input_traits.window.end in output_columns
+        ):
+            start, end = (
+                output_columns[input_traits.window.start][0],
+                output_columns[input_traits.window.end][0],
+            )
+            window = replace(input_traits.window, start=start, end=end)
         times = {}
-        for index, column in enumerate([without_widening(one) for _, one in self.columns]):
-            if isinstance(column, Reference) and column.index in given.times:
-                times[index] = given.times[column.index]
+        for index, column in enumerate(
+            [without_widening(expression) for _, expression in self.columns]
+        ):
+            if isinstance(column, Reference) and column.index in input_traits.times:
+                times[index] = input_traits.times[column.index]
             elif isinstance(column, Apply) and column.function == "PROCTIME":
                 times[index] = PROCTIME
         return Traits(
-            is_updating=given.is_updating,
-            order=renamed(given.order, lambda column: places.get(column, ())),
-            keys=renamed(given.keys, lambda column: places.get(column, ())),
+            is_updating=input_traits.is_updating,
+            order=renamed(input_traits.order, lambda column: output_columns.get(column, ())),
+            keys=renamed(input_traits.keys, lambda column: output_columns.get(column, ())),
             times=times,
             window=window,
         )
@@ -292,7 +301,8 @@ class Calc(SingleRel):
     @property
     def summary(self) -> str:
         columns = listed(
-            name if str(one) == name else f"{one} AS {name}" for name, one in self.columns
+            name if str(expression) == name else f"{expression} AS {name}"
+            for name, expression in self.columns
         )
         where = "" if self.condition is None else f", where=[{self.condition}]"
         return f"Calc(select=[{columns}]{where})"
@@ -300,7 +310,7 @@ class Calc(SingleRel):
 
 @dataclass(frozen=True, eq=False)
 class StateTtl(SingleRel):
-    """The rows of another relation, which a join or an aggregate behind it keeps for so long."""
+    """A marker that sets the state TTL for its input's rows in a downstream join or aggregation."""
 
     ttl_ms: int
 
@@ -315,11 +325,14 @@ class StateTtl(SingleRel):
 
 @dataclass(frozen=True, eq=False)
 class WatermarkAssigner(SingleRel):
-    """Makes a column the event time. The watermarks are the source's: see `source_time`.
+    """A relation that declares a column as the event-time attribute.
+
+    The watermarks are generated at the source. See `source_time`.
 
     Attributes:
-        delay_ms: how far they are behind the greatest value; None: a stream has its own.
-        followed: what they follow, if not the column.
+        delay_ms: The delay of the watermark relative to the largest value, or None if the stream
+            has its own watermarks.
+        followed: The expression that the watermarks follow, or None if they follow the column.
     """
 
     column: int
@@ -328,16 +341,17 @@ class WatermarkAssigner(SingleRel):
 
     @cached_property
     def traits(self) -> Traits:
-        """The new event time; windows ended by the old one."""
-        given = self.input.traits
+        """The input's traits with the new event time. Windows based on the old one are dropped."""
+        input_traits = self.input.traits
         times = {
-            index: time_kind for index, time_kind in given.times.items() if time_kind == PROCTIME
+            index: time_kind
+            for index, time_kind in input_traits.times.items()
+            if time_kind == PROCTIME
         }
-        return replace(given, times={**times, self.column: ROWTIME}, window=None)
+        return replace(input_traits, times={**times, self.column: ROWTIME}, window=None)
 
     @property
     def summary(self) -> str:
-        """The column, and the watermarks."""
         watermark = f"delay=[{self.delay_ms} ms]"
         if self.followed is not None:
             watermark = f"watermark=[{self.followed}]"
@@ -346,12 +360,12 @@ class WatermarkAssigner(SingleRel):
 
 @dataclass(frozen=True, eq=False)
 class Correlate(SingleRel):
-    """Each row with all rows that a function makes of it.
+    """A lateral join of each row with the rows that a table function returns for it.
 
     Attributes:
-        function: a `TableFunction`.
-        added: the columns of the function's rows.
-        outer: a row for which there are none comes once, with NULLs.
+        function: The `TableFunction` to call.
+        added: The function's output columns.
+        outer: Whether a row without results is emitted once, padded with NULLs.
     """
 
     function: Any
@@ -361,12 +375,11 @@ class Correlate(SingleRel):
 
     @property
     def fields(self) -> tuple[RowField, ...]:
-        """The input's, and the function's."""
         return (*self.input.fields, *self.added)
 
     @cached_property
     def traits(self) -> Traits:
-        """The input's, but for its keys: there may be several rows for one."""
+        """The input's traits without unique keys, because one row can produce several."""
         return replace(self.input.traits, keys=OF_NONE)
 
     @property
@@ -383,27 +396,32 @@ def _in_common(fields: Sequence[RowField]) -> RowField:
 
 @dataclass(frozen=True, eq=False)
 class Union(Relation):
-    """The rows of several relations with the same columns."""
+    """A UNION ALL of relations that have the same columns."""
 
     parts: tuple[Relation, ...]
 
     @cached_property
     def fields(self) -> tuple[RowField, ...]:
-        """A column may be NULL if it may be so in any part."""
+        """The output columns, each of which is nullable if it is nullable in any input."""
         columns = zip(*[part.fields for part in self.parts], strict=True)
         return tuple([_in_common(column) for column in columns])
 
     @cached_property
     def traits(self) -> Traits:
-        """What all parts have. Rows of two parts only differ for sure in a column of constants."""
-        given = [part.traits for part in self.parts]
-        is_updating = any(part.is_updating for part in given)
-        parted = frozenset(frozenset({column}) for column in self._parting_columns())
-        first, *others = given
+        """The traits that all inputs share.
+
+        Rows of different inputs are guaranteed to differ only in a column of distinct constants.
+        """
+        input_traits = [part.traits for part in self.parts]
+        is_updating = any(part.is_updating for part in input_traits)
+        discriminators = frozenset(frozenset({column}) for column in self._parting_columns())
+        first, *others = input_traits
         return Traits(
             is_updating=is_updating,
-            order=joined(parted, *[part.order for part in given]) if is_updating else OF_ALL,
-            keys=joined(parted, *[part.keys for part in given]),
+            order=joined(discriminators, *[part.order for part in input_traits])
+            if is_updating
+            else OF_ALL,
+            keys=joined(discriminators, *[part.keys for part in input_traits]),
             times={
                 column: time_kind
                 for column, time_kind in first.times.items()
@@ -417,7 +435,7 @@ class Union(Relation):
         return self.parts
 
     def _parting_columns(self) -> Iterator[int]:
-        """The columns that have one value in each part, and another one in each other."""
+        """Yield the columns that have a different constant value in each input."""
         for column in range(len(self.fields)):
             constants = [_constant(part, column) for part in self.parts]
             values = [constant.value for constant in constants if constant is not None]
@@ -426,7 +444,7 @@ class Union(Relation):
 
 
 def _constant(relation: Relation, column: int) -> Constant | None:
-    """The value that a column has in all rows, if the query says it."""
+    """Return the constant that a `Calc` projects into a column, or None."""
     if not isinstance(relation, Calc):
         return None
     value = uncast(relation.columns[column][1])

@@ -1,4 +1,4 @@
-"""Windows of so many rows, which only the Table API has: `Tumble.over(row_interval(10))`."""
+"""Row-count windows such as `Tumble.over(row_interval(10))`, which only the Table API has."""
 
 from __future__ import annotations
 
@@ -11,18 +11,18 @@ from flowyarn.table.plan.aggregates import Aggregate
 from flowyarn.table.plan.relations import PROCTIME, SingleRel, listed
 from flowyarn.table.plan.traits import OF_ALL, OF_NONE, Traits
 
-#: The internal function for windows by row count in GROUP BY: column, step to the next window,
-#: size.
+#: The internal function for row-count windows in GROUP BY. Its arguments are the column, the slide
+#: and the size.
 ROW_WINDOWS: Final = "$ROWS"
 
 
 @dataclass(frozen=True)
 class RowWindows:
-    """Which rows of a key belong together.
+    """The definition of row-count windows over the rows of a key.
 
     Attributes:
-        size: how many a window has.
-        step: how many rows after a window the next one begins.
+        size: The number of rows in a window.
+        step: The number of rows between the starts of consecutive windows.
     """
 
     size: int
@@ -31,12 +31,13 @@ class RowWindows:
 
 @dataclass(frozen=True, eq=False)
 class RowWindowAggregate(SingleRel):
-    """Aggregates by key of so many rows each: keys, then aggregates.
+    """An aggregation by key and row-count window, which emits the keys and then the aggregates.
 
-    Windows that lack rows have no result.
+    Incomplete windows produce no result.
 
     Attributes:
-        time: the column in whose order rows are counted; PROCTIME: as they come.
+        time: The index of the column that orders the rows. With PROCTIME, rows are counted in
+            arrival order.
     """
 
     keys: tuple[int, ...]
@@ -47,7 +48,7 @@ class RowWindowAggregate(SingleRel):
 
     @property
     def as_they_come(self) -> bool:
-        """Whether rows are counted as they come."""
+        """Whether rows are counted in arrival order."""
         return self.input.times.get(self.time) == PROCTIME
 
     @property
@@ -60,12 +61,11 @@ class RowWindowAggregate(SingleRel):
 
     @cached_property
     def traits(self) -> Traits:
-        """The result of a window comes once, and a key has many."""
+        """Insert-only traits without a unique key, because a key has one result per window."""
         return Traits(is_updating=False, order=OF_ALL, keys=OF_NONE, times={}, window=None)
 
     @property
     def summary(self) -> str:
-        """Keys, aggregates and windows."""
         keys = listed(self.input.names[key] for key in self.keys)
         return (
             f"RowWindowAggregate(groupBy=[{keys}], size=[{self.windows.size} rows], "

@@ -7,15 +7,17 @@ from dataclasses import dataclass
 
 @dataclass(frozen=True)
 class Settings:
-    """What the session says of its jobs.
+    """The session settings that apply to a planned job.
 
     Attributes:
-        zone: the name of its time zone.
-        batch: final results only.
-        ttl_ms: how long state is kept that nobody uses; 0: for ever.
-        combines: GROUP BY may tell the changes of a batch together.
-        drops_nulls: rows without a value that a table needs are not written; else the job fails.
-        idle_timeout_ms: for how long a source waits for records before it counts as idle; 0: never.
+        zone: The name of the session time zone.
+        batch: Whether the job runs in batch mode and emits only final results.
+        ttl_ms: How long idle state is retained. 0 retains it indefinitely.
+        combines: Whether GROUP BY may merge the changes that one record batch causes.
+        drops_nulls: Whether rows with NULL in a NOT NULL sink column are dropped instead of failing
+            the job.
+        idle_timeout_ms: The time without records after which a source is marked idle. 0 disables
+            the timeout.
     """
 
     zone: str = "UTC"

@@ -1,11 +1,13 @@
-"""What a relation promises of its records, and what its consumer needs of them.
+"""The guarantees that a relation provides, and the requirements of its consumer.
 
-Rows that are taken back travel as changes: the end of a row, and the beginning of the next one.
-Subtasks work side by side, so changes that different ones tell overtake each other. `Traits.order`
-says of which rows a single subtask tells everything, `Traits.keys` which columns tell rows apart.
+An update is sent as two changes, a retraction of the old row and an addition of the new row.
+Subtasks run in parallel, so changes from different subtasks can arrive out of order. `Traits.order`
+identifies the rows whose changes are all emitted by a single subtask. `Traits.keys` lists the
+unique keys.
 
-Both are families of column sets: any set of a family will do, and fewer columns promise more. The
-empty set promises it of all rows, the empty family promises nothing.
+Both traits are families of column sets. The guarantee holds for each set in a family, and a smaller
+set is a stronger guarantee. The empty set extends the guarantee to all rows, while the empty family
+guarantees nothing.
 """
 
 from __future__ import annotations
@@ -21,29 +23,31 @@ if TYPE_CHECKING:
 Columns = frozenset[int]
 Family = frozenset[Columns]
 
-#: A promise that holds for all rows together, without a key.
+#: A guarantee that holds across all rows, regardless of key.
 OF_ALL: Final[Family] = frozenset({frozenset()})
-#: No promise.
+#: No guarantee.
 OF_NONE: Final[Family] = frozenset()
 
-#: The limit of column sets in a trait. A column that a row has several times doubles them. Without
-#: the others a table may only keep more state than it needs.
+#: The maximum number of column sets in a trait. Each duplicated column doubles the number of sets.
+#: Dropping the excess is safe, because at worst a table stores more state than it needs.
 _SETS_MAX: Final = 16
 
 
 @dataclass(frozen=True)
 class Traits:
-    """What holds of a relation's records.
+    """The guarantees about a relation's records.
 
     Attributes:
-        is_updating: rows may be changed or taken back; else they come, and stay.
-        order: sets of columns: of rows that agree in them one subtask tells all changes, as they
-            happened. Rows that only come have no changes to mix up.
-        keys: sets of columns in which no two rows agree that are there at the same time, once an
-            update is told whole: two subtasks may tell of its parts, see `order`.
-        times: columns that are ROWTIME (no record is behind the stream's watermarks, but for those
-            that were so at the source) or PROCTIME.
-        window: the window that each row belongs to: each comes before the watermark ends it.
+        is_updating: Whether rows can be updated or retracted. If false, the relation is
+            insert-only.
+        order: Column sets such that one subtask emits, in order, all changes of the rows that have
+            equal values in them. Insert-only rows have no changes that could be reordered.
+        keys: Column sets that are unique among the current rows once both halves of an update have
+            arrived. The halves may be emitted by different subtasks (see `order`).
+        times: The ROWTIME and PROCTIME columns. For a ROWTIME column, a record is late only if it
+            was already late at the source.
+        window: The columns that identify each row's window. Each row arrives before the watermark
+            closes its window.
     """
 
     is_updating: bool
@@ -53,47 +57,48 @@ class Traits:
     window: WindowColumns | None
 
     def __str__(self) -> str:
-        """As EXPLAIN shows them beside a relation."""
+        """Format the traits for EXPLAIN output."""
         return f"order={_shown(self.order)}, keys={_shown(self.keys)}"
 
 
 @dataclass(frozen=True)
 class RequiredTraits:
-    """What a consumer needs of a relation's records.
+    """A consumer's requirements on a relation's records.
 
     Attributes:
-        by: the columns by which it finds a row again: an update that changes none of them need not
-            tell the row before. None: it needs all changes, with whole rows.
+        by: The columns by which the consumer identifies a row. An update that changes none of them
+            can omit UPDATE_BEFORE. If None, the consumer needs all changes, with complete rows.
     """
 
     by: Columns | None = None
 
     def cover(self, others: RequiredTraits) -> bool:
-        """Whether records that are made for these needs are enough for others."""
+        """Return whether records that meet these requirements also meet `others`."""
         return self.by is None or (others.by is not None and others.by <= self.by)
 
 
-#: What consumers need that keep rows or pass all changes on.
+#: The requirements of consumers that store rows or forward all changes.
 EVERYTHING: Final = RequiredTraits()
 
 
 def columns_of(*indices: int) -> Family:
-    """The family of one set."""
+    """Return the family whose only column set is `indices`."""
     return frozenset({frozenset(indices)})
 
 
 def holds_for(family: Family, columns: Iterable[int]) -> bool:
-    """Whether what a family promises holds of rows that agree in some columns."""
-    chosen = frozenset(columns)
-    return any(one <= chosen for one in family)
+    """Return whether the family's guarantee holds for rows with equal values in `columns`."""
+    available = frozenset(columns)
+    return any(column_set <= available for column_set in family)
 
 
 def renamed(family: Family, places: Callable[[int], Iterable[int]]) -> Family:
-    """A family over other columns.
+    """Map a family to new column indices.
 
     Args:
-        family: what is promised.
-        places: where a column stands now; nowhere: sets that have it are gone.
+        family: The family to map.
+        places: A function that returns the new indices of a column. If it returns none, the sets
+            that contain the column are dropped.
     """
     return _least(
         frozenset(chosen)
@@ -103,35 +108,37 @@ def renamed(family: Family, places: Callable[[int], Iterable[int]]) -> Family:
 
 
 def joined(*families: Family) -> Family:
-    """What holds where something is promised by each family."""
+    """Combine families with AND, by taking the union of one set from each in every possible way."""
     return _least(frozenset().union(*sets) for sets in product(*families))
 
 
 def either(*families: Family) -> Family:
-    """What holds where something is promised by one of the families."""
+    """Combine families with OR, so that a set from any of them is sufficient."""
     return _least(frozenset().union(*families))
 
 
 def shifted_family(family: Family, by: int) -> Family:
-    """A family over rows that have so many more columns in front."""
+    """Return the family with `by` added to each column index."""
     return frozenset(frozenset(column + by for column in columns) for columns in family)
 
 
 def without(family: Family, columns: Iterable[int | None]) -> Family:
-    """A family of rows of which some columns are the same anyway."""
-    known = frozenset(columns)
-    return _least(one - known for one in family)
+    """Remove columns that are known to be equal from each set of a family."""
+    equal_columns = frozenset(columns)
+    return _least(column_set - equal_columns for column_set in family)
 
 
 def _least(sets: Iterable[Columns]) -> Family:
-    """Without sets that have a smaller one in them."""
-    kept: list[Columns] = []
-    for columns in sorted(set(sets), key=lambda one: (len(one), sorted(one))):
-        if len(kept) < _SETS_MAX and not any(one <= columns for one in kept):
-            kept.append(columns)
-    return frozenset(kept)
+    """Return up to `_SETS_MAX` minimal sets, dropping each set that contains another."""
+    minimal_sets: list[Columns] = []
+    for columns in sorted(set(sets), key=lambda column_set: (len(column_set), sorted(column_set))):
+        if len(minimal_sets) < _SETS_MAX and not any(
+            column_set <= columns for column_set in minimal_sets
+        ):
+            minimal_sets.append(columns)
+    return frozenset(minimal_sets)
 
 
 def _shown(family: Family) -> str:
-    sets = sorted(family, key=lambda one: (len(one), sorted(one)))
-    return f"[{', '.join(['{' + ', '.join(map(str, sorted(one))) + '}' for one in sets])}]"
+    sets = sorted(family, key=lambda column_set: (len(column_set), sorted(column_set)))
+    return f"[{', '.join(['{' + ', '.join(map(str, sorted(column_set))) + '}' for column_set in sets])}]"

@@ -1,4 +1,4 @@
-"""Windows of time: which there are, and rows that belong to them."""
+"""Time window definitions and the relation that assigns rows to windows."""
 
 from __future__ import annotations
 
@@ -18,12 +18,13 @@ WINDOW_COLUMNS: Final = ("window_start", "window_end", "window_time")
 
 @dataclass(frozen=True)
 class WindowColumns:
-    """Which columns say to what window a row belongs; `time` may be gone.
+    """The columns that identify a row's window. `window_time` may have been projected away.
 
     Attributes:
-        in_event_time: windows end when event time has come so far; else when clocks have.
-        in_local_time: the columns are what clocks show: windows go by a TIMESTAMP_LTZ.
-        windows: which there are.
+        in_event_time: Whether windows close in event time rather than processing time.
+        in_local_time: Whether the columns contain local wall-clock times, which is the case for
+            windows over a TIMESTAMP_LTZ.
+        windows: The window definition.
     """
 
     start: int
@@ -35,12 +36,12 @@ class WindowColumns:
 
 @dataclass(frozen=True)
 class Windows:
-    """Which windows a time belongs to.
+    """The definition of the windows that timestamps are assigned to.
 
     Attributes:
         kind: "TUMBLE", "HOP", "CUMULATE" or "SESSION".
-        size_ms: how long a window is; of a session, the gap that ends it.
-        step_ms: from one window to the next, or of a cumulative one to the next longer one.
+        size_ms: The window size, or the gap for session windows.
+        step_ms: The slide between windows, or the size increment for cumulative windows.
     """
 
     kind: str
@@ -50,7 +51,7 @@ class Windows:
 
     @cached_property
     def slice_ms(self) -> int:
-        """The longest time such that each window consists of whole ones."""
+        """The largest slice length such that every window consists of whole slices."""
         return gcd(self.size_ms, self.step_ms)
 
     def __str__(self) -> str:
@@ -61,10 +62,10 @@ class Windows:
 
 @dataclass(frozen=True, eq=False)
 class AssignWindows(SingleRel):
-    """Each row with each window that it belongs to, by a column of time.
+    """A windowing table function, which emits each row once per window that contains its time.
 
     Attributes:
-        keys: columns; rows that differ in them have sessions of their own.
+        keys: The partition columns. Each partition has its own sessions.
     """
 
     windows: Windows
@@ -73,7 +74,6 @@ class AssignWindows(SingleRel):
 
     @property
     def fields(self) -> tuple[RowField, ...]:
-        """The input's, and the window's."""
         return (*self.input.fields, *window_fields(self.window.in_local_time))
 
     @property
@@ -85,13 +85,15 @@ class AssignWindows(SingleRel):
 
     @cached_property
     def traits(self) -> Traits:
-        """A row is there once for each of its windows; the last moment of that is its time."""
-        given, start = self.input.traits, len(self.input.fields)
-        of_one_window = self.windows.kind in ("TUMBLE", "SESSION")
+        """Traits for one row per window, with the window's last instant as the time attribute."""
+        input_traits, start = self.input.traits, len(self.input.fields)
+        has_single_window = self.windows.kind in ("TUMBLE", "SESSION")
         return replace(
-            given,
-            keys=given.keys if of_one_window else joined(given.keys, columns_of(start, start + 1)),
-            times={start + 2: given.times[self.time]},
+            input_traits,
+            keys=input_traits.keys
+            if has_single_window
+            else joined(input_traits.keys, columns_of(start, start + 1)),
+            times={start + 2: input_traits.times[self.time]},
             window=self.window,
         )
 
@@ -101,24 +103,29 @@ class AssignWindows(SingleRel):
 
 
 def waiting_for(rows: Relation, column: int) -> Mapping[int, str]:
-    """The times of rows that wait until the time in a column has come.
+    """Return the time attributes that remain valid if rows are buffered until the time in `column`.
 
-    Behind a join by intervals rows have several event times: the others may be over by then.
+    After an interval join, rows have several event times. The watermark may pass the other event
+    times while a row is buffered.
     """
     if rows.times.get(column) != ROWTIME:
         return rows.times
-    same = {column}
+    equal_columns = {column}
     if isinstance(rows, Calc):
-        same = {n for n, (_, one) in enumerate(rows.columns) if one == rows.columns[column][1]}
+        equal_columns = {
+            n
+            for n, (_, candidate) in enumerate(rows.columns)
+            if candidate == rows.columns[column][1]
+        }
     return {
-        one: time_kind
-        for one, time_kind in rows.times.items()
-        if one in same or time_kind != ROWTIME
+        candidate: time_kind
+        for candidate, time_kind in rows.times.items()
+        if candidate in equal_columns or time_kind != ROWTIME
     }
 
 
 def window_fields(in_local_time: bool) -> tuple[RowField, ...]:
-    """The columns that windows add; see `WindowColumns`."""
+    """Return the columns that windowing adds to a row. See `WindowColumns`."""
     moment = DataTypes.TIMESTAMP(3, False)
     last = DataTypes.TIMESTAMP_LTZ(3, False) if in_local_time else moment
     types = (moment, moment, last)

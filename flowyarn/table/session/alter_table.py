@@ -1,4 +1,4 @@
-"""ALTER TABLE: what becomes of a table's description."""
+"""Application of ALTER TABLE statements to table descriptors."""
 
 from __future__ import annotations
 
@@ -13,10 +13,11 @@ from flowyarn.table.table_descriptor import TableDescriptor
 
 
 def altered(table: TableDescriptor, node: AlterTable, text: SqlText) -> TableDescriptor:
-    """The table as it is to be.
+    """Return the table descriptor that results from an ALTER TABLE statement.
 
     Raises:
-        SqlError: it has no such column, or already has one; or something else needs it.
+        SqlError: If a column does not exist, already exists, or is still required by another part
+            of the table definition.
     """
     if node.action in ("SET", "RESET"):
         options = {**table.get_options(), **dict(node.options)}
@@ -34,15 +35,15 @@ def altered(table: TableDescriptor, node: AlterTable, text: SqlText) -> TableDes
         "PARTITIONED BY": table.partition_keys,
         "the watermark": (schema.watermark.column,) if schema.watermark else (),
     }
-    for what, keys in used.items():
+    for dependent, keys in used.items():
         for key in keys:
             if key not in names:
-                raise text.error(f"{what} needs the column {key!r}", node.position)
+                raise text.error(f"{dependent} needs the column {key!r}", node.position)
     return replace(table, schema=schema)
 
 
 def _place(columns: Sequence[Column], name: str, position: int, text: SqlText) -> int:
-    """Where a column stands; `position` is where the statement names it."""
+    """Return the index of a column. `position` is the statement offset to report in errors."""
     names = [column.name for column in columns]
     if name not in names:
         raise text.error(f"there is no column {name!r}", position, nearest(name, names))
@@ -54,8 +55,8 @@ def _renamed(schema: Schema, node: AlterTable, text: SqlText) -> Schema:
     if new in [column.name for column in schema.columns]:
         raise text.error(f"there is a column {new!r} already", node.position)
     columns = list(schema.columns)
-    place = _place(columns, old, node.position, text)
-    columns[place] = replace(columns[place], name=new)
+    index = _place(columns, old, node.position, text)
+    columns[index] = replace(columns[index], name=new)
     keys = tuple([new if name == old else name for name in schema.primary_key])
     return replace(schema, columns=tuple(columns), primary_key=keys)
 
@@ -65,36 +66,42 @@ def _dropped(schema: Schema, node: AlterTable, text: SqlText) -> Schema:
         return replace(schema, primary_key=())
     if node.names == ("WATERMARK",):
         return replace(schema, watermark=None)
-    gone = [_place(schema.columns, name, node.position, text) for name in node.names]
-    kept = [column for place, column in enumerate(schema.columns) if place not in gone]
-    return replace(schema, columns=tuple(kept))
+    dropped_indexes = [_place(schema.columns, name, node.position, text) for name in node.names]
+    remaining = [
+        column for index, column in enumerate(schema.columns) if index not in dropped_indexes
+    ]
+    return replace(schema, columns=tuple(remaining))
 
 
 def _with_parts(schema: Schema, node: AlterTable, text: SqlText) -> Schema:
-    """With what is behind ADD, which must be new, or behind MODIFY, which must be there."""
-    given, adds, places = node.parts, node.action == "ADD", dict(node.places)
-    assert given is not None, "ADD and MODIFY say what"
+    """Apply an ADD clause, whose parts must be new, or a MODIFY clause, whose parts must exist."""
+    parts, adds, places = node.parts, node.action == "ADD", dict(node.places)
+    assert parts is not None, "ADD and MODIFY say what"
     columns = list(schema.columns)
-    for one in given.columns:
-        if adds and one.name in [column.name for column in columns]:
-            raise text.error(f"there is a column {one.name!r} already", one.position)
-        place = len(columns)
+    for new_column in parts.columns:
+        if adds and new_column.name in [column.name for column in columns]:
+            raise text.error(f"there is a column {new_column.name!r} already", new_column.position)
+        index = len(columns)
         if not adds:
-            place = _place(columns, one.name, node.position, text)
-            del columns[place]
-        if one.name in places:
-            before = places[one.name]
-            place = 0 if before is None else _place(columns, before, one.position, text) + 1
-        columns.insert(place, one)
-    for what, old, new in (
-        ("primary key", schema.primary_key, given.primary_key),
-        ("watermark", schema.watermark, given.watermark),
+            index = _place(columns, new_column.name, node.position, text)
+            del columns[index]
+        if new_column.name in places:
+            preceding = places[new_column.name]
+            index = (
+                0
+                if preceding is None
+                else _place(columns, preceding, new_column.position, text) + 1
+            )
+        columns.insert(index, new_column)
+    for part_name, old, new in (
+        ("primary key", schema.primary_key, parts.primary_key),
+        ("watermark", schema.watermark, parts.watermark),
     ):
         if new and bool(old) == adds:
             hint = "ALTER TABLE ... MODIFY" if adds else "ALTER TABLE ... ADD"
-            raise text.error(f"there is {'a' if old else 'no'} {what}", node.position, hint)
+            raise text.error(f"there is {'a' if old else 'no'} {part_name}", node.position, hint)
     return Schema(
         tuple(columns),
-        given.watermark or schema.watermark,
-        given.primary_key or schema.primary_key,
+        parts.watermark or schema.watermark,
+        parts.primary_key or schema.primary_key,
     )

@@ -23,18 +23,19 @@ from flowyarn.table.table_descriptor import TableDescriptor
 DEFAULT_CATALOG: Final = "default_catalog"
 DEFAULT_DATABASE: Final = "default_database"
 
-#: A full name: catalog, database, table.
+#: A fully qualified name: catalog, database, table.
 Path = tuple[str, str, str]
 
 
 @dataclass(frozen=True)
 class View:
-    """A query with a name.
+    """A named query.
 
     Attributes:
-        relation: what it meant when it was created.
-        text: the query as it was written; "" for one of the Table API.
-        bind: says what it means now; None for one of the Table API, which means its own tables.
+        relation: The query as resolved when the view was created.
+        text: The original SQL text, or "" for a Table API view.
+        bind: Resolves the query against the current tables. None for a Table API view, which keeps
+            referring to its original tables.
     """
 
     relation: Relation
@@ -44,15 +45,15 @@ class View:
 
 @dataclass
 class Catalogs:
-    """All names that a session knows.
+    """The catalogs, databases, tables, views and functions of a session.
 
     Attributes:
-        current: the catalog and database in which names without these are looked up.
-        databases: those of each catalog that was used, the default one first.
-        entries: what the session itself has named.
-        outside: catalogs whose tables another system has.
-        store: knows catalogs of earlier sessions.
-        zone: the session's time zone.
+        current: The catalog and database in which unqualified names are resolved.
+        databases: The databases of each catalog used so far, with the default database first.
+        entries: The tables and views registered in the session itself.
+        outside: The external catalogs, whose tables are managed by another system.
+        store: The store that persists catalogs across sessions.
+        zone: The session time zone.
     """
 
     current: tuple[str, str] = (DEFAULT_CATALOG, DEFAULT_DATABASE)
@@ -68,22 +69,22 @@ class Catalogs:
     _read: dict[tuple[Path, tuple[tuple[str, str], ...]], tuple[TableDescriptor, Relation]] = field(
         default_factory=dict
     )
-    #: View -> its relation, until some name changes. None while the view is being bound, which
-    #: detects a view that contains itself.
+    #: Cache of bound views, cleared when any table or view changes. The value is None while a view
+    #: is being bound, which detects circular definitions.
     _views: dict[Path, Relation | None] = field(default_factory=dict)
     _batch: bool = False
 
     # --------------------------------------------------------------------------------- catalogs
 
     def catalog_names(self) -> list[str]:
-        """The names of all catalogs."""
+        """Return the sorted names of all catalogs."""
         return sorted({*self.databases, *self.store.names()})
 
     def databases_of(self, catalog: str) -> list[str]:
-        """The databases of a catalog, the default one first.
+        """Return the databases of a catalog, with the default database first.
 
         Raises:
-            SqlError: there is no such catalog.
+            SqlError: If the catalog does not exist.
         """
         if catalog not in self.databases:
             options = self.store.find(catalog)
@@ -92,7 +93,7 @@ class Catalogs:
                     f"there is no catalog {catalog!r}", hint=nearest(catalog, self.catalog_names())
                 )
             self._open(catalog, options)
-        elif catalog in self.outside:  # others make some, too
+        elif catalog in self.outside:  # other clients can create databases too
             self.databases[catalog][:] = self._external(catalog).databases()
         return self.databases[catalog]
 
@@ -102,15 +103,15 @@ class Catalogs:
         return self.outside[catalog]
 
     def has_database(self, catalog: str, database: str) -> bool:
-        """Whether a catalog has a database; see `databases_of`."""
-        known = self.databases.get(catalog, ())
-        return database in known or database in self.databases_of(catalog)
+        """Return whether a catalog contains a database. See `databases_of` for errors."""
+        cached = self.databases.get(catalog, ())
+        return database in cached or database in self.databases_of(catalog)
 
     def create(self, catalog: str, options: Mapping[str, str]) -> None:
-        """Make a catalog, which the store keeps.
+        """Create a catalog and save it in the catalog store.
 
         Raises:
-            SqlError: there is one of that name, or there are none with such options.
+            SqlError: If the catalog already exists or the options are invalid.
         """
         if catalog in self.catalog_names():
             raise SqlError(f"there is a catalog {catalog!r} already")
@@ -124,15 +125,15 @@ class Catalogs:
         if options.get("type") == "generic_in_memory":
             self.databases[catalog] = [options.get("default-database", "default")]
             return
-        outside = (open_read_only if is_process_read_only() else open_catalog)(catalog, options)
-        self.databases[catalog] = outside.databases()
-        self.outside[catalog] = outside
+        backend = (open_read_only if is_process_read_only() else open_catalog)(catalog, options)
+        self.databases[catalog] = backend.databases()
+        self.outside[catalog] = backend
 
     def drop(self, catalog: str) -> bool:
-        """Forget a catalog; whether there was one.
+        """Drop a catalog and return whether it existed.
 
         Raises:
-            SqlError: names are looked up in it.
+            SqlError: If it is the current catalog.
         """
         if catalog not in self.catalog_names():
             return False
@@ -144,16 +145,16 @@ class Catalogs:
         return True
 
     def owner(self, catalog: str) -> WritableCatalogBackend | None:
-        """Whoever makes the tables of a catalog; None: the session itself.
+        """Return the backend that manages a catalog's tables, or None if the session does.
 
         Raises:
-            SqlError: nobody can from here.
+            SqlError: If the catalog is read-only.
         """
         if catalog not in self.databases:
             self.databases_of(catalog)
-        outside = self.outside.get(catalog)
-        if outside is None or isinstance(outside, WritableCatalogBackend):
-            return outside
+        backend = self.outside.get(catalog)
+        if backend is None or isinstance(backend, WritableCatalogBackend):
+            return backend
         raise SqlError(
             f"the catalog {catalog!r} shows what a server has, and can only be read",
             hint="CREATE TEMPORARY TABLE and CREATE TEMPORARY VIEW are for this session",
@@ -162,17 +163,17 @@ class Catalogs:
     # -------------------------------------------------------------------------------- functions
 
     def function(self, name: str) -> Any:
-        """The user's function of that name, whatever the case; None if there is none."""
+        """Return the user-defined function with this case-insensitive name, or None."""
         return self.functions.get(name.rpartition(".")[2].lower())
 
     def function_names(self) -> list[str]:
-        """The names of the user's functions."""
+        """Return the sorted names of the user-defined functions."""
         return sorted(self.functions)
 
     # ----------------------------------------------------------------------------------- names
 
     def path(self, names: Sequence[str]) -> Path:
-        """The full name of what may be said in short."""
+        """Return the fully qualified form of a name, using the current catalog and database."""
         catalog, database = self.current
         if len(names) == 1:
             return catalog, database, names[0]
@@ -183,48 +184,55 @@ class Catalogs:
         raise SqlError(f"{'.'.join(names)!r} is no name: it is catalog.database.name at most")
 
     def find(self, names: Sequence[str], text: SqlText, position: int = -1) -> Any:
-        """The table or view of a name.
+        """Return the table or view with a name.
 
         Raises:
-            SqlError: there is none.
+            SqlError: If it does not exist.
         """
-        found = self.entry(self.path(names))
-        if found is None:
+        entry = self.entry(self.path(names))
+        if entry is None:
             catalog, database, _ = self.path(names)
-            known = (
+            available = (
                 self.names(place=(catalog, database))
                 if self.has_database(catalog, database)
                 else []
             )
-            hint = nearest(names[-1], known) or f"there are {', '.join(known) or 'none yet'}"
+            hint = (
+                nearest(names[-1], available) or f"there are {', '.join(available) or 'none yet'}"
+            )
             raise text.error(f"there is no table {'.'.join(names)!r}", position, hint)
-        return found
+        return entry
 
     def entry(self, path: Path) -> TableDescriptor | View | None:
-        """The table or view of a full name; None if there is none."""
+        """Return the table or view with a fully qualified name, or None if it does not exist."""
         catalog, database, name = path
-        found = self.entries.get(path)
-        if found is None and self.has_database(catalog, database) and catalog in self.outside:
+        entry = self.entries.get(path)
+        if entry is None and self.has_database(catalog, database) and catalog in self.outside:
             return self._external(catalog).table(database, name)
-        return found
+        return entry
 
     def names(self, kind: type | None = None, place: tuple[str, str] | None = None) -> list[str]:
-        """The tables and views of the current database or another one; or one of these kinds."""
+        """Return the sorted names of the tables and views in a database.
+
+        Args:
+            kind: Restricts the result to tables or to views. None includes both.
+            place: The catalog and database. Defaults to the current database.
+        """
         catalog, database = place or self.current
-        found = {
+        names = {
             name
-            for (*around, name), entry in self.entries.items()
-            if around == [catalog, database] and (kind is None or isinstance(entry, kind))
+            for (*namespace, name), entry in self.entries.items()
+            if namespace == [catalog, database] and (kind is None or isinstance(entry, kind))
         }
         if kind is not View and catalog in self.outside:
-            found.update(self._external(catalog).tables(database))
-        return sorted(found)
+            names.update(self._external(catalog).tables(database))
+        return sorted(names)
 
     def put(self, names: Sequence[str], entry: TableDescriptor | View, *, replaces: bool) -> None:
-        """Give something a name.
+        """Register a table or view.
 
         Raises:
-            SqlError: there is something of that name, or no such database.
+            SqlError: If the database does not exist, or the name is in use and `replaces` is false.
         """
         path = self.path(names)
         catalog, database, name = path
@@ -239,15 +247,15 @@ class Catalogs:
         self.entries[path] = entry
 
     def forget(self, path: Path) -> None:
-        """There is nothing of that name any more."""
+        """Remove a table or view and invalidate the cached relations."""
         self.entries.pop(path, None)
-        self._read = {key: one for key, one in self._read.items() if key[0] != path}
+        self._read = {key: cached for key, cached in self._read.items() if key[0] != path}
         self._views = {}
 
     # ---------------------------------------------------------------------------------- queries
 
     def relation(self, node: TableName, text: SqlText) -> Relation:
-        """What a table or view in a query is."""
+        """Return the relation for a table or view that a query references."""
         entry = self.find(node.path, text, node.position)
         if isinstance(entry, View):
             if node.options:
@@ -262,12 +270,12 @@ class Catalogs:
         return self._read[key][1]
 
     def settled(self, zone: datetime.tzinfo, batch: bool) -> None:
-        """Hear of the session's settings on which the meaning of queries depends."""
+        """Update the session settings that affect how queries are bound."""
         if (zone, batch) != (self.zone, self._batch):
             self.zone, self._batch, self._views = zone, batch, {}
 
     def _meaning(self, path: Path, view: View) -> Relation:
-        """A view's query over the tables that there are now."""
+        """Return a view's query, bound against the current tables."""
         if view.bind is None:
             return view.relation
         if path not in self._views:
@@ -279,21 +287,25 @@ class Catalogs:
                 self.current = current
                 if self._views.get(path) is None:
                     self._views.pop(path, None)
-        found = self._views[path]
-        if found is None:
+        relation = self._views[path]
+        if relation is None:
             raise SqlError(f"the view {path[-1]!r} is made of itself")
-        return found
+        return relation
 
 
 def _behind_delta(options: Mapping[str, str]) -> Mapping[str, str]:
-    """The catalog that keeps the tables of a `delta-catalog`, which Flink needs for Delta tables.
+    """Return the options of the catalog that backs a `delta-catalog`.
+
+    Flink requires a `delta-catalog` for Delta tables.
 
     Raises:
-        SqlError: there is no such.
+        SqlError: If the `catalog-type` is not supported.
     """
     types = {"in-memory": "generic_in_memory", "hive": "hive"}
-    given = dict(options)
-    wanted = given.pop("catalog-type", "in-memory")
-    if wanted not in types:
-        raise SqlError(f"the catalog-type of a delta-catalog is in-memory or hive, not {wanted!r}")
-    return {**given, "type": types[wanted]}
+    backend_options = dict(options)
+    catalog_type = backend_options.pop("catalog-type", "in-memory")
+    if catalog_type not in types:
+        raise SqlError(
+            f"the catalog-type of a delta-catalog is in-memory or hive, not {catalog_type!r}"
+        )
+    return {**backend_options, "type": types[catalog_type]}

@@ -1,4 +1,4 @@
-"""What each statement of SQL does to a session."""
+"""Execution of SQL statements in a session."""
 
 from __future__ import annotations
 
@@ -66,12 +66,12 @@ _LEFT_OUT: Final = frozenset(("CONSTRAINTS", "GENERATED", "OPTIONS", "PARTITIONS
 
 
 def _text(text: str) -> TableResult:
-    """A result that is one text."""
+    """Return a result that consists of a single string."""
     return TableResult([RowField("result", DataTypes.STRING(False))], [Row(text)], is_text=True)
 
 
 def _condition(node: Show) -> Callable[[str], bool]:
-    """Which names are shown."""
+    """Return a predicate that matches names against the pattern of a SHOW statement."""
     if node.pattern is None:
         return lambda name: True
     pattern = node.pattern.lower() if node.any_case else node.pattern
@@ -79,7 +79,7 @@ def _condition(node: Show) -> Callable[[str], bool]:
 
 
 def _python_function(target: str) -> Any:
-    """A function by its full name, as `module.function`."""
+    """Import a function by its qualified name, `module.function`."""
     module, _, name = target.rpartition(".")
     try:
         return getattr(importlib.import_module(module), name)
@@ -102,21 +102,21 @@ class StatementExecutor:
         self._text = SqlText("")
 
     def execute(self, statement: str) -> TableResult:
-        """Execute one statement.
+        """Parse and execute one statement.
 
         Raises:
-            SqlError: it is wrong; names line and column.
+            SqlError: If the statement is invalid. The error includes the line and column.
         """
         node = parse_statement(statement)
         return self.run(node, SqlText(statement))
 
     def run(self, node: Node, text: SqlText) -> TableResult:
-        """Execute a statement that was read already."""
+        """Execute a parsed statement."""
         self._text = text
         return self._run(node)
 
     def explain(self, statement: str, details: Sequence[ExplainDetail] = ()) -> str:
-        """How a query or INSERT would be carried out."""
+        """Return the execution plan of a query or INSERT statement."""
         node = parse_statement(statement)
         self._text = SqlText(statement)
         return self._explained(node.statement if isinstance(node, Explain) else node, details)
@@ -147,7 +147,7 @@ class StatementExecutor:
 
     @_run.register
     def _(self, node: Explain) -> TableResult:
-        details = [ExplainDetail[one] for one in node.details]
+        details = [ExplainDetail[item] for item in node.details]
         return _text(self._explained(node.statement, details))
 
     @read_only_scope()
@@ -177,43 +177,50 @@ class StatementExecutor:
         return self._session.insert([self._insertion(insert)])
 
     def _described(self, node: CreateTable, usual: str | None) -> TableDescriptor:
-        """A new table; `usual`: the connector of those that do not say theirs."""
+        """Build the descriptor of a new table. `usual` is the default connector."""
         columns, options = node.columns, dict(node.options)
         watermark, primary_key = node.watermark, node.primary_key
         partition_keys = node.partitioned_by
         if node.like:
-            found = self._catalogs.find(node.like, self._text, node.position)
-            if not isinstance(found, TableDescriptor):
+            like_table = self._catalogs.find(node.like, self._text, node.position)
+            if not isinstance(like_table, TableDescriptor):
                 raise self._text.error("a table is LIKE a table, not a view", node.position)
-            out = _LEFT_OUT if "ALL" in node.excluded else node.excluded
-            given = found.schema.columns
-            kept = [one for one in given if one.expression is None or "GENERATED" not in out]
-            own = [one.name for one in columns]
-            columns = (*[one for one in kept if one.name not in own], *columns)
-            if "OPTIONS" not in out:
-                options = {**found.get_options(), **options}
-            if "WATERMARKS" not in out:
-                watermark = watermark or found.schema.watermark
-            if "CONSTRAINTS" not in out:
-                primary_key = primary_key or found.schema.primary_key
-            if "PARTITIONS" not in out:
-                partition_keys = partition_keys or found.partition_keys
+            excluded = _LEFT_OUT if "ALL" in node.excluded else node.excluded
+            like_columns = like_table.schema.columns
+            inherited = [
+                column
+                for column in like_columns
+                if column.expression is None or "GENERATED" not in excluded
+            ]
+            declared_names = [column.name for column in columns]
+            columns = (
+                *[column for column in inherited if column.name not in declared_names],
+                *columns,
+            )
+            if "OPTIONS" not in excluded:
+                options = {**like_table.get_options(), **options}
+            if "WATERMARKS" not in excluded:
+                watermark = watermark or like_table.schema.watermark
+            if "CONSTRAINTS" not in excluded:
+                primary_key = primary_key or like_table.schema.primary_key
+            if "PARTITIONS" not in excluded:
+                partition_keys = partition_keys or like_table.partition_keys
         if node.query is not None and not columns:
             fields = self._relation(node.query).fields
-            columns = tuple([Column(one.name, one.data_type) for one in fields])
+            columns = tuple([Column(column.name, column.data_type) for column in fields])
         options = renewed(options)
         connector = options.pop("connector", usual)
         if connector is None:
             raise self._text.error(
                 "a table needs a connector", node.position, "WITH ('connector' = '...', ...)"
             )
-        names = [one.name for one in columns]
+        names = [column.name for column in columns]
         for name in (*primary_key, *partition_keys):
             if name not in names:
                 raise self._text.error(f"there is no column {name!r}", node.position)
-        for one in columns:
-            if names.count(one.name) > 1:
-                raise self._text.error(f"there are two columns {one.name!r}", one.position)
+        for column in columns:
+            if names.count(column.name) > 1:
+                raise self._text.error(f"there are two columns {column.name!r}", column.position)
         schema = Schema(columns, watermark, primary_key)
         return TableDescriptor(connector, schema, options, partition_keys, node.comment)
 
@@ -245,14 +252,14 @@ class StatementExecutor:
         return TableResult()
 
     def _entry(self, node: AlterTable | CreateView | Rename, kind: type, name: str) -> Any:
-        """The table or view that is to be changed."""
-        found = self._catalogs.find(node.path, self._text, node.position)
-        if not isinstance(found, kind):
+        """Return the table or view that a statement modifies, after checking its kind."""
+        entry = self._catalogs.find(node.path, self._text, node.position)
+        if not isinstance(entry, kind):
             raise self._text.error(f"{'.'.join(node.path)!r} is no {name}", node.position)
-        return found
+        return entry
 
     def _owner(self, node: CreateTable | CreateView | AlterTable | Rename) -> Any:
-        """Whoever makes and changes tables of that name; None: the session itself."""
+        """Return the backend that manages the statement's table, or None if the session does."""
         path = self._catalogs.path(node.path)
         return None if path in self._catalogs.entries else self._owner_of(path[0], node)
 
@@ -285,14 +292,14 @@ class StatementExecutor:
             return TableResult()
         kind = View if node.kind == "VIEW" else TableDescriptor
         owner = self._owner(node)
-        found = self._entry(node, kind, node.kind.lower())
+        result = self._entry(node, kind, node.kind.lower())
         if owner is not None:
             (catalog, *old), (other, *new) = map(self._catalogs.path, (node.path, node.new_path))
             if catalog != other:
                 raise self._text.error("a table stays in its catalog", node.position)
             owner.rename(*old, *new)
             return TableResult()
-        self._catalogs.put(node.new_path, found, replaces=False)
+        self._catalogs.put(node.new_path, result, replaces=False)
         self._catalogs.forget(self._catalogs.path(node.path))
         return TableResult()
 
@@ -320,32 +327,32 @@ class StatementExecutor:
                 self._catalogs.create(name, dict(node.options))
             return TableResult()
         catalog = self._catalog_of(node)
-        owner, known = self._owner_of(catalog, node), self._catalogs.databases_of(catalog)
-        if name in known and not node.if_not_exists:
+        owner, existing = self._owner_of(catalog, node), self._catalogs.databases_of(catalog)
+        if name in existing and not node.if_not_exists:
             raise self._text.error(f"there is a database {name!r} already", node.position)
-        if name not in known:
+        if name not in existing:
             if owner is not None:
                 owner.create_database(name, dict(node.options))
-            known.append(name)
+            existing.append(name)
         return TableResult()
 
     @_run.register
     def _(self, node: Drop) -> TableResult:
         name = node.path[-1]
         if node.kind == "FUNCTION":
-            found = self._environment.drop_temporary_function(name)
+            result = self._environment.drop_temporary_function(name)
         elif node.kind in ("TABLE", "VIEW"):
             path = ".".join(node.path)
             environment = self._environment
             if node.kind == "VIEW":
-                found = environment.drop_temporary_view(path)
+                result = environment.drop_temporary_view(path)
             elif node.temporary:
-                found = environment.drop_temporary_table(path)
+                result = environment.drop_temporary_table(path)
             else:
-                found = environment.drop_table(path)
+                result = environment.drop_table(path)
         else:
-            found = self._drop_namespace(node)
-        if not found and not node.if_exists:
+            result = self._drop_namespace(node)
+        if not result and not node.if_exists:
             raise self._text.error(f"there is no {node.kind.lower()} {name!r}", node.position)
         return TableResult()
 
@@ -355,19 +362,19 @@ class StatementExecutor:
     def _drop_namespace(self, node: Drop) -> bool:
         name = node.path[-1]
         if node.kind == "CATALOG":
-            place: tuple[str, ...] = (name,)
-            known = self._catalogs.drop(name)
+            prefix: tuple[str, ...] = (name,)
+            existed = self._catalogs.drop(name)
         else:
             catalog = self._catalog_of(node)
             owner, databases = self._owner_of(catalog, node), self._catalogs.databases_of(catalog)
-            place, known = (catalog, name), name in databases
-            if known and owner is not None:
+            prefix, existed = (catalog, name), name in databases
+            if existed and owner is not None:
                 owner.drop_database(name, node.cascade)
-            databases[:] = [one for one in databases if one != name]
+            databases[:] = [database for database in databases if database != name]
         for path in list(self._catalogs.entries):
-            if path[: len(place)] == place:
+            if path[: len(prefix)] == prefix:
                 self._catalogs.forget(path)
-        return known
+        return existed
 
     @_run.register
     def _(self, node: Use) -> TableResult:
@@ -388,7 +395,7 @@ class StatementExecutor:
             values = hide_secrets(configuration.to_dict())
             return TableResult.of_texts(["key", "value"], sorted(values.items()))
         checked = {node.key: node.value or ""}
-        # An option without effect is not checked: each job warns of it.
+        # Options that have no effect are not validated. Each job warns about them instead.
         if left_out_because(node.key, node.value or "") is None:
             checked, _ = check(checked)
         for key, value in checked.items():
@@ -405,23 +412,23 @@ class StatementExecutor:
     @_run.register
     def _(self, node: Jar) -> TableResult:
         configuration = self._environment.get_config().get_configuration()
-        known = [one for one in configuration.get(JARS) or [] if one != node.path]
-        configuration.set(JARS, [*known, node.path] if node.adds else known)
+        existing = [item for item in configuration.get(JARS) or [] if item != node.path]
+        configuration.set(JARS, [*existing, node.path] if node.adds else existing)
         return TableResult()
 
-    # ---------------------------------------------------------------------------------- shown
+    # ------------------------------------------------------------------------------ SHOW, DESCRIBE
 
     @_run.register
     def _(self, node: Show) -> TableResult:
         environment = self._environment
         if node.what.startswith("CREATE"):
             return _text(self._created(node))
-        fits = _condition(node)
+        matches = _condition(node)
         if node.what == "COLUMNS":
-            found = self._run(Describe(node.path, position=node.position))
-            kept = [[*one] for one in found.collect() if fits(one[0])]
-            return TableResult.of_texts([one.name for one in found.fields], kept)
-        shown = {
+            result = self._run(Describe(node.path, position=node.position))
+            rows = [[*item] for item in result.collect() if matches(item[0])]
+            return TableResult.of_texts([item.name for item in result.fields], rows)
+        listings = {
             "CATALOGS": ("catalog name", environment.list_catalogs),
             "CURRENT CATALOG": (
                 "current catalog name",
@@ -438,10 +445,10 @@ class StatementExecutor:
             "USER FUNCTIONS": ("function name", environment.list_user_defined_functions),
             "VIEWS": ("view name", lambda: self._names_in(node, View)),
         }
-        if node.what not in shown:
+        if node.what not in listings:
             raise self._text.error(f"SHOW {node.what} is not supported", node.position, "flow list")
-        name, names = shown[node.what]
-        return TableResult.of_texts([name], [[one] for one in names() if fits(one)])
+        name, names = listings[node.what]
+        return TableResult.of_texts([name], [[item] for item in names() if matches(item)])
 
     def _databases_in(self, node: Show) -> list[str]:
         if len(node.path) > 1:
@@ -450,7 +457,7 @@ class StatementExecutor:
         return sorted(self._catalogs.databases_of(catalog))
 
     def _names_in(self, node: Show, kind: type | None) -> list[str]:
-        """The tables and views of a database, or one of these."""
+        """Return the names of a database's tables and views, optionally restricted to `kind`."""
         if not node.path:
             return self._catalogs.names(kind)
         catalog, database, _ = self._catalogs.path((*node.path, ""))
@@ -482,12 +489,12 @@ class StatementExecutor:
         if isinstance(entry, TableDescriptor):
             keys, watermark = entry.schema.primary_key, entry.schema.watermark
             computed = {
-                one.name: f"AS {expression_text(one)}"
-                for one in entry.schema.columns
-                if one.expression
+                item.name: f"AS {expression_text(item)}"
+                for item in entry.schema.columns
+                if item.expression
             }
             computed |= {
-                one.name: f"METADATA FROM '{one.metadata}'" for one in entry.schema.metadata
+                item.name: f"METADATA FROM '{item.metadata}'" for item in entry.schema.metadata
             }
         rows = []
         for index, field in enumerate(relation.fields):

@@ -1,4 +1,4 @@
-"""What an INSERT writes, and where: its rows get all columns of the table."""
+"""Binding of INSERT statements: resolves the target table and fills in omitted columns."""
 
 from __future__ import annotations
 
@@ -22,11 +22,11 @@ from flowyarn.table.translation import constant_rows
 
 
 class InsertBinder:
-    """Binds the INSERTs of one text.
+    """Binds the INSERT statements of one SQL text.
 
     Args:
-        session: has the tables.
-        text: what the program has written; errors show where in it they are.
+        session: The session in which table names are resolved.
+        text: The SQL source, used to report error positions.
     """
 
     def __init__(self, session: TableSession, text: SqlText | None = None) -> None:
@@ -34,10 +34,10 @@ class InsertBinder:
         self._text = text or SqlText("")
 
     def target(self, path: Sequence[str], position: int = -1) -> TableDescriptor:
-        """The table of that name.
+        """Return the target table with a name.
 
         Raises:
-            SqlError: there is none, or it is a view.
+            SqlError: If the table does not exist or is a view.
         """
         entry = self._session.catalogs.find(path, self._text, position)
         if not isinstance(entry, TableDescriptor):
@@ -45,17 +45,17 @@ class InsertBinder:
         return entry
 
     def named_target(self, target: str | TableDescriptor) -> tuple[TableDescriptor, str]:
-        """A table that the Table API names or describes, and its name in messages."""
+        """Resolve a Table API path or descriptor to a table and its name for messages."""
         if isinstance(target, TableDescriptor):
             connectors.check(target)
             return target, "*anonymous*"
         return self.target(parse_path(target)), target
 
     def insertion(self, node: Insert) -> Insertion:
-        """What an INSERT writes, and where.
+        """Bind an INSERT statement to its rows and its target table.
 
         Raises:
-            SqlError: it is wrong; names line and column of the text.
+            SqlError: If the statement is invalid. The error includes the line and column.
         """
         table = self.target(node.path, node.position)
         if node.options:
@@ -74,7 +74,7 @@ class InsertBinder:
         return Insertion(rows, table, node.path[-1], node.overwrite, partition)
 
     def _constants(self, node: Insert, table: TableDescriptor) -> dict[str, Expression]:
-        """The columns whose values are behind PARTITION."""
+        """Return the static partition values of the PARTITION clause, by column name."""
         types = {field.name: field.data_type for field in table.schema.written_fields}
         constants = {}
         for name, value in node.partition:
@@ -92,18 +92,18 @@ class InsertBinder:
         constants: Mapping[str, Expression],
         table: TableDescriptor,
     ) -> Relation:
-        """All columns of a table, of which the query gives some."""
+        """Extend a query to all table columns, using partition constants or NULL for the rest."""
         fields = table.schema.written_fields
-        known = [field.name for field in fields]
-        names = node.columns or tuple([name for name in known if name not in constants])
+        column_names = [field.name for field in fields]
+        names = node.columns or tuple([name for name in column_names if name not in constants])
         if len(names) != len(rows.fields):
             raise self._text.error(
                 f"{len(names)} columns are named, and the query gives {len(rows.fields)}",
                 node.position,
             )
         for name in names:
-            if name not in known:
-                raise self._no_column(name, node, known)
+            if name not in column_names:
+                raise self._no_column(name, node, column_names)
         columns = []
         for field in fields:
             if field.name in names:

@@ -1,4 +1,4 @@
-"""A session of SQL: its names and options, and how its queries become jobs."""
+"""The SQL session, which holds catalogs and options and turns queries into jobs."""
 
 from __future__ import annotations
 
@@ -43,16 +43,16 @@ if TYPE_CHECKING:
 
 
 class TableSession:
-    """What the tables, queries and statements of a program share.
+    """The state shared by a program's tables, queries and statements.
 
     Args:
-        env: the streams' environment, which runs the jobs.
+        env: The stream execution environment that runs the jobs.
 
     Attributes:
-        env: the same.
-        catalogs: tables, views and functions by name.
-        config: the options.
-        pending: what the next `TableEnvironment.execute` writes.
+        env: The stream execution environment.
+        catalogs: The tables, views and functions, by name.
+        config: The table configuration.
+        pending: The insertions that the next `TableEnvironment.execute` call runs.
     """
 
     def __init__(self, env: StreamExecutionEnvironment) -> None:
@@ -71,10 +71,10 @@ class TableSession:
         *,
         replaces: bool = False,
     ) -> None:
-        """Give a table a name, in this session, or where `owner` has it.
+        """Register a table in the external catalog `owner`, or in this session if it is None.
 
         Raises:
-            SqlError: there is no such connector, or an option or column of it is wrong.
+            SqlError: If the connector is unknown, or an option or column is invalid.
         """
         if owner is None or owner.connector != descriptor.connector:
             connectors.check(descriptor)
@@ -89,10 +89,10 @@ class TableSession:
     # ------------------------------------------------------------------------------- queries
 
     def bound(self, query: Query, text: SqlText) -> Relation:
-        """The relation that a query of SQL means.
+        """Bind a SQL query and return its relation.
 
         Raises:
-            SqlError: it is wrong; names line and column of the text.
+            SqlError: If the query is invalid. The error includes the line and column.
         """
         settings = self.config.settings
         zone = time_zone(settings.zone)
@@ -103,7 +103,7 @@ class TableSession:
             raise too_deep() from None
 
     def bound_expressions(self, query: Query, expressions: Sequence[Expression]) -> Relation:
-        """The relation that a query of the Table API means, which has these expressions."""
+        """Bind a Table API query, after registering the functions that `expressions` use."""
         self.catalogs.functions.update(named_functions(expressions))
         functions = self.catalogs.functions
         try:
@@ -113,7 +113,7 @@ class TableSession:
         return self.bound(query, SqlText(""))
 
     def name_of(self, relation: Relation) -> str:
-        """A name that SQL can use for a query; the same each time."""
+        """Return a stable SQL name for a relation, registering it as a view if necessary."""
         for path, entry in self.catalogs.entries.items():
             if isinstance(entry, View) and entry.relation is relation:
                 return quoted(*path)
@@ -124,48 +124,48 @@ class TableSession:
     # ---------------------------------------------------------------------------------- jobs
 
     def translation(self) -> Translation:
-        """What makes streams of relations, in the job that the program is writing now."""
+        """Return a translator from relations to streams for the job that is being built."""
         return Translation(self.env, self.config.settings, self._uids)
 
     @contextmanager
     def own_job(self) -> Iterator[None]:
-        """A job of its own: what the program has said of other streams waits for `execute()`."""
-        others, self.env._steps = self.env._steps, []
+        """Build a separate job. The program's other streams stay pending until `execute()`."""
+        other_operators, self.env._steps = self.env._steps, []
         uids, self._uids = self._uids, Counter()
-        own: list[Any] = self.env._steps
+        job_operators: list[Any] = self.env._steps
         reached: set[int] = set()
         submit = self.env._pipeline
 
         def remember(job_name: str | None) -> Pipeline:
-            reached.update(step.id for step in walk(list(own)))
+            reached.update(step.id for step in walk(list(job_operators)))
             return submit(job_name)
 
         self.env._pipeline = remember  # type: ignore[method-assign]
         configuration = self.env.get_configuration()
-        usual = configuration.get_string("parallelism.default", None)
+        previous_parallelism = configuration.get_string("parallelism.default", None)
         parallelism = configuration.get(options.TABLE_PARALLELISM)
         if parallelism > 0:
             configuration.set_string("parallelism.default", str(parallelism))
         try:
             yield
         finally:
-            if usual is not None:
-                configuration.set_string("parallelism.default", usual)
+            if previous_parallelism is not None:
+                configuration.set_string("parallelism.default", previous_parallelism)
             elif parallelism > 0:
                 configuration.remove_config("parallelism.default")
             del self.env._pipeline
             self._uids = uids
-            self.env._steps = [step for step in others if step.id not in reached]
+            self.env._steps = [step for step in other_operators if step.id not in reached]
 
     def collect(self, relation: Relation) -> TableResult:
-        """Start a query, and give its rows."""
-        shown = _as_clocks_show(relation)
-        constant = constant_rows(shown, self.config.settings)
+        """Start a query and return a result that provides its rows."""
+        localized = _as_clocks_show(relation)
+        constant = constant_rows(localized, self.config.settings)
         width = self.config.get_configuration().get(options.TABLE_COLUMN_WIDTH)
         if constant is not None:
             return TableResult(relation.fields, constant, width=width)
         with self.own_job():
-            stream = self.translation().rows(shown, in_one_place=True)
+            stream = self.translation().rows(localized, in_one_place=True)
             rows = stream.execute_and_collect("collect")
         rows.converted(without_names(DataTypes.ROW(relation.fields)))
         client = rows.get_job_client()
@@ -173,7 +173,7 @@ class TableSession:
         return TableResult(relation.fields, rows, client, with_kinds, width)
 
     def insert(self, insertions: Sequence[Insertion], job_name: str = "") -> TableResult:
-        """Start a job that writes tables."""
+        """Start a job that runs the insertions."""
         tables = [".".join(self.catalogs.path((insertion.name,))) for insertion in insertions]
         name = job_name or self.config.get("pipeline.name", "") or f"insert-into_{','.join(tables)}"
         with self.own_job():
@@ -190,13 +190,13 @@ class TableSession:
     def explain_insertions(
         self, insertions: Sequence[Insertion], details: Sequence[ExplainDetail] = ()
     ) -> str:
-        """How tables would be written."""
+        """Return the execution plan of the insertions."""
         rows = [written(self.config.settings, insertion).rows for insertion in insertions]
         return self.explain(rows, details)
 
     @read_only_scope()
     def explain(self, relations: Sequence[Relation], details: Sequence[ExplainDetail] = ()) -> str:
-        """How queries would be carried out."""
+        """Return the execution plan of the queries."""
         changes = ExplainDetail.CHANGELOG_MODE in details
         plans = ["\n".join(relation.explained(changes=changes)) for relation in relations]
         text = "== Optimized Execution Plan ==\n" + "\n\n".join(plans) + "\n"
@@ -209,18 +209,18 @@ class TableSession:
         return text
 
     def _json_plan(self, relations: Sequence[Relation]) -> str:
-        """The steps of the streams that carry queries out, as `env.get_execution_plan()`."""
+        """Return the operator graph of the queries, in the format of `env.get_execution_plan()`."""
         with self.own_job():
             for relation in relations:
-                nowhere = TableDescriptor("blackhole", Schema.new_builder().build())
-                connectors.write(self.translation().rows(relation), nowhere, "nowhere")
+                blackhole = TableDescriptor("blackhole", Schema.new_builder().build())
+                connectors.write(self.translation().rows(relation), blackhole, "nowhere")
             plan: str = self.env.get_execution_plan()
             self.env._steps.clear()
         return plan
 
 
 def _as_clocks_show(relation: Relation) -> Relation:
-    """Rows whose points in time are as clocks of the session show them."""
+    """Convert a relation's instants to local timestamps in the session time zone."""
     columns = zip(relation.names, relation.references(), strict=True)
     return project(
         relation,

@@ -1,4 +1,4 @@
-"""SHOW CREATE TABLE: the statement that makes a table."""
+"""Generation of the DDL that SHOW CREATE TABLE returns."""
 
 from __future__ import annotations
 
@@ -8,13 +8,13 @@ from flowyarn.table.table_descriptor import TableDescriptor
 
 
 def expression_text(part: Column | Watermark) -> str:
-    """The expression of a computed column or a watermark, as it was written."""
+    """Return the SQL text of a computed column's or a watermark's expression."""
     assert part.expression is not None, "it has one"
     return part.text or written(part.expression)
 
 
 def definition(path: tuple[str, str, str], table: TableDescriptor) -> str:
-    """CREATE TABLE with all that the table's description says."""
+    """Return the complete CREATE TABLE statement for a table descriptor."""
     schema = table.schema
     lines = list(map(_column, schema.columns))
     if schema.watermark is not None:

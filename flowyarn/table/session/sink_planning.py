@@ -1,4 +1,4 @@
-"""What INSERT does: rows in the types of a table's columns, with the changes that it takes."""
+"""Planning of INSERT: casts rows to the sink's schema and adapts them to its changelog mode."""
 
 from __future__ import annotations
 
@@ -34,13 +34,14 @@ _TRUTH: Final = DataTypes.BOOLEAN(False)
 
 @dataclass(frozen=True)
 class Insertion:
-    """What is written to a table.
+    """A query and the table that it is written to.
 
     Attributes:
-        relation: its rows.
-        name: the table's name, as the program says it.
-        overwrites: they replace what the table has, or its partitions that are written.
-        partition: the one that all rows are of, if the statement names it.
+        relation: The rows to write.
+        name: The table name as written in the program.
+        overwrites: Whether the rows replace the table's contents, or the partitions that they are
+            written to.
+        partition: The partition of all rows, if the statement specifies it.
     """
 
     relation: Relation
@@ -53,57 +54,62 @@ class Insertion:
 def sink_rows(
     relation: Relation, table: TableDescriptor, name: str, *, drops_nulls: bool = False
 ) -> Relation:
-    """A query's rows as those of a table.
+    """Cast a query's rows to a table's schema and enforce its NOT NULL constraints.
 
     Args:
-        relation: the rows.
-        table: what they are to fit.
-        name: its name.
-        drops_nulls: rows without a value that it needs are left out; else the job fails.
+        relation: The query.
+        table: The target table.
+        name: The table name for error messages.
+        drops_nulls: Whether to drop rows that violate a NOT NULL constraint. Otherwise such rows
+            fail the job.
 
     Raises:
-        SqlError: they have other columns.
+        SqlError: If the number or the types of the columns do not match.
     """
-    wanted = table.schema.written_fields
-    if len(wanted) != len(relation.fields):
+    sink_fields = table.schema.written_fields
+    if len(sink_fields) != len(relation.fields):
         raise SqlError(
-            f"the table {name!r} has {len(wanted)} columns, and the query {len(relation.fields)}",
-            detail=f"table: {', '.join(map(str, wanted))}\n"
+            f"the table {name!r} has {len(sink_fields)} columns, and the query "
+            f"{len(relation.fields)}",
+            detail=f"table: {', '.join(map(str, sink_fields))}\n"
             f"query: {', '.join(map(str, relation.fields))}",
         )
     columns: list[tuple[str, Expression]] = []
     tests: list[Expression] = []
     keys = table.schema.primary_key
-    for field, given in zip(wanted, relation.references(), strict=True):
-        wanted_type = field.data_type
-        if not fits_implicitly(given.data_type, wanted_type):
+    for field, source_column in zip(sink_fields, relation.references(), strict=True):
+        sink_type = field.data_type
+        if not fits_implicitly(source_column.data_type, sink_type):
             raise SqlError(
-                f"the column {field.name!r} of {name!r} is {wanted_type}, and the query gives "
-                f"{given.data_type}",
-                hint=f"write CAST(... AS {with_nullability(wanted_type, True)})",
+                f"the column {field.name!r} of {name!r} is {sink_type}, and the query gives "
+                f"{source_column.data_type}",
+                hint=f"write CAST(... AS {with_nullability(sink_type, True)})",
             )
-        # As in Flink, texts may be longer than their column allows.
-        sized = wanted_type.name in (*TEXTS, *BYTES) and given.data_type.name in (*TEXTS, *BYTES)
-        fitted = given if sized else adapted(given, wanted_type)
-        takes_null = wanted_type.nullable and field.name not in keys
+        # As in Flink, strings may exceed the declared length of their column.
+        sized = sink_type.name in (*TEXTS, *BYTES) and source_column.data_type.name in (
+            *TEXTS,
+            *BYTES,
+        )
+        fitted = source_column if sized else adapted(source_column, sink_type)
+        takes_null = sink_type.nullable and field.name not in keys
         if not takes_null and fitted.data_type.nullable:
             if drops_nulls:
-                is_null = Apply(_TRUTH, "IS NULL", (given,))
+                is_null = Apply(_TRUTH, "IS NULL", (source_column,))
                 tests.append(Apply(_TRUTH, "NOT", (is_null,)))
             column = Constant(DataTypes.STRING(False), field.name)
-            fitted = Apply(with_nullability(wanted_type, False), "$NOT_NULL", (fitted, column))
+            fitted = Apply(with_nullability(sink_type, False), "$NOT_NULL", (fitted, column))
         columns.append((field.name, fitted))
     return project(filtered(relation, conjunction(tests)), columns)
 
 
 @dataclass(frozen=True)
 class Written:
-    """Rows as somebody takes them who knows them by a key.
+    """The input of a sink, which may identify rows by a key.
 
     Attributes:
-        rows: they; the last one that comes for a key is what it has.
-        needs: what is needed of them.
-        keys: the columns by which they have to be sent; none: they may come as they are.
+        rows: The rows. The last row received for a key is that key's current value.
+        needs: The traits that the sink requires of the rows.
+        keys: The columns to partition the rows by. Empty if no repartitioning is needed.
     """
 
     rows: Relation
@@ -112,21 +118,21 @@ class Written:
 
 
 def write(translation: Translation, insertions: Sequence[Insertion]) -> None:
-    """Write the rows of queries to tables.
+    """Add the operators that write each query's rows to its table.
 
     Raises:
-        SqlError: see `written`.
+        SqlError: If a query cannot be written to its table. See `written`.
     """
-    given = [(one, written(translation.settings, one)) for one in insertions]
-    # Sinks with the greatest needs come first, so that the others can share the steps made for
-    # them.
-    for insertion, rows in sorted(given, key=lambda pair: _breadth(pair[1]), reverse=True):
+    plans = [(item, written(translation.settings, item)) for item in insertions]
+    # Translate the sinks with the strictest requirements first, so that the other sinks can reuse
+    # their operators.
+    for insertion, rows in sorted(plans, key=lambda pair: _breadth(pair[1]), reverse=True):
         _write(translation, insertion, rows)
 
 
 def _breadth(given: Written) -> float:
-    by = None if isinstance(given.rows, Upserts) else given.needs.by
-    return math.inf if by is None else len(by)
+    key_columns = None if isinstance(given.rows, Upserts) else given.needs.by
+    return math.inf if key_columns is None else len(key_columns)
 
 
 def _write(translation: Translation, insertion: Insertion, given: Written) -> None:
@@ -142,11 +148,11 @@ def _write(translation: Translation, insertion: Insertion, given: Written) -> No
 
 
 def written(settings: Settings, insertion: Insertion) -> Written:
-    """A query's rows as a table gets them.
+    """Plan the sink input for an insertion.
 
     Raises:
-        SqlError: they have other columns, or change in ways that the table does not take; or they
-            cannot replace what is there.
+        SqlError: If the columns do not match, the table does not accept the query's changes, or
+            INSERT OVERWRITE is used in streaming mode.
     """
     relation, table, name = insertion.relation, insertion.table, insertion.name
     if insertion.overwrites and not settings.batch:
@@ -175,27 +181,31 @@ def written(settings: Settings, insertion: Insertion) -> Written:
             f"{SINK_PARALLELISM} of {name!r} would mix up the changes of a row",
             hint="declare PRIMARY KEY (column) NOT ENFORCED",
         )
-    given = Written(rows)
+    sink_input = Written(rows)
     if keys:
-        given = found_by(settings, rows, [rows.names.index(name) for name in keys])
+        sink_input = found_by(settings, rows, [rows.names.index(name) for name in keys])
     if accepts is SinkChangelogMode.REPLACED:
-        given = replace(given, needs=EVERYTHING)
-    between = connectors.between_times(table)
-    return given if between is None else replace(given, rows=_with_texts(given.rows, between))
+        sink_input = replace(sink_input, needs=EVERYTHING)
+    separator = connectors.between_times(table)
+    return (
+        sink_input
+        if separator is None
+        else replace(sink_input, rows=_with_texts(sink_input.rows, separator))
+    )
 
 
 def found_by(settings: Settings, rows: Relation, key: Sequence[int]) -> Written:
-    """Rows for somebody who keeps one for each key, and replaces it by the next that comes.
+    """Plan the input of an upsert consumer, which retains only the latest row per key.
 
     Args:
-        settings: the session's.
-        rows: what there is.
-        key: the columns by which rows replace others.
+        settings: The session settings.
+        rows: The query.
+        key: The indexes of the upsert key columns.
     """
     is_key = holds_for(rows.traits.keys, key)
     if settings.batch or not rows.is_updating:
-        # Either each key comes only once, or rows are replaced by the last one of their key: such
-        # rows must all go through one subtask.
+        # Unless the key is unique, later rows replace earlier ones, so all rows with the same key
+        # must be sent to the same subtask.
         return Written(rows, keys=() if is_key else key)
     if not (is_key and holds_for(rows.traits.order, key)):
         rows = Upserts(rows, tuple(key))
@@ -203,7 +213,7 @@ def found_by(settings: Settings, rows: Relation, key: Sequence[int]) -> Written:
 
 
 def _with_texts(relation: Relation, between: str) -> Relation:
-    """Times as texts, with something between date and time."""
+    """Format timestamps as strings, with `between` separating the date and the time."""
     function = f"$TO_TEXT{between}"
     columns = [
         (name, Apply(replaced(reference.data_type, as_text), function, (reference,)))
@@ -215,9 +225,9 @@ def _with_texts(relation: Relation, between: str) -> Relation:
 
 
 def _updating(relation: Relation) -> Iterator[str]:
-    """The relations that make changes, the lowest first."""
-    for one in relation.inputs:
-        if one.is_updating:
-            yield from _updating(one)
+    """Yield the summaries of the updating relations, inputs first."""
+    for child in relation.inputs:
+        if child.is_updating:
+            yield from _updating(child)
     if relation.is_updating:
         yield relation.summary

@@ -1,7 +1,7 @@
-"""Which fields of a stream's records a table has: `from_data_stream(stream, col("a"), ...)`.
+"""Mapping of stream fields to columns for `from_data_stream(stream, col("a"), ...)`.
 
-Flink's rules: as soon as a column has the name of a field, or is `col(...).alias(...)`, all are
-found by name. Else the fields get other names, in order.
+The rules are Flink's. If any column has the name of a field or uses `col(...).alias(...)`, all
+columns are matched by name. Otherwise the fields are renamed by position.
 """
 
 from __future__ import annotations
@@ -18,14 +18,14 @@ from flowyarn.table.functions.type_rules import TIMES
 from flowyarn.table.plan.relations import PROCTIME, ROWTIME
 from flowyarn.table.sql.nodes import Call, Column, Name, Node
 
-#: The name of the column with the timestamp of a record, beside its fields.
+#: The name of the additional column that contains the record's timestamp.
 TIMESTAMP: Final = "$timestamp"
 _TIMES: Final = {"$WINDOW_ROWTIME": ROWTIME, "$WINDOW_PROCTIME": PROCTIME}
 
 
 @dataclass(frozen=True)
 class _Wanted:
-    """A column that is asked for: `time` is ROWTIME, PROCTIME, or "" for a field."""
+    """A requested column. `time` is ROWTIME, PROCTIME, or "" for a regular field."""
 
     name: str
     alias: str | None
@@ -35,35 +35,38 @@ class _Wanted:
 def stream_columns(
     fields: Sequence[RowField], given: Sequence[Expression], *, is_composite: bool
 ) -> tuple[Column, ...]:
-    """The columns of a table over the fields of a stream's records, and `TIMESTAMP`.
+    """Return the table columns, defined in terms of a stream's fields and `TIMESTAMP`.
 
     Args:
-        fields: of the records.
-        given: the columns as the program says them.
-        is_composite: records are tuples or rows; else they are one value, which has no name.
+        fields: The fields of the stream's records.
+        given: The column expressions that the program passed.
+        is_composite: Whether the records are tuples or rows rather than single unnamed values.
 
     Raises:
-        ProgramError: a column is no field of the stream, or cannot be a time.
+        ProgramError: If a column is not a field of the stream or is not a valid time attribute.
     """
-    wanted = list(map(_wanted, given))
-    known = {one.name: one for one in fields}
+    requested = list(map(_wanted, given))
+    fields_by_name = {item.name: item for item in fields}
     by_name = any(
-        one.time != PROCTIME and one.alias is not None or not one.time and one.name in known
-        for one in wanted
+        item.time != PROCTIME
+        and item.alias is not None
+        or not item.time
+        and item.name in fields_by_name
+        for item in requested
     )
     columns = []
-    for place, one in enumerate(wanted):
+    for index, item in enumerate(requested):
         if by_name:
-            field = known.get(one.name)
+            field = fields_by_name.get(item.name)
         elif is_composite:
-            field = fields[place] if place < len(fields) else None
+            field = fields[index] if index < len(fields) else None
         else:
-            # The records are single values: columns of times stand beside the value and do not take
-            # its place.
-            is_value = not one.time and all(before.time for before in wanted[:place])
+            # The records are single values. Time attributes are additional columns and do not
+            # replace the value.
+            is_value = not item.time and all(preceding.time for preceding in requested[:index])
             field = fields[0] if is_value else None
-        columns.append(_column(one, field, fields, by_name))
-    _check_once(columns, wanted)
+        columns.append(_column(item, field, fields, by_name))
+    _check_once(columns, requested)
     return tuple(columns)
 
 
@@ -83,12 +86,16 @@ def _wanted(expression: Expression) -> _Wanted:
 def _column(
     wanted: _Wanted, field: RowField | None, fields: Sequence[RowField], by_name: bool
 ) -> Column:
-    """A column of a table.
+    """Return the table column for a requested column.
 
     Args:
-        field: the one that it is, or that a time would replace; None: there is none.
+        field: The field that the column refers to or that a time attribute would replace. None if
+            there is no such field.
     """
-    name, names = wanted.alias or wanted.name, ", ".join([one.name for one in fields])
+    name, names = (
+        wanted.alias or wanted.name,
+        ", ".join([stream_field.name for stream_field in fields]),
+    )
     if wanted.time == PROCTIME:
         if field is not None:
             raise ProgramError(
@@ -117,11 +124,11 @@ def _column(
 
 
 def _check_once(columns: Sequence[Column], wanted: Sequence[_Wanted]) -> None:
-    """Refuse columns of one name, and times of one kind."""
+    """Reject duplicate column names and multiple time attributes of the same kind."""
     names = [column.name for column in columns]
     for name in names:
         if names.count(name) > 1:
             raise ProgramError(f"several columns are called {name!r}", hint="use alias(...)")
-    for time_kind, what in ((ROWTIME, "event time"), (PROCTIME, "processing time")):
-        if [one.time for one in wanted].count(time_kind) > 1:
-            raise ProgramError(f"a table has one {what} at most")
+    for time_kind, label in ((ROWTIME, "event time"), (PROCTIME, "processing time")):
+        if [request.time for request in wanted].count(time_kind) > 1:
+            raise ProgramError(f"a table has one {label} at most")

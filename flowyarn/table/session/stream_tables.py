@@ -1,4 +1,4 @@
-"""Streams as tables, and the rows of tables as streams."""
+"""Conversion between data streams and tables."""
 
 from __future__ import annotations
 
@@ -34,16 +34,16 @@ from flowyarn.table.translation import Translation
 def relation_of(
     session: TableSession, stream: DataStream, fields_or_schema: Sequence[Any]
 ) -> Relation:
-    """A stream's records as rows; see `StreamTableEnvironment.from_data_stream`."""
+    """Convert a stream to a relation. See `StreamTableEnvironment.from_data_stream`."""
     if len(fields_or_schema) == 1 and isinstance(fields_or_schema[0], Schema):
         return relation_with_schema(session, stream, fields_or_schema[0], are_changes=False)
     rows = _as_rows(stream)
     fields = _fields_of(rows)
-    given = as_expressions(fields_or_schema)
-    if not given:
+    expressions = as_expressions(fields_or_schema)
+    if not expressions:
         return StreamScan(rows, fields)
     is_composite = isinstance(stream.get_type(), RowTypeInfo | TupleTypeInfo)
-    columns = stream_columns(fields, given, is_composite=is_composite)
+    columns = stream_columns(fields, expressions, is_composite=is_composite)
     watermark = None
     for column in columns:
         if column.expression == Name((TIMESTAMP,)):
@@ -61,14 +61,14 @@ def relation_with_schema(
     are_changes: bool,
     latest_of: Sequence[str] = (),
 ) -> Relation:
-    """A stream's rows with the columns of a schema.
+    """Convert a stream to a relation with the columns of a schema.
 
     Args:
-        session: has the functions that computed columns call.
-        stream: the rows.
-        schema: the columns.
-        are_changes: rows say what they do to the table.
-        latest_of: the key, if a row replaces the one before without telling it.
+        session: The session that provides the functions for computed columns.
+        stream: The input stream.
+        schema: The schema of the table.
+        are_changes: Whether the stream is a changelog whose row kinds are applied.
+        latest_of: The upsert key, if a row replaces the previous row without a retraction.
     """
     rows = _as_rows(stream)
     fields = _fields_of(rows)
@@ -85,7 +85,7 @@ def relation_with_schema(
             hint=f"it has {', '.join([field.name for field in fields])}",
         )
     columns = schema.columns
-    if not schema.physical_fields:  # a schema without physical columns gets those of the stream
+    if not schema.physical_fields:  # without physical columns, use the stream's fields
         columns = (*[Column(field.name, field.data_type) for field in fields], *columns)
     needs_time = any(column.metadata for column in schema.columns)
     columns = tuple(
@@ -133,7 +133,7 @@ def _fields_of(rows: DataStream) -> tuple[RowField, ...]:
 def changes_of(
     session: TableSession, relation: Relation, schema: Schema | None, mode: ChangelogMode
 ) -> DataStream:
-    """A query's changes; see `StreamTableEnvironment.to_changelog_stream`."""
+    """Return a query's changelog stream. See `StreamTableEnvironment.to_changelog_stream`."""
     if schema is not None and schema.columns:
         relation = _without_timestamp(
             sink_rows(relation, TableDescriptor("stream", schema), "stream"), schema
@@ -147,9 +147,11 @@ def changes_of(
 
 
 def _without_timestamp(relation: Relation, schema: Schema) -> Relation:
-    """Rows without the metadata `rowtime`: it is the records' timestamp, and no field of theirs."""
+    """Remove the `rowtime` metadata column, which is the record's timestamp and not a field."""
     metadata = {
-        one.name: one.metadata or one.name for one in schema.columns if one.metadata is not None
+        column.name: column.metadata or column.name
+        for column in schema.columns
+        if column.metadata is not None
     }
     for index, name in enumerate(relation.names):
         if name in metadata and (
@@ -165,30 +167,35 @@ def _without_timestamp(relation: Relation, schema: Schema) -> Relation:
 
 
 def _key_of(relation: Relation, schema: Schema | None) -> Sequence[int]:
-    """The columns by which updates replace rows: as a schema says, or as the query has them."""
+    """Return the indexes of the upsert key: the schema's primary key, or a key of the query."""
     if schema is not None and schema.primary_key:
         return list(map(relation.names.index, schema.primary_key))
-    own = [key for key in relation.traits.keys if holds_for(relation.traits.order, key)]
-    if not own:
+    candidate_keys = [key for key in relation.traits.keys if holds_for(relation.traits.order, key)]
+    if not candidate_keys:
         raise SqlError(
             "updates without the rows that they replace need a primary key",
             hint='Schema.new_builder().primary_key("id").build(), or ChangelogMode.all()',
         )
-    return sorted(min(own, key=lambda key: len(key)))
+    return sorted(min(candidate_keys, key=lambda key: len(key)))
 
 
 def unnamed_row(row: Iterable[Any]) -> Row:
-    """A row's values, for the names that are declared next."""
+    """Return a row's values without field names, so that new names can be declared."""
     return Row(*row)
 
 
 def named_row(names: Sequence[str], row: Iterable[Any]) -> Row:
-    """A row's values under other names, for rows within records: those get no declared names."""
+    """Return a row's values under new names.
+
+    This is needed for nested rows, to which declared field names are not applied.
+    """
     return Row(**dict(zip(names, row, strict=True)))
 
 
 def mapped(
     stream: DataStream, function: Callable[[Any], Any], output_type: TypeInformation
 ) -> DataStream:
-    """Other records for those of a stream, in their order."""
-    return Translation.in_place(stream, lambda way: way.map(function, output_type=output_type))
+    """Map a stream's records while preserving their order."""
+    return Translation.in_place(
+        stream, lambda branch: branch.map(function, output_type=output_type)
+    )

@@ -1,4 +1,4 @@
-"""Flink's SQL as text: words, syntax trees and the parser. Names mean nothing here yet."""
+"""Tokenizer, syntax trees and parser for Flink SQL. Names are not resolved at this stage."""
 
 from flowyarn.table.sql.statements import parse_statement, parse_statements
 

@@ -1,4 +1,7 @@
-"""Operands of AND or OR as a tree. Tools write thousands, and trees are read recursively."""
+"""Balanced trees for the operands of AND and OR.
+
+Generated queries can have thousands of operands, and trees are traversed recursively.
+"""
 
 from __future__ import annotations
 
@@ -11,16 +14,16 @@ from flowyarn.table.sql.nodes import Call, Node
 
 T = TypeVar("T")
 
-#: So many operands are nested from left to right; more are halved until they are so few.
+#: The maximum number of operands in a left-deep chain. Longer lists are halved recursively.
 CHAIN_MAX: Final = 32
 
 
 def chained(operands: Sequence[T], join: Callable[[T, T], T]) -> T:
-    """Operands, in their order, as a tree that is not deep.
+    """Combine operands into a shallow tree, preserving their order.
 
     Args:
-        operands: at least one.
-        join: makes one of two; it is associative.
+        operands: At least one operand.
+        join: An associative function that combines two operands.
     """
     if len(operands) <= CHAIN_MAX:
         return reduce(join, operands)
@@ -29,14 +32,14 @@ def chained(operands: Sequence[T], join: Callable[[T, T], T]) -> T:
 
 
 def logical(operator: str, operands: Sequence[Node]) -> Node:
-    """Conditions with AND, or OR, between them."""
+    """Combine conditions with AND or OR."""
     return chained(
         operands, lambda left, right: Call(operator, (left, right), position=right.position)
     )
 
 
 def too_deep() -> SqlError:
-    """The error for a query that is nested deeper than Python can follow."""
+    """Return the error for a query whose nesting exceeds Python's recursion limit."""
     return SqlError(
         "the query is nested too deeply",
         detail="each operator but AND and OR, each WHEN and each UNION is a level",

@@ -1,4 +1,4 @@
-"""The grammar of expressions, by recursive descent: one method for each level of precedence."""
+"""Recursive descent parser for expressions, with one method per precedence level."""
 
 from __future__ import annotations
 
@@ -40,7 +40,7 @@ if TYPE_CHECKING:
     from flowyarn.table.sql.nodes import Query
 
 _COMPARISONS: Final = ("=", "<>", "!=", "<", "<=", ">", ">=")
-#: Comparison -> the comparison that is true exactly where this one is false.
+#: Maps each comparison operator to its negation.
 _OPPOSITES: Final = {"=": "<>", "<>": "=", "<": ">=", ">=": "<", ">": "<=", "<=": ">"}
 #: Functions that are called without parentheses.
 _BARE_CALLS: Final = frozenset(
@@ -72,14 +72,14 @@ _MONTHS: Final = {"MONTH": 1, "QUARTER": 3, "YEAR": 12}
 
 
 class ExpressionParser(TokenReader):
-    """Reads expressions."""
+    """Parser for SQL expressions."""
 
     def query(self) -> Query:
-        """A whole query; see `QueryParser`."""
+        """Parse a complete query. Implemented by `QueryParser`."""
         raise NotImplementedError
 
     def starts_query(self) -> bool:
-        """Whether a query comes next."""
+        """Return whether the next tokens start a query."""
         count = 0
         while self.ahead(count).keyword == "(":
             count += 1
@@ -88,14 +88,14 @@ class ExpressionParser(TokenReader):
     # ------------------------------------------------------------------------------ operators
 
     def expression(self) -> Node:
-        """Any expression."""
+        """Parse an expression."""
         return self._logical("OR", self._conjunction)
 
     def _conjunction(self) -> Node:
         return self._logical("AND", self._negation)
 
     def _logical(self, operator: str, operand: Callable[[], Node]) -> Node:
-        """Operands between AND or OR."""
+        """Parse operands separated by AND or OR."""
         parts = [(-1, operand())]
         while self.at(operator):
             position = self.token.position
@@ -152,18 +152,18 @@ class ExpressionParser(TokenReader):
             json_kind = self.take_one(("VALUE", "OBJECT", "ARRAY", "SCALAR")) or "VALUE"
             test = Call("IS JSON", (value, Word(json_kind)), position=position)
             return Call("NOT", (test,), position=position) if negated else test
-        what = self.need_one(("NULL", "TRUE", "FALSE", "UNKNOWN"))
-        test = Call(f"IS {what.replace('UNKNOWN', 'NULL')}", (value,), position=position)
+        keyword = self.need_one(("NULL", "TRUE", "FALSE", "UNKNOWN"))
+        test = Call(f"IS {keyword.replace('UNKNOWN', 'NULL')}", (value,), position=position)
         return Call("NOT", (test,), position=position) if negated else test
 
     def _range_or_pattern(self, value: Node, position: int) -> Node | None:
         if self.take("BETWEEN"):
-            either_way = self.take_one(("SYMMETRIC", "ASYMMETRIC")) == "SYMMETRIC"
+            symmetric = self.take_one(("SYMMETRIC", "ASYMMETRIC")) == "SYMMETRIC"
             first = self._sum()
             self.need("AND")
             last = self._sum()
             between = _between(value, first, last, position)
-            if either_way:
+            if symmetric:
                 swapped = _between(value, last, first, position)
                 between = Call("OR", (between, swapped), position=position)
             return between
@@ -353,7 +353,10 @@ class ExpressionParser(TokenReader):
         return Literal(sign * value, DataType("INTERVAL_DAY_TIME", (), False), position=position)
 
     def unit(self) -> str:
-        """A unit of time, in singular: `SECOND`, `DAYS`; a precision behind it says nothing new."""
+        """Parse a time unit such as `SECOND` or `DAYS` and return its singular form.
+
+        A precision after the unit is ignored.
+        """
         keyword = self.token.keyword
         unit = keyword if keyword in UNITS else keyword.removesuffix("S")
         if unit not in UNITS:
@@ -387,7 +390,7 @@ class ExpressionParser(TokenReader):
     # ---------------------------------------------------------------------------------- calls
 
     def call(self, path: tuple[str, ...], position: int) -> Call:
-        """The rest of a call behind the function's name."""
+        """Parse the rest of a function call, after the function name."""
         name = path[0].upper() if len(path) == 1 else ".".join(path)
         self.need("(")
         distinct = self.take_one(("DISTINCT", "ALL")) == "DISTINCT"
@@ -412,7 +415,7 @@ class ExpressionParser(TokenReader):
         )
 
     def _arguments(self, name: str) -> tuple[Node, ...]:
-        """Arguments; some functions have words between them."""
+        """Parse the arguments of a call, including the keywords that some functions use."""
         if name == "EXTRACT":
             unit = Word(self.unit())
             self.need("FROM")
@@ -464,10 +467,10 @@ class ExpressionParser(TokenReader):
                 table = TableName(self.path(), position=position)
             keys: list[Node] = []
             if self.take("PARTITION", "BY"):
-                several = self.at("(")
+                parenthesized = self.at("(")
                 keys = (
                     self.in_brackets(lambda: self.several(self.expression))
-                    if several
+                    if parenthesized
                     else [self._sum()]
                 )
             return TableArgument(table, tuple(keys), position=position)
@@ -476,7 +479,7 @@ class ExpressionParser(TokenReader):
         return self.expression()
 
     def sort_item(self) -> SortItem:
-        """An expression of ORDER BY."""
+        """Parse an item of an ORDER BY clause."""
         position = self.token.position
         expression = self.expression()
         descending = self.take_one(("ASC", "DESC")) == "DESC"
@@ -485,7 +488,7 @@ class ExpressionParser(TokenReader):
         return SortItem(expression, descending, nulls_first, position=position)
 
     def over(self) -> Over:
-        """What stands in the brackets behind OVER."""
+        """Parse the parenthesized window specification after OVER."""
         position = self.token.position
         self.need("(")
         partition = self.several(self.expression) if self.take("PARTITION", "BY") else []
@@ -511,18 +514,21 @@ class ExpressionParser(TokenReader):
 
 
 def _joined(operator: str, left: tuple[int, Node], right: tuple[int, Node]) -> tuple[int, Node]:
-    """Two operands as one, each with the place of the operator before it."""
+    """Combine two operands, each paired with the position of its preceding operator."""
     return left[0], Call(operator, (left[1], right[1]), position=right[0])
 
 
 def _quantified(value: Node, operator: str, of_all: bool, query: Query, position: int) -> Node:
-    """`value > ALL (SELECT ...)`, or ANY: what is true of some is not false of all."""
+    """Build a quantified comparison such as `value > ALL (SELECT ...)`.
+
+    ANY is rewritten as the negation of ALL with the opposite operator.
+    """
     compared = operator if of_all else _OPPOSITES[operator]
     if compared == "<>":
-        of_some: Node = InQuery(value, query, position=position)
-        return Call("NOT", (of_some,), position=position) if of_all else of_some
-    of_each = AllQuery(value, compared, query, position=position)
-    return of_each if of_all else Call("NOT", (of_each,), position=position)
+        in_query: Node = InQuery(value, query, position=position)
+        return Call("NOT", (in_query,), position=position) if of_all else in_query
+    all_query = AllQuery(value, compared, query, position=position)
+    return all_query if of_all else Call("NOT", (all_query,), position=position)
 
 
 def _between(value: Node, first: Node, last: Node, position: int) -> Call:
@@ -534,7 +540,7 @@ def _between(value: Node, first: Node, last: Node, position: int) -> Call:
 
 
 def text_literal(text: str, position: int = -1) -> Literal:
-    """A text."""
+    """Return a string literal node."""
     return Literal(text, DataTypes.CHAR(len(text), False), position=position)
 
 
@@ -543,7 +549,7 @@ def _number(value: int | float | Decimal, position: int) -> Literal:
 
 
 def type_of_number(value: int | float | Decimal) -> DataType:
-    """The type of a number that is written down."""
+    """Return the SQL type of a numeric literal."""
     if isinstance(value, float):
         return DataTypes.DOUBLE(False)
     if isinstance(value, int):
@@ -558,14 +564,14 @@ def type_of_number(value: int | float | Decimal) -> DataType:
 
 
 def _interval_of(text: str, first: str, last: str) -> int | datetime.timedelta | None:
-    """What an interval's text means: months, or a time; None if it has not the form."""
+    """Parse an interval string into months or a duration. Return None if it is malformed."""
     try:
         if first in _MONTHS:
             years, _, months = text.partition("-") if last != first else (text, "", "0")
             return int(years) * _MONTHS[first] + int(months)
         if last == first:
-            whole = float(text) if first == "SECOND" else int(text)
-            return datetime.timedelta(seconds=whole * _SECONDS[first])
+            amount = float(text) if first == "SECOND" else int(text)
+            return datetime.timedelta(seconds=amount * _SECONDS[first])
         units = ["DAY", "HOUR", "MINUTE", "SECOND"]
         units = units[units.index(first) : units.index(last) + 1]
         parts = text.replace(" ", ":").split(":")

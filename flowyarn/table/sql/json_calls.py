@@ -1,4 +1,4 @@
-"""What stands between the brackets of JSON functions: SQL has words between their arguments."""
+"""Parsing of the argument lists of JSON functions, which contain keyword clauses."""
 
 from __future__ import annotations
 
@@ -13,14 +13,14 @@ if TYPE_CHECKING:
 _TEXT: Final = DataTypes.STRING()
 _OF_VALUES: Final = ("NULL", "ERROR", "DEFAULT")
 _OF_QUERIES: Final = ("NULL", "ERROR", "EMPTY")
-#: Functions whose result is JSON, and is not quoted as a text inside other JSON.
+#: Functions that return JSON, which is embedded in other JSON without string quoting.
 _MAKERS: Final = ("JSON_OBJECT", "JSON_ARRAY")
 
 JSON_CALLS: Final = frozenset(("JSON_VALUE", "JSON_QUERY", "JSON_EXISTS", *_MAKERS))
 
 
 def json_call(reader: ExpressionParser, name: str, position: int) -> Node:
-    """A call of a JSON function: what stands between its brackets."""
+    """Parse the argument list of the JSON function `name` and return the call."""
     if name == "JSON_OBJECT":
         return Call(name, _pairs(reader), position=position)
     if name == "JSON_ARRAY":
@@ -45,7 +45,7 @@ def json_call(reader: ExpressionParser, name: str, position: int) -> Node:
 
 
 def json_aggregate(reader: ExpressionParser, name: str) -> tuple[Node, ...]:
-    """The arguments of an aggregate that makes JSON; it is given what is JSON already."""
+    """Parse the arguments of a JSON aggregate, converting the value argument to JSON."""
     key: tuple[Node, ...] = ()
     if name == "JSON_OBJECTAGG":
         reader.take("KEY")
@@ -57,11 +57,14 @@ def json_aggregate(reader: ExpressionParser, name: str) -> tuple[Node, ...]:
 
 
 def kept_json(value: Node, on_null: str) -> Node:
-    """A value as an aggregate keeps it: JSON; one that is NULL stays so where it is left out."""
-    written = Call("JSON_STRING", (json_part(value),), position=value.position)
+    """Return an expression that converts a value to the JSON that an aggregate stores.
+
+    NULL stays NULL with ABSENT ON NULL and becomes the JSON `null` otherwise.
+    """
+    serialized = Call("JSON_STRING", (json_part(value),), position=value.position)
     if on_null == "ABSENT":
-        return written
-    return Call("COALESCE", (written, Literal("null", _TEXT)), position=value.position)
+        return serialized
+    return Call("COALESCE", (serialized, Literal("null", _TEXT)), position=value.position)
 
 
 def _ends(reader: ExpressionParser) -> bool:
@@ -69,7 +72,7 @@ def _ends(reader: ExpressionParser) -> bool:
 
 
 def json_part(value: Node) -> Node:
-    """An argument of which other JSON is made."""
+    """Mark a nested JSON constructor call as raw JSON; return other arguments unchanged."""
     if isinstance(value, Call) and value.name in _MAKERS:
         return Call("$JSON", (value,), position=value.position)
     return value
@@ -107,7 +110,7 @@ def _wrapper(reader: ExpressionParser) -> str:
 
 
 def _behaviors(reader: ExpressionParser, words: tuple[str, ...]) -> list[Node]:
-    """What is given where nothing is found, and where the text is no such JSON."""
+    """Parse the ON EMPTY and ON ERROR clauses, both of which default to NULL."""
     behaviors: dict[str, list[Node]] = {}
     while len(behaviors) < 2:
         behavior = reader.take_one(words)
@@ -119,11 +122,11 @@ def _behaviors(reader: ExpressionParser, words: tuple[str, ...]) -> list[Node]:
         elif behavior == "EMPTY":
             behavior = f"EMPTY {reader.need_one(('ARRAY', 'OBJECT'))}"
         reader.need("ON")
-        given = Word(behavior)
+        behavior_word = Word(behavior)
         behaviors[reader.need_one(("EMPTY", "ERROR"))] = (
-            [given, default] if words is _OF_VALUES else [given]
+            [behavior_word, default] if words is _OF_VALUES else [behavior_word]
         )
-    nothing: list[Node] = [Word("NULL")]
+    default_behavior: list[Node] = [Word("NULL")]
     if words is _OF_VALUES:
-        nothing.append(Literal(None, DataType("NULL")))
-    return [*behaviors.get("EMPTY", nothing), *behaviors.get("ERROR", nothing)]
+        default_behavior.append(Literal(None, DataType("NULL")))
+    return [*behaviors.get("EMPTY", default_behavior), *behaviors.get("ERROR", default_behavior)]

@@ -1,7 +1,7 @@
-"""Syntax trees of SQL.
+"""Nodes of the SQL syntax tree.
 
-Operators are calls, by their SQL names ("+", "AND", "IS NULL"). Two trees are equal if they say the
-same thing, wherever they stand.
+Operators are represented as calls with their SQL names ("+", "AND", "IS NULL"). Trees are compared
+by structure, ignoring source positions.
 """
 
 from __future__ import annotations
@@ -12,16 +12,16 @@ from typing import Any, Final
 
 from flowyarn.records.data_types import DataType
 
-#: The internal name of the Table API's `+`, which also joins texts.
+#: The internal name of the Table API's `+`, which also concatenates strings.
 PLUS: Final = "$PLUS"
 
 
 @dataclass(frozen=True)
 class Node:
-    """A part of a statement.
+    """Base class of syntax tree nodes.
 
     Attributes:
-        position: where it begins in the text; -1 for what stands in none.
+        position: The start offset in the SQL text, or -1 if the node has no source position.
     """
 
     position: int = field(default=-1, compare=False, kw_only=True, repr=False)
@@ -32,7 +32,7 @@ class Node:
 
 @dataclass(frozen=True)
 class Literal(Node):
-    """A value that is written down; its type says what it is."""
+    """A typed literal value."""
 
     value: Any
     data_type: DataType
@@ -40,21 +40,21 @@ class Literal(Node):
 
 @dataclass(frozen=True)
 class Name(Node):
-    """A column, perhaps behind the name of its table: `("o", "price")`."""
+    """A column reference, optionally qualified with a table name: `("o", "price")`."""
 
     parts: tuple[str, ...]
 
 
 @dataclass(frozen=True)
 class Star(Node):
-    """All columns (of one table)."""
+    """The `*` wildcard, optionally qualified with a table name."""
 
     qualifier: tuple[str, ...] = ()
 
 
 @dataclass(frozen=True)
 class SortItem(Node):
-    """An expression of ORDER BY; `nulls_first` is None where nothing is said."""
+    """An ORDER BY item; `nulls_first` is None if the null ordering is not specified."""
 
     expression: Node
     descending: bool = False
@@ -63,7 +63,7 @@ class SortItem(Node):
 
 @dataclass(frozen=True)
 class FrameBound(Node):
-    """One end of a frame: so many rows, or so much time, before or after; None: no end."""
+    """A window frame bound: a row count or an interval, or None for UNBOUNDED."""
 
     offset: Node | None
     preceding: bool = True
@@ -71,7 +71,7 @@ class FrameBound(Node):
 
 @dataclass(frozen=True)
 class Frame(Node):
-    """ROWS or RANGE BETWEEN start AND end."""
+    """A window frame: ROWS or RANGE BETWEEN `start` AND `end`."""
 
     unit: str
     start: FrameBound
@@ -80,7 +80,7 @@ class Frame(Node):
 
 @dataclass(frozen=True)
 class Over(Node):
-    """What stands in `OVER (...)`; `name` is a window of the WINDOW clause."""
+    """An `OVER (...)` specification; `name` refers to a window in the WINDOW clause."""
 
     partition_by: tuple[Node, ...] = ()
     order_by: tuple[SortItem, ...] = ()
@@ -90,12 +90,15 @@ class Over(Node):
 
 @dataclass(frozen=True)
 class Call(Node):
-    """A function or an operator.
+    """A call of a function or an operator.
 
     Attributes:
-        name: in upper case for operators and built-in functions as they are known.
-        distinct, condition, order_by, ignore_nulls: of aggregates (`condition` is FILTER's).
-        over: of window functions.
+        name: The canonical name, in upper case, for operators and built-in functions.
+        distinct: Whether an aggregate has the DISTINCT modifier.
+        condition: The FILTER condition of an aggregate.
+        order_by: The ORDER BY items of an aggregate.
+        ignore_nulls: Whether an aggregate has the IGNORE NULLS modifier.
+        over: The OVER specification of a window function.
     """
 
     name: str
@@ -117,14 +120,14 @@ class NamedArgument(Node):
 
 @dataclass(frozen=True)
 class Word(Node):
-    """A word that a function takes: a unit of time, a side."""
+    """A keyword argument of a function, such as a time unit or the side to trim."""
 
     word: str
 
 
 @dataclass(frozen=True)
 class Cast(Node):
-    """CAST, or TRY_CAST, which gives NULL where CAST fails."""
+    """CAST, or TRY_CAST if `safe` is set, which returns NULL instead of failing."""
 
     value: Node
     data_type: DataType
@@ -141,7 +144,7 @@ class Case(Node):
 
 @dataclass(frozen=True)
 class FieldOf(Node):
-    """A field of a row that an expression gives, by its name or its position from 0 on."""
+    """Access to a field of a row expression, by name or zero-based position."""
 
     row: Node
     name: str | int
@@ -173,7 +176,7 @@ class Exists(Node):
 
 @dataclass(frozen=True)
 class ScalarQuery(Node):
-    """A query that stands for one value."""
+    """A scalar subquery."""
 
     query: Query
 
@@ -183,7 +186,7 @@ class ScalarQuery(Node):
 
 @dataclass(frozen=True)
 class Alias(Node):
-    """The name of a relation in a query, and those of its columns where they are given."""
+    """The alias of a relation, with optional column aliases."""
 
     name: str
     columns: tuple[str, ...] = ()
@@ -191,12 +194,13 @@ class Alias(Node):
 
 @dataclass(frozen=True)
 class TableName(Node):
-    """A table or view.
+    """A reference to a table or view.
 
     Attributes:
-        options: those of a hint.
-        as_of: of FOR SYSTEM_TIME AS OF.
-        retry: how often it is asked again for rows that it has not, and how long before (ms).
+        options: The options from an OPTIONS hint.
+        as_of: The expression of FOR SYSTEM_TIME AS OF.
+        retry: The maximum number of retries after a lookup miss, and the delay before each retry in
+            milliseconds.
     """
 
     path: tuple[str, ...]
@@ -208,7 +212,7 @@ class TableName(Node):
 
 @dataclass(frozen=True)
 class Subquery(Node):
-    """A query in FROM; a `lateral` one may depend on the row before it."""
+    """A subquery in FROM; a `lateral` subquery may reference the relations to its left."""
 
     query: Query
     alias: Alias | None = None
@@ -217,7 +221,7 @@ class Subquery(Node):
 
 @dataclass(frozen=True)
 class KeptTable(Node):
-    """A table in FROM of which the hint STATE_TTL says how long its rows are kept."""
+    """A table in FROM whose state time-to-live is set by a STATE_TTL hint."""
 
     table: Node
     ttl: str
@@ -225,7 +229,7 @@ class KeptTable(Node):
 
 @dataclass(frozen=True)
 class BoundTable(Node):
-    """A relation that is there already: a `Table` of the Table API."""
+    """An already resolved relation: a `Table` of the Table API."""
 
     table: Any
     alias: Alias | None = None
@@ -233,7 +237,7 @@ class BoundTable(Node):
 
 @dataclass(frozen=True)
 class TableFunction(Node):
-    """A function that gives rows: a window function, one of the user's, or UNNEST."""
+    """A table function call: a window function, a user-defined function, or UNNEST."""
 
     call: Call
     alias: Alias | None = None
@@ -249,7 +253,7 @@ class TableArgument(Node):
 
 @dataclass(frozen=True)
 class PatternStep(Node):
-    """A variable of a row pattern, and how many rows it stands for (`most` None: any number)."""
+    """A row pattern variable with its quantifier; `most` is None if there is no upper bound."""
 
     variable: str
     least: int = 1
@@ -259,13 +263,13 @@ class PatternStep(Node):
 
 @dataclass(frozen=True)
 class MatchRecognize(Node):
-    """The rows of a table that follow a pattern, one row for each match.
+    """A MATCH_RECOGNIZE clause, which produces one row per match of a row pattern.
 
     Attributes:
-        skip: where the next match may begin: "PAST LAST ROW", "TO NEXT ROW", "TO FIRST" or "TO
-            LAST" row of `skip_to`.
-        within: a match takes less time than this.
-        define: variables and the conditions of their rows; those that are missing take any row.
+        skip: The AFTER MATCH SKIP strategy: "PAST LAST ROW", "TO NEXT ROW", "TO FIRST" or "TO
+            LAST". The last two refer to the variable `skip_to`.
+        within: The exclusive upper bound on the duration of a match.
+        define: The pattern variables and their conditions. An undefined variable matches any row.
     """
 
     table: Node
@@ -282,7 +286,7 @@ class MatchRecognize(Node):
 
 @dataclass(frozen=True)
 class Join(Node):
-    """Two relations beside each other.
+    """A join of two relations.
 
     Attributes:
         kind: "INNER", "LEFT", "RIGHT", "FULL", "CROSS", "SEMI" or "ANTI".
@@ -309,14 +313,14 @@ class SelectItem(Node):
 
 @dataclass(frozen=True)
 class GroupingSets(Node):
-    """GROUPING SETS, ROLLUP or CUBE: the sets that they mean."""
+    """GROUPING SETS, ROLLUP or CUBE, expanded to explicit grouping sets."""
 
     sets: tuple[tuple[Node, ...], ...]
 
 
 @dataclass(frozen=True)
 class Select(Node):
-    """`SELECT ... FROM ...`; no relation: one row without columns."""
+    """`SELECT ... FROM ...`. Without a relation, the input is one row with no columns."""
 
     items: tuple[SelectItem, ...]
     relation: Node | None = None
@@ -329,7 +333,7 @@ class Select(Node):
 
 @dataclass(frozen=True)
 class Values(Node):
-    """Rows that are written down."""
+    """A VALUES clause."""
 
     rows: tuple[tuple[Node, ...], ...]
 
@@ -346,11 +350,11 @@ class SetOperation(Node):
 
 @dataclass(frozen=True)
 class Query(Node):
-    """A query with what goes around it.
+    """A query body with its WITH, ORDER BY, LIMIT and OFFSET clauses.
 
     Attributes:
-        body: a Select, Values, SetOperation, or a Query in brackets.
-        common: the queries of WITH, by name and columns.
+        body: A Select, Values, SetOperation, or parenthesized Query.
+        common: The common table expressions of WITH, each with its name and column names.
     """
 
     body: Node
@@ -365,12 +369,12 @@ class Query(Node):
 
 @dataclass(frozen=True)
 class Column(Node):
-    """A column of CREATE TABLE: of a type, or computed.
+    """A physical, metadata or computed column of CREATE TABLE.
 
     Attributes:
-        metadata: the key of the connector's metadata that it holds.
-        virtual: it is read only.
-        text: the expression as it was written; "" for one of the Table API.
+        metadata: The connector's metadata key, for a metadata column.
+        virtual: Whether the metadata column is read-only.
+        text: The SQL text of the expression, or "" for a Table API expression.
     """
 
     name: str
@@ -384,7 +388,7 @@ class Column(Node):
 
 @dataclass(frozen=True)
 class Watermark(Node):
-    """`WATERMARK FOR column AS expression`; `text` is the expression, as in a column."""
+    """`WATERMARK FOR column AS expression`; `text` has the same meaning as in `Column`."""
 
     column: str
     expression: Node
@@ -415,11 +419,12 @@ class AlterTable(Node):
 
     Attributes:
         action: SET, RESET, ADD, MODIFY, DROP or RENAME (a column).
-        options: of SET.
-        names: of RESET the options; of DROP the columns, or `PRIMARY KEY`, or `WATERMARK`; of
-            RENAME the old name and the new one.
-        parts: what ADD and MODIFY say.
-        places: where columns of these are to stand: behind another one, or first (None).
+        options: The options of SET.
+        names: For RESET, the option keys. For DROP, the column names, `PRIMARY KEY` or `WATERMARK`.
+            For RENAME, the old and the new name.
+        parts: The columns, primary key and watermark declared by ADD or MODIFY.
+        places: The requested positions of columns in `parts`, as pairs of a column and the column
+            that it follows (None for FIRST).
     """
 
     path: tuple[str, ...]
@@ -433,7 +438,7 @@ class AlterTable(Node):
 
 @dataclass(frozen=True)
 class Rename(Node):
-    """ALTER TABLE, or VIEW, ... RENAME TO."""
+    """`ALTER TABLE ... RENAME TO` or `ALTER VIEW ... RENAME TO`."""
 
     kind: str
     path: tuple[str, ...]
@@ -451,7 +456,7 @@ class Jar(Node):
 
 @dataclass(frozen=True)
 class CreateView(Node):
-    """CREATE VIEW; `text` is the query as it was written. `replaces`: ALTER VIEW."""
+    """CREATE VIEW, or ALTER VIEW if `replaces` is set; `text` is the query's SQL text."""
 
     path: tuple[str, ...]
     query: Query
@@ -464,7 +469,7 @@ class CreateView(Node):
 
 @dataclass(frozen=True)
 class CreateFunction(Node):
-    """CREATE FUNCTION: the Python object by its full name."""
+    """CREATE FUNCTION; `target` is the fully qualified name of a Python object."""
 
     path: tuple[str, ...]
     target: str
@@ -484,7 +489,10 @@ class CreateNamespace(Node):
 
 @dataclass(frozen=True)
 class Drop(Node):
-    """DROP TABLE, VIEW, FUNCTION, DATABASE or CATALOG; `cascade`: a database with its tables."""
+    """DROP TABLE, VIEW, FUNCTION, DATABASE or CATALOG.
+
+    With `cascade`, a database is dropped together with its tables.
+    """
 
     kind: str
     path: tuple[str, ...]
@@ -495,7 +503,7 @@ class Drop(Node):
 
 @dataclass(frozen=True)
 class Insert(Node):
-    """INSERT INTO; `partition` gives constant columns."""
+    """INSERT INTO or INSERT OVERWRITE; `partition` holds the static partition values."""
 
     path: tuple[str, ...]
     query: Query
@@ -507,7 +515,7 @@ class Insert(Node):
 
 @dataclass(frozen=True)
 class StatementSet(Node):
-    """Several INSERTs that make one job."""
+    """A set of INSERT statements that run as one job."""
 
     inserts: tuple[Insert, ...]
 
@@ -522,7 +530,7 @@ class Explain(Node):
 
 @dataclass(frozen=True)
 class SetOption(Node):
-    """SET 'key' = 'value'; without a key: show all."""
+    """`SET 'key' = 'value'`. Without a key, the statement lists all options."""
 
     key: str | None = None
     value: str | None = None
@@ -530,7 +538,7 @@ class SetOption(Node):
 
 @dataclass(frozen=True)
 class Reset(Node):
-    """RESET 'key'; without a key: all."""
+    """`RESET 'key'`. Without a key, the statement resets all options."""
 
     key: str | None = None
 
@@ -554,13 +562,13 @@ class StopJob(Node):
 
 @dataclass(frozen=True)
 class Show(Node):
-    """SHOW TABLES and the like.
+    """A SHOW statement, such as SHOW TABLES.
 
     Attributes:
-        path: of a table, for SHOW CREATE TABLE and SHOW COLUMNS; of a database.
-        pattern: of LIKE.
-        any_case: ILIKE.
-        negated: NOT LIKE.
+        path: The table for SHOW CREATE TABLE and SHOW COLUMNS, or the database or catalog to list.
+        pattern: The LIKE pattern.
+        any_case: Whether the match is case-insensitive (ILIKE).
+        negated: Whether the match is negated (NOT LIKE).
     """
 
     what: str
@@ -577,18 +585,21 @@ class Describe(Node):
     path: tuple[str, ...]
 
 
-# ----------------------------------------------------------------------------------- all of them
+# ---------------------------------------------------------------------------------- tree rewriting
 
 
 def rewritten(node: Any, change: Callable[[Node], Node | None]) -> Any:
-    """A tree with parts exchanged: `change` gives another node, or None to look inside."""
+    """Return a tree with some nodes replaced.
+
+    `change` returns the replacement for a node, or None to descend into its children.
+    """
     if isinstance(node, tuple):
-        return tuple([rewritten(one, change) for one in node])
+        return tuple([rewritten(item, change) for item in node])
     if not isinstance(node, Node):
         return node
     changed = change(node)
     if changed is not None:
         return changed
-    parts = {one.name: getattr(node, one.name) for one in fields(node)}
-    made = {name: rewritten(part, change) for name, part in parts.items()}
-    return node if made == parts else replace(node, **made)
+    parts = {item.name: getattr(node, item.name) for item in fields(node)}
+    new_parts = {name: rewritten(part, change) for name, part in parts.items()}
+    return node if new_parts == parts else replace(node, **new_parts)

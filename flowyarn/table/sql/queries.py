@@ -1,4 +1,4 @@
-"""The grammar of queries."""
+"""The parser for SQL queries."""
 
 from __future__ import annotations
 
@@ -31,23 +31,24 @@ from flowyarn.table.sql.nodes import (
 from flowyarn.table.sql.reader import RESERVED
 from flowyarn.table.sql.tokens import SqlText, TokenKind
 
-#: Hints that choose Flink's join algorithm. They are ignored: there is one algorithm here, with the
-#: same result.
+#: Hints that select Flink's join algorithm. They are ignored because flowyarn has a single
+#: algorithm, which produces the same result.
 _STRATEGIES: Final = {"BROADCAST", "SHUFFLE_HASH", "SHUFFLE_MERGE", "NEST_LOOP"}
-#: Options of the hint LOOKUP about asynchronous lookups. They are ignored: results are the same.
+#: LOOKUP hint options for asynchronous lookups. They are ignored because they do not affect
+#: results.
 _WAITING: Final = {"table", "async", "output-mode", "capacity", "timeout"}
-#: Options of the hint LOOKUP that ask for another try, with the only values that are supported.
+#: LOOKUP hint options that enable retries, with their only supported values.
 _RETRY: Final = {"retry-predicate": "lookup_miss", "retry-strategy": "fixed_delay"}
 _JOINS: Final = ("JOIN", "INNER", "LEFT", "RIGHT", "FULL", "CROSS", "NATURAL")
 
 
 @dataclass
 class _Hints:
-    """What hints behind SELECT say of tables in FROM, by their names.
+    """Settings from the hints after SELECT, keyed by the names of the tables in FROM.
 
     Attributes:
-        ttls: how long their rows are kept.
-        retries: see `TableName`.
+        ttls: The state time-to-live of each table.
+        retries: The lookup retry settings; see `TableName`.
     """
 
     ttls: dict[str, str] = field(default_factory=dict)
@@ -55,10 +56,10 @@ class _Hints:
 
 
 class QueryParser(ExpressionParser):
-    """Reads queries."""
+    """A recursive descent parser for queries."""
 
     def query(self) -> Query:
-        """A query with WITH, ORDER BY and LIMIT."""
+        """Parse a query, including its WITH, ORDER BY and LIMIT clauses."""
         position = self.token.position
         common = tuple(self.several(self._common)) if self.take("WITH") else ()
         body = self._union()
@@ -143,7 +144,7 @@ class QueryParser(ExpressionParser):
         )
 
     def _hints(self) -> _Hints:
-        """What is said of tables; other hints say nothing of rows."""
+        """Parse the hints after SELECT. Join strategy hints are accepted but ignored."""
         token = self.advance()
         inner, hints = QueryParser(SqlText(token.text)), _Hints()
         while not inner.ended:
@@ -162,11 +163,11 @@ class QueryParser(ExpressionParser):
         return hints
 
     def _lookup_hint(self, options: dict[str, str], found: _Hints, position: int) -> None:
-        given = options.keys() - _WAITING
-        if not given:
+        retry_keys = options.keys() - _WAITING
+        if not retry_keys:
             return
         times = {"fixed-delay", "max-attempts"}
-        if given != times | _RETRY.keys() or "table" not in options:
+        if retry_keys != times | _RETRY.keys() or "table" not in options:
             raise self.source.error(
                 "the hint LOOKUP needs 'table', and to ask again "
                 f"{', '.join(map(repr, sorted(times | _RETRY.keys())))}",
@@ -266,7 +267,7 @@ class QueryParser(ExpressionParser):
         return left
 
     def _relation(self) -> Node:
-        """A table, a function or a query, with its alias."""
+        """Parse a table, table function or subquery, with its alias."""
         position = self.token.position
         lateral = self.take("LATERAL")
         relation: Node
@@ -294,7 +295,7 @@ class QueryParser(ExpressionParser):
     # ---------------------------------------------------------------------------- row patterns
 
     def _matches(self, table: Node, position: int) -> MatchRecognize:
-        """What stands in the brackets of MATCH_RECOGNIZE."""
+        """Parse the body of MATCH_RECOGNIZE."""
         partition = self.several(self.expression) if self.take("PARTITION", "BY") else []
         self.need("ORDER", "BY")
         order = self.several(self.sort_item)
@@ -333,7 +334,7 @@ class QueryParser(ExpressionParser):
         return item
 
     def _skip(self) -> tuple[str, str]:
-        """Where the next match may begin."""
+        """Parse the AFTER MATCH SKIP strategy and its target variable, if any."""
         if self.take("PAST", "LAST", "ROW"):
             return "PAST LAST ROW", ""
         self.need("TO")
@@ -349,7 +350,7 @@ class QueryParser(ExpressionParser):
         return steps
 
     def _step(self) -> PatternStep:
-        """A variable with its quantifier."""
+        """Parse a pattern variable with its quantifier."""
         position = self.token.position
         if self.token.keyword in ("(", "|", "{", "PERMUTE"):
             self.refuse(
@@ -381,7 +382,7 @@ class QueryParser(ExpressionParser):
         return name, self.expression()
 
     def _table_function(self, lateral: bool) -> TableFunction:
-        """`TABLE(function(...))` or `UNNEST(...)`."""
+        """Parse `TABLE(function(...))` or `UNNEST(...)`."""
         position = self.token.position
         if self.take("UNNEST"):
             arguments = (self.in_brackets(self.expression),)
@@ -400,7 +401,7 @@ class QueryParser(ExpressionParser):
         return TableName(path, options=options, as_of=as_of, position=position)
 
     def hinted_options(self) -> tuple[tuple[str, str], ...]:
-        """The options in a hint: `/*+ OPTIONS('key' = 'value') */`."""
+        """Parse the options of a hint such as `/*+ OPTIONS('key' = 'value') */`."""
         token = self.advance()
         inner = QueryParser(SqlText(token.text))
         if not inner.take("OPTIONS"):
@@ -412,7 +413,7 @@ class QueryParser(ExpressionParser):
 
 
 def _hinted(node: Node, hints: _Hints) -> Node:
-    """What is in FROM, with what hints say of it: they lose that."""
+    """Apply hints to the tables in a FROM clause, removing the used entries from `hints`."""
     if isinstance(node, Join):
         return replace(node, left=_hinted(node.left, hints), right=_hinted(node.right, hints))
     if not isinstance(node, TableName | Subquery):

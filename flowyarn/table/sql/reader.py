@@ -1,4 +1,4 @@
-"""Reading the tokens of a text one after the other, and what all grammar needs: names and types."""
+"""A cursor over SQL tokens, with the parsing of names and types that all parsers share."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ from flowyarn.table.sql.tokens import SqlText, Token, TokenKind
 
 T = TypeVar("T")
 
-#: Reserved words, which are names only in quotes.
+#: Reserved words, which must be quoted to be used as identifiers.
 RESERVED: Final = frozenset(
     [
         "ALL",
@@ -71,7 +71,7 @@ RESERVED: Final = frozenset(
 )
 
 _INTEGER_DIGITS_MAX: Final = 19
-#: The largest precision of DECIMAL that PostgreSQL allows, and so the largest one in a catalog.
+#: The maximum DECIMAL precision in PostgreSQL, and therefore the largest that a catalog reports.
 DECIMAL_DIGITS_MAX: Final = 1000
 _PLAIN_TYPES: Final[dict[str, Callable[[], DataType]]] = {
     "BOOLEAN": DataTypes.BOOLEAN,
@@ -85,7 +85,7 @@ _PLAIN_TYPES: Final[dict[str, Callable[[], DataType]]] = {
     "STRING": DataTypes.STRING,
     "BYTES": DataTypes.BYTES,
 }
-#: Types with a length or precision -> their constructor, and the default.
+#: Maps each type with a length or precision to its constructor and default size.
 _SIZED_TYPES: Final[dict[str, tuple[Callable[..., DataType], int]]] = {
     "CHAR": (DataTypes.CHAR, 1),
     "CHARACTER": (DataTypes.CHAR, 1),
@@ -99,7 +99,7 @@ _SIZED_TYPES: Final[dict[str, tuple[Callable[..., DataType], int]]] = {
 
 
 class TokenReader:
-    """A place in a text, and what may stand there."""
+    """A cursor over the tokens of a SQL text, with basic parsing methods."""
 
     def __init__(self, text: SqlText) -> None:
         self.source = text
@@ -113,51 +113,51 @@ class TokenReader:
 
     @property
     def ended(self) -> bool:
-        """Whether nothing comes next."""
+        """Whether all tokens have been consumed."""
         return self.token.kind is TokenKind.END
 
     def ahead(self, count: int = 1) -> Token:
-        """The token so many behind the next one."""
+        """Return the token `count` positions after the next token, without consuming it."""
         return self._tokens[min(self._index + count, len(self._tokens) - 1)]
 
     def advance(self) -> Token:
-        """Take the next token."""
+        """Consume and return the next token."""
         token = self.token
         self._index += token.kind is not TokenKind.END
         return token
 
     def text_from(self, position: int) -> str:
-        """What is written from a place to the last token that was taken."""
+        """Return the source text from `position` to the end of the last consumed token."""
         return self.source.text[position : self._tokens[self._index - 1].end]
 
     def fail(self, expected: str) -> NoReturn:
-        """Say what should have stood here."""
+        """Raise a `SqlError` that reports what was expected at the next token."""
         token = self.token
-        shown = token.text if token.kind is TokenKind.END else f"{token.text!r}"
+        actual = token.text if token.kind is TokenKind.END else f"{token.text!r}"
         hint = None
         if token.keyword in RESERVED and expected.endswith("name"):
             hint = f"{token.keyword} is a word of SQL: as a name it is written `{token.text}`"
-        raise self.source.error(f"expected {expected}, not {shown}", token.position, hint)
+        raise self.source.error(f"expected {expected}, not {actual}", token.position, hint)
 
     def refuse(self, what: str, position: int | None = None, hint: str | None = None) -> NoReturn:
-        """Say that something is SQL, but not supported."""
+        """Raise a `SqlError` for valid SQL that is not supported."""
         where = self.token.position if position is None else position
         raise self.source.error(f"{what} is not supported", where, hint)
 
     # ------------------------------------------------------------------------------- keywords
 
     def at(self, *keywords: str) -> bool:
-        """Whether these words come next."""
+        """Return whether the next tokens are `keywords`."""
         return all(self.ahead(count).keyword == word for count, word in enumerate(keywords))
 
     def take(self, *keywords: str) -> bool:
-        """Take these words if they come next."""
+        """Consume `keywords` if they are the next tokens, and return whether they were."""
         is_next = self.at(*keywords)
         self._index += len(keywords) if is_next else 0
         return is_next
 
     def take_one(self, keywords: Collection[str]) -> str | None:
-        """Take the next word if it is one of these."""
+        """Consume and return the next keyword if it is in `keywords`; otherwise return None."""
         keyword = self.token.keyword
         if not keyword or keyword not in keywords:
             return None
@@ -165,24 +165,24 @@ class TokenReader:
         return keyword
 
     def need(self, *keywords: str) -> None:
-        """Take these words, which have to come next."""
+        """Consume `keywords`, or raise a `SqlError` if they are not the next tokens."""
         if not self.take(*keywords):
             self.fail(" ".join(keywords))
 
     def need_one(self, keywords: Collection[str]) -> str:
-        """Take one of these words, which has to come next."""
+        """Consume and return one of `keywords`, or raise a `SqlError`."""
         return self.take_one(keywords) or self.fail(" or ".join(keywords))
 
     # --------------------------------------------------------------------------------- values
 
     def string(self) -> str:
-        """A string's content."""
+        """Parse a string literal and return its content."""
         if self.token.kind is not TokenKind.STRING:
             self.fail("a 'string'")
         return self.advance().text
 
     def integer(self) -> int:
-        """A whole number."""
+        """Parse an unsigned integer literal."""
         if self.token.kind is not TokenKind.NUMBER or not self.token.text.isdecimal():
             self.fail("a whole number")
         if len(self.token.text) > _INTEGER_DIGITS_MAX:
@@ -190,7 +190,7 @@ class TokenReader:
         return int(self.advance().text)
 
     def name(self, *, any_word: bool = False) -> str:
-        """A name; `any_word`: where no other word can stand, those of SQL are names, too."""
+        """Parse an identifier. With `any_word`, reserved words are accepted without quotes."""
         token = self.token
         is_word = token.kind is TokenKind.WORD and (any_word or token.keyword not in RESERVED)
         if token.kind is not TokenKind.QUOTED and not is_word:
@@ -198,7 +198,7 @@ class TokenReader:
         return self.advance().text
 
     def path(self) -> tuple[str, ...]:
-        """Names joined by points."""
+        """Parse a dot-separated path of identifiers."""
         parts = [self.name()]
         while self.take("."):
             parts.append(self.name(any_word=True))
@@ -207,25 +207,25 @@ class TokenReader:
     # ---------------------------------------------------------------------------------- lists
 
     def several(self, one: Callable[[], T]) -> list[T]:
-        """One or more, with commas between them."""
+        """Parse a comma-separated list of one or more items."""
         items = [one()]
         while self.take(","):
             items.append(one())
         return items
 
     def in_brackets(self, content: Callable[[], T]) -> T:
-        """Something between round brackets."""
+        """Parse `content` enclosed in parentheses."""
         self.need("(")
         inside = content()
         self.need(")")
         return inside
 
     def names(self) -> tuple[str, ...]:
-        """`(name, name ...)`."""
+        """Parse `(name, name, ...)`."""
         return tuple(self.in_brackets(lambda: self.several(self.name)))
 
     def options(self) -> tuple[tuple[str, str], ...]:
-        """`('key' = 'value', ...)`."""
+        """Parse `('key' = 'value', ...)`."""
 
         def option() -> tuple[str, str]:
             key = self.string()
@@ -239,7 +239,7 @@ class TokenReader:
     # ---------------------------------------------------------------------------------- types
 
     def data_type(self) -> DataType:
-        """A type as DDL and CAST name it."""
+        """Parse a data type as written in DDL and CAST."""
         data_type = self._base_type()
         while self.take("ARRAY"):
             data_type = DataTypes.ARRAY(data_type)
@@ -286,7 +286,7 @@ class TokenReader:
         raise self.source.error(f"there is no type {name}", start.position)
 
     def _with_zone(self, name: str, size: int) -> DataType | None:
-        """TIMESTAMP WITH LOCAL TIME ZONE; None for types that stay what they are."""
+        """Parse a time zone suffix. Return TIMESTAMP_LTZ for WITH LOCAL TIME ZONE, or None."""
         if name not in ("TIME", "TIMESTAMP"):
             return None
         if self.take("WITH", "LOCAL", "TIME", "ZONE"):

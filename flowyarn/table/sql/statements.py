@@ -1,4 +1,4 @@
-"""The grammar of statements."""
+"""The parser for SQL statements."""
 
 from __future__ import annotations
 
@@ -34,7 +34,7 @@ from flowyarn.table.sql.nodes import (
 from flowyarn.table.sql.queries import QueryParser
 from flowyarn.table.sql.tokens import SqlText, TokenKind
 
-#: What SHOW can list.
+#: The supported subjects of SHOW.
 _SHOWN: Final = (
     "CATALOGS",
     "COLUMNS",
@@ -48,9 +48,9 @@ _SHOWN: Final = (
     "USER FUNCTIONS",
     "VIEWS",
 )
-#: What SHOW can list of another catalog, database or table, with FROM or IN.
+#: The subjects of SHOW that accept a catalog, database or table with FROM or IN.
 _IN_PLACES: Final = ("COLUMNS", "DATABASES", "TABLES", "VIEWS")
-#: Unquoted names and values of options in SET.
+#: Patterns for unquoted option keys and values in SET.
 _BARE_KEY: Final = re.compile(r"[^\s='\";]+")
 _BARE_VALUE: Final = re.compile(r"[^\s'\";]+")
 _PLAN_DETAILS: Final = ("ESTIMATED_COST", "CHANGELOG_MODE", "JSON_EXECUTION_PLAN", "PLAN_ADVICE")
@@ -70,10 +70,10 @@ _UNSUPPORTED: Final = frozenset(
 
 
 class StatementParser(QueryParser):
-    """Reads statements."""
+    """A recursive descent parser for statements."""
 
     def statement(self) -> Node:
-        """The next statement."""
+        """Parse the next statement."""
         position = self.token.position
         if self.starts_query():
             return self.query()
@@ -131,23 +131,23 @@ class StatementParser(QueryParser):
         return self.ended or self.at(";")
 
     def _option_key(self) -> str:
-        """`'a.b'`, or as older versions had it: `a.b`."""
+        """Parse an option key: `'a.b'`, or `a.b` in the legacy unquoted syntax."""
         return self._bare(_BARE_KEY, "a 'key'")
 
     def _option_value(self) -> str:
-        """`'text'`, or text without blanks."""
+        """Parse an option value: a string literal, or unquoted text without whitespace."""
         return self._bare(_BARE_VALUE, "a 'value'")
 
     def _bare(self, pattern: re.Pattern[str], expected: str) -> str:
-        """A string, or text that is taken as it is written."""
+        """Parse a string literal, or return the unquoted text that matches `pattern` verbatim."""
         if self.token.kind is TokenKind.STRING:
             return self.string()
-        found = pattern.match(self.source.text, self.token.position)
-        if found is None:
+        match = pattern.match(self.source.text, self.token.position)
+        if match is None:
             self.fail(expected)
-        while not self.ended and self.token.position < found.end():
+        while not self.ended and self.token.position < match.end():
             self.advance()
-        return found[0]
+        return match[0]
 
     # --------------------------------------------------------------------------------- CREATE
 
@@ -160,8 +160,8 @@ class StatementParser(QueryParser):
         if_not_exists = self.take("IF", "NOT", "EXISTS")
         path = self.path()
         if kind == "TABLE":
-            made = self._create_table(path, position)
-            return replace(made, temporary=temporary, if_not_exists=if_not_exists)
+            table = self._create_table(path, position)
+            return replace(table, temporary=temporary, if_not_exists=if_not_exists)
         if kind == "VIEW":
             columns = self.names() if self.at("(") else ()
             if self.take("COMMENT"):
@@ -210,11 +210,11 @@ class StatementParser(QueryParser):
         return table
 
     def _excluded(self) -> frozenset[str]:
-        """What a table does not take over from the one that it is like."""
+        """Parse the options of a LIKE clause and return the excluded features."""
         excluded = set()
         while not self.at(")"):
             action = self.need_one(("INCLUDING", "EXCLUDING", "OVERWRITING"))
-            what = self.need_one(
+            feature = self.need_one(
                 (
                     "ALL",
                     "CONSTRAINTS",
@@ -226,7 +226,7 @@ class StatementParser(QueryParser):
                 )
             )
             if action == "EXCLUDING":
-                excluded.add(what)
+                excluded.add(feature)
         return frozenset(excluded)
 
     def _column_or_constraint(self, table: CreateTable) -> CreateTable:
@@ -237,8 +237,8 @@ class StatementParser(QueryParser):
             name = ".".join(self.path())
             self.need("AS")
             start = self.token.position
-            found = Watermark(name, self.expression(), self.text_from(start), position=position)
-            return replace(table, watermark=found)
+            watermark = Watermark(name, self.expression(), self.text_from(start), position=position)
+            return replace(table, watermark=watermark)
         if self.take("CONSTRAINT"):
             self.name()
         if self.take("PRIMARY", "KEY"):
@@ -299,19 +299,19 @@ class StatementParser(QueryParser):
             self.refuse(
                 f"{action} PARTITION", hint="partitions are directories: they come with files"
             )
-        made = AlterTable(path, action, if_exists=if_exists, position=position)
+        statement = AlterTable(path, action, if_exists=if_exists, position=position)
         if action == "SET":
-            return replace(made, options=self.options())
+            return replace(statement, options=self.options())
         if action == "RESET":
             keys = self.in_brackets(lambda: self.several(self.string))
-            return replace(made, names=tuple(keys))
+            return replace(statement, names=tuple(keys))
         if action == "RENAME":
             old = self.name()
             self.need("TO")
-            return replace(made, names=(old, self.name()))
+            return replace(statement, names=(old, self.name()))
         if action == "DROP":
-            return replace(made, names=self._dropped())
-        return self._with_parts(made)
+            return replace(statement, names=self._dropped())
+        return self._with_parts(statement)
 
     def _dropped(self) -> tuple[str, ...]:
         if self.take("WATERMARK"):
@@ -326,20 +326,20 @@ class StatementParser(QueryParser):
     def _with_parts(self, made: AlterTable) -> AlterTable:
         table = CreateTable(made.path)
         places: list[tuple[str, str | None]] = []
-        several = self.take("(")
+        parenthesized = self.take("(")
         while True:
             table = self._column_or_constraint(table)
             if self.take("FIRST"):
                 places.append((table.columns[-1].name, None))
             elif self.take("AFTER"):
                 places.append((table.columns[-1].name, self.name()))
-            if not (several and self.take(",")):
+            if not (parenthesized and self.take(",")):
                 break
-        if several:
+        if parenthesized:
             self.need(")")
         return replace(made, parts=table, places=tuple(places))
 
-    # ----------------------------------------------------------------------------- the others
+    # ---------------------------------------------------------------------------- other statements
 
     def _insert(self, position: int) -> Insert:
         overwrite = self.need_one(("INTO", "OVERWRITE")) == "OVERWRITE"
@@ -381,13 +381,13 @@ class StatementParser(QueryParser):
         if self.take("CREATE"):
             kind = self.need_one(("TABLE", "VIEW"))
             return Show(f"CREATE {kind}", self.path(), position=position)
-        for what in _SHOWN:
-            if self.take(*what.split()):
-                return self._filtered(Show(what, position=position))
+        for subject in _SHOWN:
+            if self.take(*subject.split()):
+                return self._filtered(Show(subject, position=position))
         self.fail(" or ".join(_SHOWN))
 
     def _filtered(self, made: Show) -> Show:
-        """Of which table or database, and LIKE what."""
+        """Parse the FROM or IN clause and the LIKE filter of a SHOW statement."""
         if made.what == "COLUMNS" and not (self.at("FROM") or self.at("IN")):
             self.fail("FROM")
         if made.what in _IN_PLACES and self.take_one(("FROM", "IN")):
@@ -401,10 +401,11 @@ class StatementParser(QueryParser):
 
 
 def parse_statements(text: str) -> list[Node]:
-    """The statements of a text, which `;` separates.
+    """Parse a sequence of statements separated by semicolons.
 
     Raises:
-        SqlError: it is no SQL, or says what is not supported; names the place.
+        SqlError: If the text is not valid SQL or uses an unsupported feature. The error includes
+            the position.
     """
     parser = StatementParser(SqlText(text))
     statements = []
@@ -421,7 +422,7 @@ def parse_statements(text: str) -> list[Node]:
 
 
 def parse_statement(text: str) -> Node:
-    """The one statement of a text; see `parse_statements`."""
+    """Parse exactly one statement; see `parse_statements`."""
     statements = parse_statements(text)
     if len(statements) != 1:
         raise SqlText(text).error(
@@ -432,7 +433,7 @@ def parse_statement(text: str) -> Node:
 
 
 def parse_query(text: str) -> Query:
-    """The query of a text; see `parse_statements`."""
+    """Parse a query; see `parse_statements`."""
     statement = parse_statement(text)
     if not isinstance(statement, Query):
         raise SqlText(text).error("a query was expected", statement.position)
@@ -440,33 +441,33 @@ def parse_query(text: str) -> Query:
 
 
 def parse_expression(text: str) -> Node:
-    """The expression of a text; see `parse_statements`."""
+    """Parse an expression; see `parse_statements`."""
     parser = StatementParser(SqlText(text))
-    found = parser.expression()
+    expression = parser.expression()
     if not parser.ended:
         parser.fail("the end of the expression")
-    return found
+    return expression
 
 
 def parse_type(text: str) -> DataType:
-    """The type of a text, as `DECIMAL(10, 2)`; see `parse_statements`."""
+    """Parse a data type such as `DECIMAL(10, 2)`; see `parse_statements`."""
     parser = StatementParser(SqlText(text))
-    found = parser.data_type()
+    data_type = parser.data_type()
     if not parser.ended:
         parser.fail("the end of the type")
-    return found
+    return data_type
 
 
 def parse_path(text: str) -> tuple[str, ...]:
-    """The names of a path, as `` `my.catalog`.db.t ``: points join them.
+    """Split a dot-separated path such as `` `my.catalog`.db.t `` into its identifiers.
 
     Raises:
-        SqlError: names in backquotes do not end.
+        SqlError: If a path with backticks is malformed, for example if a backtick is not closed.
     """
     if "`" not in text:
         return tuple(text.split("."))
     parser = StatementParser(SqlText(text))
-    found = parser.path()
+    path = parser.path()
     if not parser.ended:
         parser.fail("the end of the name")
-    return found
+    return path

@@ -1,4 +1,4 @@
-"""The words of a SQL text, and errors that name a place in it."""
+"""The SQL tokenizer, and errors that point to a position in the SQL text."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from flowyarn.errors import SqlError
 
 
 class TokenKind(Enum):
-    """What a token is."""
+    """The lexical category of a token."""
 
     WORD = "word"
     QUOTED = "quoted name"
@@ -24,13 +24,14 @@ class TokenKind(Enum):
 
 @dataclass(frozen=True, slots=True)
 class Token:
-    """A word of a text.
+    """A token of a SQL text.
 
     Attributes:
-        text: as it is written; a string's or quoted name's content.
-        position: where it begins, from 0 on.
-        end: where what is behind it begins.
-        keyword: a word in upper case, or a symbol: what grammar compares. "" for anything else.
+        text: The source text, or the unquoted content of a string or quoted identifier.
+        position: The zero-based start offset.
+        end: The exclusive end offset.
+        keyword: The value that the parser matches on: a word in upper case, a symbol, or "" for
+            other tokens.
     """
 
     kind: TokenKind
@@ -54,32 +55,39 @@ _ESCAPED: Final = re.compile(r"\\([0-9a-fA-F]{4})")
 
 
 class SqlText:
-    """A text of SQL that knows where things stand in it."""
+    """A SQL text that can be tokenized and can create errors with line and column numbers."""
 
-    #: Matches a token, or what stands between two.
+    #: Matches a token, whitespace or a comment.
     pattern = _TOKEN
 
     def __init__(self, text: str) -> None:
         self.text = text
 
     def error(self, message: str, position: int = -1, hint: str | None = None) -> SqlError:
-        """An error at a place of the text; -1, or behind its end: at none."""
+        """Return an error that points to `position`, unless it is -1 or out of range."""
         if not 0 <= position <= len(self.text) or not self.text:
             return SqlError(message, hint=hint)
         line = self.text.count("\n", 0, position) + 1
         start = self.text.rfind("\n", 0, position) + 1
-        shown = self.text[start:].partition("\n")[0].rstrip()
-        marker = "".join("\t" if one == "\t" else " " for one in shown[: position - start]) + "^"
+        source_line = self.text[start:].partition("\n")[0].rstrip()
+        marker = (
+            "".join(
+                "\t" if character == "\t" else " " for character in source_line[: position - start]
+            )
+            + "^"
+        )
         column = position - start + 1
         return SqlError(
-            f"{message} (line {line}, column {column})", detail=f"{shown}\n{marker}", hint=hint
+            f"{message} (line {line}, column {column})",
+            detail=f"{source_line}\n{marker}",
+            hint=hint,
         )
 
     def tokens(self) -> list[Token]:
-        """All tokens; the last one is the end.
+        """Return all tokens, followed by an END token.
 
         Raises:
-            SqlError: a character means nothing, or a quote is not closed.
+            SqlError: If a character is invalid or a quote is not closed.
         """
         tokens, position = [], 0
         while position < len(self.text):
@@ -94,14 +102,14 @@ class SqlText:
         return tokens
 
     def token(self, match: re.Match[str]) -> Token:
-        """The token that `pattern` has matched."""
+        """Return the token for a match of `pattern`."""
         return _token(match)
 
     def _unreadable(self, position: int) -> SqlError:
         character = self.text[position]
         if character in "'`":
-            what = "string" if character == "'" else "name"
-            return self.error(f"a {what} has no closing {character}", position)
+            token_kind = "string" if character == "'" else "name"
+            return self.error(f"a {token_kind} has no closing {character}", position)
         if character == "/":
             return self.error("a comment has no end", position)
         hint = "names are quoted as `name`, strings as 'text'" if character == '"' else None

@@ -1,4 +1,4 @@
-"""Expressions written as SQL, as `str(col("a") + 1)` gives them."""
+"""Rendering of expressions as SQL, as in `str(col("a") + 1)`."""
 
 from __future__ import annotations
 
@@ -29,10 +29,10 @@ _BEHIND: Final = ("IS NULL", "IS TRUE", "IS FALSE")
 
 
 def written(node: Node) -> str:
-    """An expression as SQL.
+    """Return the SQL text of an expression.
 
     Raises:
-        ProgramError: SQL has no words for it.
+        ProgramError: If the node cannot be rendered as SQL.
     """
     match node:
         case Literal(data_type=DataType(name="INTERVAL_YEAR_MONTH")):
@@ -53,7 +53,8 @@ def written(node: Node) -> str:
             return f"{'TRY_' * node.safe}CAST({written(node.value)} AS {node.data_type})"
         case Case():
             branches = [
-                f"WHEN {written(one)} THEN {written(other)}" for one, other in node.branches
+                f"WHEN {written(condition)} THEN {written(value)}"
+                for condition, value in node.branches
             ]
             otherwise = [] if node.otherwise is None else [f"ELSE {written(node.otherwise)}"]
             return " ".join(["CASE", *branches, *otherwise, "END"])
@@ -92,7 +93,7 @@ def quoted(*parts: str) -> str:
 
 
 def text(value: str) -> str:
-    """A text with its quotes."""
+    """Return a string as a quoted SQL literal."""
     return "'" + value.replace("'", "''") + "'"
 
 

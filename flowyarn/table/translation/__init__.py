@@ -1,4 +1,4 @@
-"""Relations become streams, each of the operators that carry them out."""
+"""Translation of logical relations into the stream operators that execute them."""
 
 from flowyarn.table.translation import (
     joins,  # noqa: F401

@@ -1,4 +1,4 @@
-"""Filters and projections, as steps of a stream."""
+"""Translation of filters and projections into stream operators."""
 
 from __future__ import annotations
 
@@ -37,26 +37,29 @@ def computed(
     time_field: int | None = None,
     rows: TypeInformation | None = None,
 ) -> DataStream:
-    """The records of a `Calc`; see `Translation.calc` for the last two arguments."""
+    """Return the stream of a `Calc`; see `Translation.calc` for the last two arguments."""
     if _forgets(translation, calc, needs):
         stream = translation.remembered(calc, ComputedRows(_calculation(translation, calc)))
         return translation.calc(calc, stream, None, identity(calc), time_field, rows)
     calc = replace(calc, input=translation.narrowed(calc.input, conjuncts(calc.condition)))
-    below, given = _needs_below(calc, needs), calc.input
+    input_needs, input_relation = _needs_below(calc, needs), calc.input
     expressions = [*[column for _, column in calc.columns], *conjuncts(calc.condition)]
     if any(map(_asks_watermark, expressions)):
         stream = translation.in_place(
-            translation.stream(given, below), lambda way: way.process(_WithWatermark())
+            translation.stream(input_relation, input_needs),
+            lambda branch: branch.process(_WithWatermark()),
         )
-        place = len(given.fields) + translation.updates(given)
+        watermark_index = len(input_relation.fields) + translation.updates(input_relation)
         calc = replace(
             calc,
-            condition=calc.condition and _watermark_from(calc.condition, place),
-            columns=tuple([(name, _watermark_from(one, place)) for name, one in calc.columns]),
+            condition=calc.condition and _watermark_from(calc.condition, watermark_index),
+            columns=tuple(
+                [(name, _watermark_from(column, watermark_index)) for name, column in calc.columns]
+            ),
         )
     else:
-        stream = translation.records(given, below)
-    return translation.calc(given, stream, calc.condition, calc.columns, time_field, rows)
+        stream = translation.records(input_relation, input_needs)
+    return translation.calc(input_relation, stream, calc.condition, calc.columns, time_field, rows)
 
 
 def _calculation(translation: Translation, calc: Calc) -> Calculation:
@@ -65,7 +68,7 @@ def _calculation(translation: Translation, calc: Calc) -> Calculation:
 
 
 def _needs_below(calc: Calc, needs: RequiredTraits) -> RequiredTraits:
-    """What a `Calc` needs of its input."""
+    """Return the traits that a `Calc` requires of its input."""
     if needs.by is None or calc.condition is not None:
         # If an updated row no longer passes the condition, its old version must be deleted.
         return EVERYTHING
@@ -74,7 +77,11 @@ def _needs_below(calc: Calc, needs: RequiredTraits) -> RequiredTraits:
 
 
 def _forgets(translation: Translation, calc: Calc, needs: RequiredTraits) -> bool:
-    """Whether the end of a row would be computed otherwise than its beginning, and that matters."""
+    """Return whether a retraction could differ from its insertion in a way that matters.
+
+    This happens if the input is updating and the condition or a required column is
+    non-deterministic.
+    """
     if not translation.updates(calc.input):
         return False
     columns = range(len(calc.columns)) if needs.by is None else needs.by
@@ -86,7 +93,7 @@ def _forgets(translation: Translation, calc: Calc, needs: RequiredTraits) -> boo
 
 
 class _WithWatermark(ProcessFunction):
-    """Tuples with the watermark behind them, which is NULL before there is one."""
+    """Appends the current watermark to each tuple, or NULL before the first watermark."""
 
     def process_element(self, value: Any, ctx: ProcessFunction.Context) -> Any:
         time_ms = ctx.timer_service().current_watermark()
@@ -94,11 +101,11 @@ class _WithWatermark(ProcessFunction):
 
 
 def _asks_watermark(expression: Expression) -> bool:
-    return any(isinstance(one, Apply) and one.function == WATERMARK for one in walk(expression))
+    return any(isinstance(node, Apply) and node.function == WATERMARK for node in walk(expression))
 
 
 def _watermark_from(expression: Expression, place: int) -> Expression:
-    """The expression where a column has the watermark."""
+    """Replace calls for the current watermark with a reference to the column at `place`."""
 
     def change(one: Expression) -> Expression | None:
         is_watermark = isinstance(one, Apply) and one.function == WATERMARK

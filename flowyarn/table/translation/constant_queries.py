@@ -1,4 +1,4 @@
-"""Queries that need no job."""
+"""Evaluation of constant queries without running a job."""
 
 from __future__ import annotations
 
@@ -13,10 +13,10 @@ from flowyarn.table.runtime.evaluation.calculation import Calculation
 
 
 def constant_rows(relation: Relation, settings: Settings) -> list[Row] | None:
-    """The rows of a query over rows that are written down; None if it has to be a job.
+    """Return the rows of a query over literal values, or None if the query needs a job.
 
     Raises:
-        SqlError: an expression has no value.
+        SqlError: If an expression cannot be evaluated.
     """
     if any("ROW<" in str(data_type) for data_type in relation.types):
         return None  # nested rows become Row objects only where records leave a job
@@ -28,7 +28,7 @@ def constant_rows(relation: Relation, settings: Settings) -> list[Row] | None:
         return None
     rows: list[Any] = list(relation.rows)
     for calc in reversed(calcs):
-        columns = tuple([one for _, one in calc.columns])
+        columns = tuple([column for _, column in calc.columns])
         calculation = Calculation(calc.condition, columns, settings.zone)
         if calculation.functions:
             return None

@@ -1,9 +1,9 @@
-"""What all translations share: where steps run, how they get rows, how state is found again.
+"""Shared translation logic: operator placement, partitioning, and uids for restoring state.
 
-Changes of a row must not overtake each other. FORWARD and HASH edges keep the order between two
-subtasks; records that are dealt out lose it, and no exchange behind that brings it back. So what
-works row by row runs where its input does (`Translation.in_place`), and whatever needs rows
-together has them sent by key (`Translation.keyed`).
+The changes of a row must stay in order. FORWARD and HASH edges preserve the order between two
+subtasks. Rebalancing loses the order, and no downstream exchange can restore it. Row-wise operators
+therefore run with the parallelism of their input (`Translation.in_place`), and operators that
+combine rows receive them partitioned by key (`Translation.keyed`).
 """
 
 from __future__ import annotations
@@ -44,17 +44,17 @@ from flowyarn.table.runtime.operators.non_deterministic import (
 from flowyarn.table.runtime.operators.windows import WindowQueryFunction
 from flowyarn.table.translation.calc import computed
 
-#: The type of the extra column behind a row that says how the row changes the table.
+#: The type of the extra trailing column that holds the row kind.
 KIND = DataTypes.TINYINT(False)
 
 
 class Translation:
-    """Makes the streams of queries: relations that several of them share are computed once.
+    """Translates queries into streams, computing relations that queries share only once.
 
     Args:
-        env: has the job.
-        settings: of the session.
-        uids: how often the job has each uid already.
+        env: The environment that the operators are added to.
+        settings: The session's settings.
+        uids: The number of times that each uid has been used in the job.
     """
 
     def __init__(
@@ -64,45 +64,44 @@ class Translation:
         self.settings = settings
         self._uids = uids
         self._made: defaultdict[int, dict[RequiredTraits, DataStream]] = defaultdict(dict)
-        #: Relations that `_made` has by `id`: they must stay alive, so that no other gets the same
-        #: id.
+        #: Keeps the relations cached in `_made` alive, so that their `id` values are not reused.
         self._kept: list[Relation] = []
         self._narrowed: list[TableScan] = []
 
     def updates(self, relation: Relation) -> bool:
-        """Whether a relation's records have a kind of change."""
+        """Return whether the relation's records carry a row kind."""
         return relation.is_updating and not self.settings.batch
 
     def stream(self, relation: Relation, needs: RequiredTraits = EVERYTHING) -> DataStream:
-        """The relation's records, as tuples."""
+        """Return the relation's records as a stream of tuples."""
         stream = self.records(relation, needs)
         if isinstance(relation, TableScan | StreamScan):
             return self.calc(relation, stream, None, identity(relation))
         return stream
 
     def records(self, relation: Relation, needs: RequiredTraits = EVERYTHING) -> DataStream:
-        """The relation's records; those of a source are as it makes them."""
+        """Return the relation's stream, leaving a source's records in their original form."""
         if isinstance(relation, TableScan | StreamScan):
             needs = EVERYTHING
-        made = self._made[id(relation)]
-        for known, stream in made.items():
-            if known.cover(needs):
+        streams = self._made[id(relation)]
+        for cached_needs, stream in streams.items():
+            if cached_needs.cover(needs):
                 return stream
         self._kept.append(relation)
-        made[needs] = translate(relation, self, needs)
-        return made[needs]
+        streams[needs] = translate(relation, self, needs)
+        return streams[needs]
 
     def narrowed(self, relation: Relation, conditions: Sequence[Expression]) -> Relation:
-        """A table without rows that conditions leave out, if its connector can do so."""
+        """Push `conditions` down into a table scan if its connector supports that."""
         if not conditions or not isinstance(relation, TableScan):
             return relation
         table = connectors.narrowed(relation.table, conditions)
         if table == relation.table:
             return relation
-        wanted = table, relation.name, relation.watermarks
-        for known in self._narrowed:
-            if (known.table, known.name, known.watermarks) == wanted:
-                return known
+        scan_key = table, relation.name, relation.watermarks
+        for scan in self._narrowed:
+            if (scan.table, scan.name, scan.watermarks) == scan_key:
+                return scan
         self._narrowed.append(replace(relation, table=table))
         return self._narrowed[-1]
 
@@ -115,14 +114,14 @@ class Translation:
         keys: Sequence[int] = (),
         in_one_place: bool = False,
     ) -> DataStream:
-        """The relation's records as Rows, which know what they do to the table.
+        """Return the relation's records as a stream of `Row` objects with row kinds.
 
         Args:
-            relation: what they belong to.
-            needs: what the consumer needs of them.
-            local_times: see `flowyarn.table.runtime.evaluation.types.row_type`.
-            keys: columns: rows that agree in them go to the same subtask.
-            in_one_place: all go to one subtask.
+            relation: The relation to translate.
+            needs: The traits that the consumer requires.
+            local_times: See `flowyarn.table.runtime.evaluation.types.row_type`.
+            keys: The indices of the columns to partition the rows by.
+            in_one_place: Whether to send all rows to a single subtask.
         """
         relation = project(relation, changed("$TO_RECORD", relation))
         calc = relation
@@ -132,28 +131,28 @@ class Translation:
         stream = described(computed(self, calc, needs, rows=kind), relation)
         if keys:
             return stream.key_by(*keys)._plain()
-        ways = _ways(stream)
-        if in_one_place and len(ways) == 1:
+        branches = _ways(stream)
+        if in_one_place and len(branches) == 1:
             return stream.set_parallelism(1)
-        if len(ways) > 1 and (in_one_place or self.updates(relation)):
+        if len(branches) > 1 and (in_one_place or self.updates(relation)):
             spec = specs.MapSpec(function=_itself)
             return stream._operator("Gather", spec, stream._same_type()).set_parallelism(1)
         return stream
 
-    # ------------------------------------------------------------------------------------ steps
+    # ----------------------------------------------------------------------------------- operators
 
     @staticmethod
     def in_place(stream: DataStream, step: Callable[[DataStream], DataStream]) -> DataStream:
-        """A step that works row by row: it runs where its input does, so no row overtakes another.
+        """Apply a row-wise operator with the parallelism of its input to preserve row order.
 
-        The parts of a union may have different parallelism; then each has a step of its own.
+        If the inputs of a union differ in parallelism, each parallelism gets its own operator.
         """
-        steps = []
-        for way in _ways(stream):
-            made = step(way)
-            made._transformation.parallelism = parallelism_behind(way._transformation)
-            steps.append(made)
-        return steps[0].union(*steps[1:])
+        outputs = []
+        for branch in _ways(stream):
+            output = step(branch)
+            output._transformation.parallelism = parallelism_behind(branch._transformation)
+            outputs.append(output)
+        return outputs[0].union(*outputs[1:])
 
     def calc(
         self,
@@ -164,15 +163,15 @@ class Translation:
         time_field: int | None = None,
         rows: TypeInformation | None = None,
     ) -> DataStream:
-        """A filter and a projection of the records of a relation; their kind goes along.
+        """Filter and project the records of a relation, preserving their row kind.
 
         Args:
-            relation: what the records belong to.
-            stream: they.
-            condition: which are kept; None: all.
-            columns: what is made of each.
-            time_field: the new column that becomes the record's timestamp.
-            rows: the type of the Rows that are made; None: tuples are.
+            relation: The input relation.
+            stream: The records of `relation`.
+            condition: The filter condition, or None to keep all records.
+            columns: The names and expressions of the output columns.
+            time_field: The index of the output column that becomes the record's timestamp.
+            rows: The type of the `Row` objects to emit, or None to emit tuples.
         """
         expressions, updates = [column for _, column in columns], self.updates(relation)
         if updates:
@@ -184,7 +183,7 @@ class Translation:
         nested = isinstance(rows, RowTypeInfo) and "RowTypeInfo(" in str(rows.get_field_types())
         output = OutputType(calculation.output_type, nested)
         spec = specs.CalcSpec(calculation=calculation, time_field=time_field)
-        return self.in_place(stream, lambda way: way._operator("Calc", spec, output))
+        return self.in_place(stream, lambda branch: branch._operator("Calc", spec, output))
 
     def keyed(
         self,
@@ -194,28 +193,31 @@ class Translation:
         function: Any,
         by_batch: bool = False,
     ) -> DataStream:
-        """A function of the records by key; without keys, of all records in one place.
+        """Apply a keyed function. Without `keys`, a single subtask processes all records.
 
         Args:
-            by_batch: see `KeyedProcessSpec`.
+            by_batch: See `KeyedProcessSpec`.
         """
         keyed = stream.key_by(*keys) if keys else stream.key_by(one_key)
         spec: specs.OperatorSpec = specs.KeyedProcessSpec(function=function, by_batch=by_batch)
         if isinstance(function, WindowQueryFunction):
             spec = specs.WindowTablesSpec(function=function)
-        made = keyed._operator(type(relation).__name__, spec)
-        return self.with_state(made, relation, in_one_place=not keys)
+        output = keyed._operator(type(relation).__name__, spec)
+        return self.with_state(output, relation, in_one_place=not keys)
 
     def with_state(
         self, stream: DataStream, relation: Relation, *, in_one_place: bool = False
     ) -> DataStream:
-        """Give an operator an id that says what it computes: no other has a use for its state."""
+        """Give a stateful operator a uid derived from its relation.
+
+        The uid prevents an operator that computes something else from restoring the state.
+        """
         if in_one_place:
             stream.set_parallelism(1)
         return described(stream.uid(self.uid(type(relation).__name__, relation)), relation)
 
     def uid(self, name: str, relation: Relation) -> str:
-        """An id of a step that the same query has in each job, and no other."""
+        """Return an operator uid that is unique in the job and stable for the same query."""
         lines = [f"{part.summary} {part.types}" for part in all_of(relation)]
         digest = hashlib.sha256("\n".join(lines).encode()).hexdigest()
         uid = f"{name}-{digest[:16]}"
@@ -223,16 +225,22 @@ class Translation:
         return f"{uid}-{self._uids[uid]}"
 
     def remembered(self, relation: Relation, rows_of: RowExpander) -> DataStream:
-        """The rows that are made of each row of the one input, which are others each time.
+        """Apply a non-deterministic function to each row of the relation's only input.
+
+        The results are stored in state, so that retractions repeat the emitted values.
 
         Args:
-            relation: what they belong to.
-            rows_of: makes them.
+            relation: The relation to translate.
+            rows_of: Computes the output rows for an input row.
         """
-        given = relation.inputs[0]
-        stream = self.stream(given)
-        order = min(given.traits.order, key=len, default=frozenset(range(len(given.fields))))
-        keys = [column for column in sorted(order) if _may_be_key(given.types[column])]
+        input_relation = relation.inputs[0]
+        stream = self.stream(input_relation)
+        order = min(
+            input_relation.traits.order,
+            key=len,
+            default=frozenset(range(len(input_relation.fields))),
+        )
+        keys = [column for column in sorted(order) if _may_be_key(input_relation.types[column])]
         function = NonDeterministicMaterializer(rows_of, self.changes(relation))
         return self.keyed(relation, stream, keys, function)
 
@@ -244,35 +252,38 @@ class Translation:
         needs: RequiredTraits = EVERYTHING,
         fixed: Sequence[int] = (),
     ) -> ChangelogSpec:
-        """How the records of a relation's function come and go.
+        """Return the changelog specification for the function that computes a relation.
 
         Args:
-            relation: whose.
-            needs: what its consumer needs.
-            fixed: columns that an update does not change.
+            relation: The relation that the function computes.
+            needs: The traits that the consumer requires.
+            fixed: The columns that an update does not change.
         """
-        given = any(map(self.updates, relation.inputs))
+        input_updates = any(map(self.updates, relation.inputs))
         by = None if needs.by is None else tuple(sorted(needs.by.difference(fixed)))
         batch, ttl_ms = self.settings.batch, self.settings.ttl_ms
-        floats = any(kind in str(one) for one in relation.types for kind in FLOATS)
+        floats = any(kind in str(data_type) for data_type in relation.types for kind in FLOATS)
         return ChangelogSpec(
-            given, self.updates(relation), by, batch, 0 if batch else ttl_ms, floats
+            input_updates, self.updates(relation), by, batch, 0 if batch else ttl_ms, floats
         )
 
     def ttl_ms(self, relation: Relation) -> int:
-        """How long an operator keeps the rows of a relation that it is given."""
+        """Return the state time-to-live for the rows of an operator's input relation."""
         while isinstance(relation, Calc):
             relation = relation.input
         return relation.ttl_ms if isinstance(relation, StateTtl) else self.settings.ttl_ms
 
     def window_zone(self, window: WindowColumns) -> str | None:
-        """By whose clocks windows begin and end; None: by the times as they are."""
+        """Return the time zone for window boundaries, or None to use timestamps unconverted."""
         return self.settings.zone if window.in_local_time else None
 
 
 @singledispatch
 def translate(relation: Relation, translation: Translation, needs: RequiredTraits) -> DataStream:
-    """The stream of a relation; see `Translation.stream`. Each kind registers its own."""
+    """Translate a relation with the function registered for its type.
+
+    See `Translation.stream`.
+    """
     raise AssertionError(f"{relation.summary} cannot be translated")
 
 
@@ -280,29 +291,35 @@ def translate(relation: Relation, translation: Translation, needs: RequiredTrait
 
 
 def described(stream: DataStream, relation: Relation) -> DataStream:
-    """The stream, whose last step says what it is."""
+    """Describe the stream's last operator with the relation's summary; return the stream."""
     with hidden_constants():
         stream._transformation.description = relation.summary
     return stream
 
 
 def changed(function: str, relation: Relation) -> list[tuple[str, Expression]]:
-    """A relation's columns, changed by a function of
-    `flowyarn.table.functions.external_conversion`.
+    """Return a relation's columns with a conversion applied to those that need it.
+
+    `function` names a function in `flowyarn.table.functions.external_conversion`.
     """
     return [
-        (name, Apply(one.data_type, function, (one,)) if changes(function, one.data_type) else one)
-        for name, one in identity(relation)
+        (
+            name,
+            Apply(column.data_type, function, (column,))
+            if changes(function, column.data_type)
+            else column,
+        )
+        for name, column in identity(relation)
     ]
 
 
 def _may_be_key(kind: DataType) -> bool:
-    """Whether rows can be sent by their values of a type: maps have no order of their own."""
-    return not any(one in str(kind) for one in ("MAP<", "MULTISET<"))
+    """Return whether a type can be a partitioning key. Maps cannot, as they are unordered."""
+    return not any(prefix in str(kind) for prefix in ("MAP<", "MULTISET<"))
 
 
 def one_key(record: Any) -> int:
-    """The key of all records where one function sees them all."""
+    """Return a constant key, so that a single subtask receives all records."""
     return 0
 
 
@@ -311,7 +328,7 @@ def _itself(record: Any) -> Any:
 
 
 def _ways(stream: DataStream) -> list[DataStream]:
-    """The parts of a stream that have different parallelism; within one records stay in place."""
+    """Split a union into one stream per parallelism, so that no records are redistributed."""
     parts: dict[int | None, list[DataStream]] = {}
     for part in _united(stream._transformation):
         parts.setdefault(parallelism_behind(part), []).append(DataStream(stream._env, part))

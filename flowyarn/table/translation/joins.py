@@ -1,4 +1,4 @@
-"""Relations of two inputs."""
+"""Translation of regular, interval, window and temporal joins to DataStream operators."""
 
 from __future__ import annotations
 
@@ -57,7 +57,10 @@ def _(relation: Join, translation: Translation, needs: RequiredTraits) -> DataSt
 def _joined_by_interval(
     relation: Join, interval: Interval, matching: JoinCondition, keyed: Sequence[KeyedStream]
 ) -> DataStream:
-    """Pairs whose times are near each other; rows without a partner come when none can come."""
+    """Build an interval join.
+
+    An outer join emits an unmatched row once no matching row can arrive anymore.
+    """
     if relation.kind == "INNER":
         lower, upper = Time.milliseconds(interval.lower_ms), Time.milliseconds(interval.upper_ms)
         pairs = keyed[0].interval_join(keyed[1]).between(lower, upper)
@@ -91,28 +94,32 @@ def _(relation: TemporalJoin, translation: Translation, needs: RequiredTraits) -
 def _join_keys(
     relation: Join, translation: Translation
 ) -> tuple[tuple[Expression, Expression], ...]:
-    """What partners have in common, but for their window if rows are kept by that anyway."""
+    """Return the pairs of join key expressions.
+
+    A streaming window join already stores rows by window, so the window bounds are omitted, unless
+    they are the only keys or the windows are sessions.
+    """
     left, right = relation.left.window, relation.right.window
     if translation.settings.batch or not relation.windowed or not (left and right):
         return relation.keys
     if left.windows.kind == "SESSION":
         # Sessions that end together may have different starts, so both columns are needed.
         return relation.keys
-    of_window = [
+    window_keys = [
         (relation.left.reference(left.start), relation.right.reference(right.start)),
         (relation.left.reference(left.end), relation.right.reference(right.end)),
     ]
-    return tuple([pair for pair in relation.keys if pair not in of_window]) or relation.keys
+    return tuple([pair for pair in relation.keys if pair not in window_keys]) or relation.keys
 
 
 def _join_function(relation: Join, translation: Translation, matching: JoinCondition) -> Any:
-    changes, pairing = translation.changes(relation), BoundedJoiner(relation.kind, matching)
+    changes, joiner = translation.changes(relation), BoundedJoiner(relation.kind, matching)
     if translation.settings.batch:
-        return BatchJoin(pairing, changes)
+        return BatchJoin(joiner, changes)
     if relation.windowed:
         left, right = relation.left.window, relation.right.window
         assert left is not None and right is not None, "both have windows"
-        return WindowJoin(pairing, (left.end, right.end), translation.window_zone(left))
+        return WindowJoin(joiner, (left.end, right.end), translation.window_zone(left))
     kinds = translation.updates(relation.left), translation.updates(relation.right)
     ttls_ms = translation.ttl_ms(relation.left), translation.ttl_ms(relation.right)
     return RegularJoin(relation.kind, matching, kinds, changes, ttls_ms)
@@ -125,18 +132,18 @@ def _by_keys(
     drops_nulls: bool,
     time: int | None = None,
 ) -> KeyedStream:
-    """The rows of a side with their keys behind them, sent by these.
+    """Append the join keys to the rows of one input, and key the stream by them.
 
     Args:
-        drops_nulls: rows whose key has a NULL are left out: they equal none.
-        time: the column that becomes their timestamp.
+        drops_nulls: Whether to drop rows with a NULL in the key, which can never match.
+        time: The index of the column that becomes the record timestamp, if any.
     """
     if drops_nulls:
         for key in keys:
             if key.data_type.nullable:
                 boolean = DataTypes.BOOLEAN(False)
-                known = Apply(boolean, "NOT", (Apply(boolean, "IS NULL", (key,)),))
-                relation = filtered(relation, known)
+                not_null = Apply(boolean, "NOT", (Apply(boolean, "IS NULL", (key,)),))
+                relation = filtered(relation, not_null)
     columns = [*identity(relation), *[(f"$key{n}", key) for n, key in enumerate(keys)]]
     stream = translation.calc(relation, translation.stream(relation), None, columns, time)
     width = len(relation.fields)

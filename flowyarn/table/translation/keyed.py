@@ -1,4 +1,4 @@
-"""Relations that look at the rows of a key together."""
+"""Translation of keyed relations: aggregations, ranking, sorting and pattern matching."""
 
 from __future__ import annotations
 
@@ -44,7 +44,7 @@ from flowyarn.table.runtime.operators.windows import TumblingAggregation, aggreg
 from flowyarn.table.runtime.vectorized.local_aggregate import LocalAggregate, may_combine
 from flowyarn.table.translation.core import Translation, one_key, translate
 
-#: In BATCH mode, up to this many first rows are kept sorted while the input arrives.
+#: In BATCH mode, a Top-N up to this size is maintained incrementally instead of by a full sort.
 _PLACES_MAX: Final = 1_000
 _ROW_NUMBER: Final = Aggregate("COUNT", (), DataTypes.BIGINT(False))
 
@@ -104,7 +104,7 @@ def _(relation: GroupAggregate, translation: Translation, needs: RequiredTraits)
         # is added.
         nothing = translation.env.from_collection([None], Types.PICKLED_BYTE_ARRAY())
         stream = stream.union(nothing)
-    # User functions may change their arguments, so they get records one by one.
+    # User functions may mutate their arguments, so they receive records one at a time.
     by_batch = settings.combines and not settings.batch and function.only_reads
     return translation.keyed(relation, stream, relation.keys, function, by_batch)
 
@@ -116,7 +116,7 @@ def _combined(
     windows: Windows | None = None,
     time: int | None = None,
 ) -> DataStream:
-    """The records, of which those of a key may be one already where they come as columns."""
+    """Add a local aggregation that pre-aggregates columnar batches by key, if possible."""
     types = relation.input.types
     if translation.updates(relation.input) or not may_combine(
         types, relation.keys, relation.aggregates, windows
@@ -168,25 +168,27 @@ def _(relation: Rank, translation: Translation, needs: RequiredTraits) -> DataSt
 
 
 def _ranked_by_time(relation: Rank, translation: Translation) -> DataStream:
-    """Rows are counted as time goes on, and those that count are passed on."""
-    given, time = relation.input, relation.order[0].column
+    """Number the rows in time order, and emit the rows within the rank range."""
+    input_relation, time = relation.input, relation.order[0].column
     function = OverAggregation(
         (_ROW_NUMBER,),
         time,
-        given.times[time] == ROWTIME,
+        input_relation.times[time] == ROWTIME,
         "ROWS",
         None,
         translation.changes(relation),
     )
-    stream = translation.keyed(relation, translation.stream(given), relation.keys, function)
+    stream = translation.keyed(
+        relation, translation.stream(input_relation), relation.keys, function
+    )
     if (relation.first, relation.last) == (1, None):
         return stream
-    counted = replace(relation, first=1, last=None, numbered=True)
-    place = counted.reference(len(given.fields))
-    bounds: list[Expression] = [_compared(">=", place, relation.first)]
+    numbered_relation = replace(relation, first=1, last=None, numbered=True)
+    row_number = numbered_relation.reference(len(input_relation.fields))
+    bounds: list[Expression] = [_compared(">=", row_number, relation.first)]
     if relation.last is not None:
-        bounds.append(_compared("<=", place, relation.last))
-    return translation.calc(counted, stream, conjunction(bounds), identity(relation))
+        bounds.append(_compared("<=", row_number, relation.last))
+    return translation.calc(numbered_relation, stream, conjunction(bounds), identity(relation))
 
 
 def _compared(sign: str, value: Expression, number: int) -> Expression:
@@ -258,7 +260,7 @@ def _(relation: Match, translation: Translation, needs: RequiredTraits) -> DataS
     in_event_time = relation.input.times[time] == ROWTIME
     columns = identity(relation.input)
     stream = translation.stream(relation.input)
-    # Patterns are ordered by the timestamps of records, so the column becomes the timestamp.
+    # CEP orders records by timestamp, so the time column becomes the record timestamp.
     if in_event_time:
         stream = translation.calc(relation.input, stream, None, columns, time)
     keyed = stream.key_by(*relation.keys) if relation.keys else stream.key_by(one_key)

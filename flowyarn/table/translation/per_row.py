@@ -1,4 +1,4 @@
-"""Relations that look at one row at a time."""
+"""Translation of relations that process each row independently."""
 
 from __future__ import annotations
 
@@ -53,8 +53,8 @@ def _(relation: Union, translation: Translation, needs: RequiredTraits) -> DataS
 
 @translate.register
 def _(relation: Correlate, translation: Translation, needs: RequiredTraits) -> DataStream:
-    # If the function gives no row for an updated input row, the rows for its old version must be
-    # deleted.
+    # If the function emits no row for an updated input row, the rows emitted for the old version
+    # must be deleted.
     function = Correlation(
         relation.function,
         relation.arguments,
@@ -85,7 +85,7 @@ def _(relation: AssignWindows, translation: Translation, needs: RequiredTraits) 
         len(relation.input.fields),
         record_type([*relation.types, *kind_column]),
     )
-    # From here on, the event time of a row is the last moment of its window.
+    # Downstream, the event time of a row is the maximum timestamp of its window.
     spec = specs.CalcSpec(calculation=assignment, time_field=len(relation.fields) - 1)
     output = OutputType(assignment.output_type, False)
     stream = translation.in_place(
@@ -96,7 +96,7 @@ def _(relation: AssignWindows, translation: Translation, needs: RequiredTraits) 
 
 
 def _with_sessions(relation: AssignWindows, translation: Translation) -> DataStream:
-    """Rows wait for the end of their session, which nobody knows before."""
+    """Assign session windows, buffering rows until the end of their session is known."""
     if relation.is_updating:
         raise SqlError(
             "sessions of rows that may change are only counted, each as a whole",
@@ -130,7 +130,7 @@ def _(relation: LookupJoin, translation: Translation, needs: RequiredTraits) -> 
     )
     stream = translation.in_place(
         translation.stream(relation.input, needs),
-        # Rows that wait for a lookup are state.
+        # Rows with a pending lookup are stored in state.
         lambda way: translation.with_state(
             AsyncDataStream.ordered_wait(way, function, 0, _LOOKUPS_MAX), relation
         ),

@@ -1,4 +1,4 @@
-"""Tables, streams and constants as streams of tuples, and their event time."""
+"""Translation of table scans, stream scans, VALUES and watermark assigners to tuple streams."""
 
 from __future__ import annotations
 
@@ -60,7 +60,11 @@ def _watermarks(
     translation: Translation,
     records: Sequence[tuple[str, Expression]],
 ) -> WatermarkStrategy | None:
-    """How a source makes watermarks, whose records have these columns."""
+    """Return the scan's watermark strategy, or None if it defines no watermarks.
+
+    Args:
+        records: The names of the columns and the expressions that read them from a record.
+    """
     if scan.watermarks is None:
         return None
     settings, columns = translation.settings, [column for _, column in records]
@@ -68,7 +72,7 @@ def _watermarks(
 
 
 def _with_kinds(relation: Relation, translation: Translation, stream: DataStream) -> DataStream:
-    """What Rows do to the table stands behind their columns, if they may do more than come."""
+    """Append the row kind to each row if the relation is updating."""
     if not relation.is_updating:
         return stream
     if translation.settings.batch:
@@ -87,7 +91,7 @@ def _as_values(
     stream: DataStream,
     columns: Sequence[tuple[str, Expression]],
 ) -> DataStream:
-    """A source's records with values as queries have them, which `columns` compute."""
+    """Convert source records to the internal value representation by evaluating `columns`."""
     if columns == identity(relation):
         return stream
     return translation.calc(relation, stream, None, columns)
@@ -114,13 +118,12 @@ def _with_kind(row: Row) -> tuple[Any, ...]:
 
 
 class _WithTimestamp(ProcessFunction):
-    """Rows with their timestamp behind them, and their kind if they have one."""
+    """A function that appends the record timestamp and, optionally, the row kind to each row."""
 
     def __init__(self, kinds: bool) -> None:
         self._kinds = kinds
 
     def process_element(self, value: Any, ctx: ProcessFunction.Context) -> Any:
-        """The row as a tuple."""
         time_ms = ctx.timestamp()
         if time_ms in (None, NO_TIMESTAMP):
             raise ProgramError(

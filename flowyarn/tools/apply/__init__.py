@@ -1,6 +1,5 @@
-"""A directory of jobs becomes what a cluster runs: `flow apply`.
+"""`flow apply`: reconciles a cluster with the jobs declared in a directory.
 
-`manifest` reads the directory, `found_jobs` what the cluster runs of it, `versions` says whether a
-job is another one than before, and `changes` decides what is to be done (pure);
-`deployment.upgrades` does it.
+`manifest` reads the directory, `discovery` finds its jobs on the cluster, and `versions` detects
+changed jobs. `plan` decides on the changes without side effects, and `upgrades` executes them.
 """

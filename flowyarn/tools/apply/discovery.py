@@ -1,4 +1,4 @@
-"""The jobs of a directory on a cluster: which there are, and how a job is known as one of them."""
+"""Tagging and discovery of the jobs on a cluster that belong to a manifest."""
 
 from __future__ import annotations
 
@@ -25,25 +25,28 @@ if TYPE_CHECKING:
 
 
 def found_jobs(rest: RestClient, directory_name: str) -> Iterator[ObservedJob]:
-    """The directory's jobs that a cluster knows, also ended ones.
+    """Yield the manifest's jobs on a cluster, including terminated jobs.
 
     Args:
-        rest: the cluster.
-        directory_name: the directory's; its jobs are known by it.
+        rest: The cluster's REST client.
+        directory_name: The manifest name that the jobs are tagged with.
     """
     for job in rest.get("/jobs/overview")["jobs"]:
         applied = job.get("applied")
         if not applied or applied["directory"] != directory_name:
             continue
-        status, kept = JobStatus(job["state"]), None
+        status, state_path = JobStatus(job["state"]), None
         if status.is_terminal_state():
             checkpoints = rest.get(f"/jobs/{job['jid']}/checkpoints")
-            kept = kept_state(status, checkpoints["latest"])
+            state_path = kept_state(status, checkpoints["latest"])
             if status is not JobStatus.FINISHED and not checkpoints["counts"]["completed"]:
-                # The job has never come up, so all is still where it began.
-                kept = kept or applied.get("begins_from")
+                # Without a completed checkpoint, the state that the job started from is still the
+                # latest.
+                state_path = state_path or applied.get("begins_from")
         version = Version(**applied["version"])
-        yield ObservedJob(applied["name"], job["jid"], version, status, job["start-time"], kept)
+        yield ObservedJob(
+            applied["name"], job["jid"], version, status, job["start-time"], state_path
+        )
 
 
 def recorded_jobs(
@@ -81,18 +84,18 @@ def recorded_jobs(
 
 
 def mark(graph: JobGraph, directory_name: str, spec: JobSpec, version: Version) -> None:
-    """Have a job known by its entry, and by its version."""
-    said = {"directory": directory_name, "name": spec.name, "version": asdict(version)}
-    graph.configuration[APPLIED] = json.dumps(said)
+    """Tag a job graph with its manifest entry and version."""
+    tag = {"directory": directory_name, "name": spec.name, "version": asdict(version)}
+    graph.configuration[APPLIED] = json.dumps(tag)
 
 
 def describe(changes: list[Change]) -> list[str]:
-    """The plan, a line a job."""
+    """Format the plan as a table with one line per job."""
     rows = [("JOB", "ACTION", "WHY")]
     for change in changes:
-        why = change.why
+        reason = change.why
         if change.begins_from:
-            why += f", from {change.begins_from}"
-        rows.append((change.name, change.action.value, why))
+            reason += f", from {change.begins_from}"
+        rows.append((change.name, change.action.value, reason))
     widths = [max(len(row[column]) for row in rows) for column in (0, 1)]
-    return [f"{name:{widths[0]}}  {action:{widths[1]}}  {why}" for name, action, why in rows]
+    return [f"{name:{widths[0]}}  {action:{widths[1]}}  {reason}" for name, action, reason in rows]

@@ -1,4 +1,4 @@
-"""`jobs.yaml`: the jobs of a directory. Its words are those of Flink's Kubernetes operator."""
+"""Parsing of the `jobs.yaml` manifest, whose keys follow the Flink Kubernetes Operator."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from flowyarn.errors import ConfigurationError
 
 #: The name of the file that describes a directory of jobs.
 MANIFEST: Final = "jobs.yaml"
-#: The largest number of parts in an option's key.
+#: The maximum nesting depth of an option key.
 _NESTING_MAX: Final = 16
 
 SAVEPOINT, STATELESS = "savepoint", "stateless"
@@ -23,17 +23,20 @@ class JobSpec(Struct, frozen=True, kw_only=True):
     """One entry of `jobs`.
 
     Attributes:
-        name: the entry's key: by it the job is known.
-        program: what `flow run` takes, relative to the directory; "" with `py_module`.
-        args: the program's own.
-        entry_class: as `flow run -c`.
-        py_module, py_files, py_archives, py_requirements: as `-pym`, `-pyfs`, `-pyarch`, `-pyreq`.
-        parallelism: as `-p`.
-        configuration: options of the job, those for all jobs included.
-        upgrade_mode: SAVEPOINT: a changed job goes on from where it was; STATELESS: it begins anew.
+        name: The entry's key, which identifies the job.
+        program: The program as for `flow run`, relative to the directory. Empty if `py_module` is
+            set.
+        args: The program's arguments.
+        entry_class: Same as `flow run -c`.
+        py_module, py_files, py_archives, py_requirements: Same as `-pym`, `-pyfs`, `-pyarch` and
+            `-pyreq`.
+        parallelism: Same as `-p`.
+        configuration: The job's options, merged with the options for all jobs.
+        upgrade_mode: SAVEPOINT to resume a changed job from its state, or STATELESS to start it
+            without state.
         state: RUNNING or SUSPENDED.
-        initial_savepoint_path: where a job begins that never ran.
-        allow_non_restored_state: a changed program may leave state behind.
+        initial_savepoint_path: The savepoint to restore on the job's first run.
+        allow_non_restored_state: Whether a changed program may drop state that it cannot restore.
     """
 
     name: str
@@ -53,13 +56,13 @@ class JobSpec(Struct, frozen=True, kw_only=True):
 
 
 class Manifest(Struct, frozen=True):
-    """A directory of jobs.
+    """The jobs declared in a directory.
 
     Attributes:
-        directory: what paths are relative to.
-        name: tells its jobs from those of other directories on the same cluster.
-        target: as `flow run -t`; None: as configured.
-        jobs: in the order of the file.
+        directory: The base directory for relative paths.
+        name: The name that distinguishes these jobs from other manifests' jobs on the same cluster.
+        target: Same as `flow run -t`. None uses the configured target.
+        jobs: The jobs, in file order.
     """
 
     directory: Path
@@ -69,13 +72,14 @@ class Manifest(Struct, frozen=True):
 
 
 def read_manifest(path: Path) -> Manifest:
-    """The jobs of a directory.
+    """Read and validate a manifest.
 
     Args:
-        path: the directory, or its `jobs.yaml`, which may have another name.
+        path: A directory that contains `jobs.yaml`, or a manifest file with any name.
 
     Raises:
-        ConfigurationError: there is no such file, or something in it is wrong; names file and line.
+        ConfigurationError: If the file is missing or invalid. The message includes the file and
+            line.
     """
     import yaml
 
@@ -90,20 +94,20 @@ def read_manifest(path: Path) -> Manifest:
         ) from error
     except (yaml.YAMLError, UnicodeDecodeError, RecursionError) as error:
         mark = getattr(error, "problem_mark", None)
-        where = f"{file}, line {mark.line + 1}" if mark else str(file)
-        raise ConfigurationError(f"{where}: this is not YAML", detail=str(error)) from error
+        location = f"{file}, line {mark.line + 1}" if mark else str(file)
+        raise ConfigurationError(f"{location}: this is not YAML", detail=str(error)) from error
     reader = _Reader(file)
-    said = reader.fields(node, _MANIFEST)
-    common = said.get("configuration", {})
+    fields = reader.fields(node, _MANIFEST)
+    common = fields.get("configuration", {})
     jobs = tuple(
-        reader.job(name, key, value, common) for name, key, value in reader.entries(said["jobs"])
+        reader.job(name, key, value, common) for name, key, value in reader.entries(fields["jobs"])
     )
     directory = file.resolve().parent
-    return Manifest(directory, said.get("name") or directory.name, said.get("target"), jobs)
+    return Manifest(directory, fields.get("name") or directory.name, fields.get("target"), jobs)
 
 
 class _Reader:
-    """Takes YAML's nodes, which know their lines, into values."""
+    """A converter from YAML nodes to values that reports errors with line numbers."""
 
     def __init__(self, file: Path) -> None:
         self._file = file
@@ -111,7 +115,7 @@ class _Reader:
     def fields(
         self, node: Any, known: Mapping[str, Callable[[_Reader, Any], Any]]
     ) -> dict[str, Any]:
-        """The values of a mapping whose keys are known."""
+        """Parse a mapping with one parser per allowed key."""
         values: dict[str, Any] = {}
         for name, key, value in self.entries(node):
             if name not in known:
@@ -122,45 +126,45 @@ class _Reader:
         return values
 
     def job(self, name: str, key: Any, node: Any, common: Mapping[str, str]) -> JobSpec:
-        """An entry of `jobs`; the program alone will do."""
+        """Parse an entry of `jobs`, which is either a mapping or just the program."""
         if _is_text(node):
             return JobSpec(name=name, program=self.text(node), configuration=common)
-        said = self.fields(node, _JOB)
-        if bool(said.get("program")) == bool(said.get("pyModule")):
+        values = self.fields(node, _JOB)
+        if bool(values.get("program")) == bool(values.get("pyModule")):
             self.refuse(key, f"{name}: one of `program` and `pyModule` says what to run")
-        configuration = {**common, **said.pop("configuration", {})}
-        fields = {_snake(word): value for word, value in said.items()}
+        configuration = {**common, **values.pop("configuration", {})}
+        fields = {_snake(word): value for word, value in values.items()}
         return JobSpec(name=name, configuration=configuration, **fields)
 
     def entries(self, node: Any) -> list[tuple[str, Any, Any]]:
-        """The keys of a mapping, as text and as nodes, and their values."""
+        """Return the entries of a mapping as (key string, key node, value node)."""
         import yaml
 
         if not isinstance(node, yaml.MappingNode):
             self.refuse(node, "`key: value` was expected")
-        found: list[tuple[str, Any, Any]] = []
+        entries: list[tuple[str, Any, Any]] = []
         for key, value in node.value:
             name = self.text(key)
-            if any(name == other for other, _, _ in found):
+            if any(name == other for other, _, _ in entries):
                 self.refuse(key, f"{name!r} stands here twice")
-            found.append((name, key, value))
-        return found
+            entries.append((name, key, value))
+        return entries
 
     def text(self, node: Any) -> str:
-        """A value that is no list and no mapping, as it is written."""
+        """Return a non-empty scalar verbatim."""
         if not _is_text(node) or not node.value:
             self.refuse(node, "a value was expected")
         return str(node.value)
 
     def texts(self, node: Any) -> tuple[str, ...]:
-        """A list of values; one alone will do."""
+        """Parse a list of scalars or a single scalar."""
         import yaml
 
         is_list = isinstance(node, yaml.SequenceNode)
         return tuple(map(self.text, node.value if is_list else [node]))
 
     def options(self, node: Any, prefix: str = "") -> dict[str, str]:
-        """Options of a configuration, flat or nested; checked as in flow-conf.yaml."""
+        """Parse flat or nested configuration options, validated as in flow-conf.yaml."""
         from flowyarn.config.check import check
 
         if prefix.count(".") > _NESTING_MAX:
@@ -179,19 +183,19 @@ class _Reader:
         return checked
 
     def number(self, node: Any) -> int:
-        """A whole number above zero."""
+        """Parse a positive integer."""
         text = self.text(node)
         if not (text.isascii() and text.isdecimal()) or len(text) > 9 or not int(text):
             self.refuse(node, f"{text!r} is no whole number above 0")
         return int(text)
 
     def truth(self, node: Any) -> bool:
-        """`true` or `false`."""
+        """Parse `true` or `false`."""
         return self.one_of("true", "false")(self, node) == "true"
 
     @staticmethod
     def one_of(*words: str) -> Callable[[_Reader, Any], str]:
-        """Reads one of some words."""
+        """Return a case-insensitive parser that accepts only `words`."""
 
         def read(reader: _Reader, node: Any) -> str:
             text = reader.text(node)
@@ -202,7 +206,7 @@ class _Reader:
         return read
 
     def refuse(self, node: Any, why: str, hint: str | None = None) -> NoReturn:
-        """Say what is wrong, and in which line."""
+        """Raise a `ConfigurationError` with the file name and the node's line number."""
         line = f", line {node.start_mark.line + 1}" if node is not None else ""
         raise ConfigurationError(f"{self._file}{line}: {why}", hint=hint)
 
@@ -214,7 +218,7 @@ def _is_text(node: Any) -> bool:
 
 
 def _snake(word: str) -> str:
-    return "".join(f"_{one.lower()}" if one.isupper() else one for one in word)
+    return "".join(f"_{char.lower()}" if char.isupper() else char for char in word)
 
 
 _MANIFEST: Final[Mapping[str, Callable[[_Reader, Any], Any]]] = {

@@ -1,4 +1,4 @@
-"""What is to be done so that a cluster runs the jobs of a directory. Pure: it decides, no more."""
+"""Planning of the changes that reconcile a cluster with a manifest, without side effects."""
 
 from __future__ import annotations
 
@@ -14,18 +14,18 @@ from flowyarn.tools.apply.versions import Version
 
 
 class DesiredJob(Struct, frozen=True):
-    """A job as the directory has it."""
+    """A job as declared in the manifest."""
 
     spec: JobSpec
     version: Version
 
 
 class ObservedJob(Struct, frozen=True):
-    """A job that the cluster runs, or has run, for an entry of the directory.
+    """A running or terminated job that belongs to a manifest entry.
 
     Attributes:
-        kept: where its state is, of one that is over: the savepoint it was stopped with, or the
-            last checkpoint; None: nothing is left of it.
+        kept: For a terminated job, the path of its final savepoint or last checkpoint. None if no
+            state was retained.
         is_lost: Whether the job ended because its YARN application did.
     """
 
@@ -39,7 +39,7 @@ class ObservedJob(Struct, frozen=True):
 
 
 class Action(enum.Enum):
-    """What `flow apply` does with a job."""
+    """The action that `flow apply` takes for a job."""
 
     KEEP = "keep"
     START = "start"
@@ -48,12 +48,12 @@ class Action(enum.Enum):
 
 
 class Change(Struct, frozen=True):
-    """What is to be done with one job.
+    """The planned change for one job.
 
     Attributes:
-        why: in words, for the table.
-        job: the one that runs now, if any.
-        begins_from: the savepoint or checkpoint that a job which starts begins from.
+        why: The explanation shown in the plan table.
+        job: The currently running job, if any.
+        begins_from: The savepoint or checkpoint to restore when starting the job.
     """
 
     name: str
@@ -66,30 +66,31 @@ class Change(Struct, frozen=True):
 def decide(
     wanted: Iterable[DesiredJob], found: Sequence[ObservedJob], *, prune: bool = False
 ) -> list[Change]:
-    """The changes that make of what is found what is wanted: the directory's jobs first, in its
-    order.
+    """Return the changes that lead from the observed jobs to the desired jobs.
+
+    The manifest's jobs are listed first, in manifest order.
 
     Args:
-        wanted: the directory's jobs.
-        found: those of the cluster that were started for this directory, also ended ones.
-        prune: jobs that are not in the directory any more are stopped.
+        wanted: The jobs in the manifest.
+        found: The cluster's jobs that were started from this manifest, including terminated jobs.
+        prune: Whether to stop jobs that are no longer in the manifest.
 
     Raises:
-        ClusterError: two jobs run for one entry.
+        ClusterError: If more than one job is running for an entry.
     """
     changes = []
     names = set()
-    for one in wanted:
-        names.add(one.spec.name)
-        jobs = [job for job in found if job.name == one.spec.name]
-        changes.append(_change(one, _running(jobs), max(jobs, key=_start_ms, default=None)))
+    for entry in wanted:
+        names.add(entry.spec.name)
+        jobs = [job for job in found if job.name == entry.spec.name]
+        changes.append(_change(entry, _running(jobs), max(jobs, key=_start_ms, default=None)))
     for name in dict.fromkeys(job.name for job in found if job.name not in names):
-        job = _running([one for one in found if one.name == name])
+        job = _running([entry for entry in found if entry.name == name])
         if job is not None and prune:
             changes.append(Change(name, Action.STOP, "not in the directory any more", job))
         elif job is not None:
-            why = "not in the directory any more; --prune stops it with a savepoint"
-            changes.append(Change(name, Action.KEEP, why, job))
+            reason = "not in the directory any more; --prune stops it with a savepoint"
+            changes.append(Change(name, Action.KEEP, reason, job))
     return changes
 
 
@@ -109,11 +110,11 @@ def _running(jobs: Sequence[ObservedJob]) -> ObservedJob | None:
 
 
 def _change(wanted: DesiredJob, running: ObservedJob | None, last: ObservedJob | None) -> Change:
-    """What becomes of one entry.
+    """Plan the change for one manifest entry.
 
     Args:
-        running: its job.
-        last: the newest of all that it ever had.
+        running: The entry's running job, if any.
+        last: The entry's most recently started job, if any.
     """
     spec = wanted.spec
     if spec.state == SUSPENDED:
@@ -132,8 +133,10 @@ def _change(wanted: DesiredJob, running: ObservedJob | None, last: ObservedJob |
         if not wanted.version.changed_since(last.version):
             return Change(spec.name, Action.KEEP, "finished")
         return Change(spec.name, Action.START, "finished, and changed since then")
-    kept = None if spec.upgrade_mode == STATELESS else last.kept
-    was = "stopped" if last.status is JobStatus.FINISHED else last.status.value.lower()
-    was = "lost with its application" if last.is_lost else was
-    place = "it goes on" if kept else "it begins anew"
-    return Change(spec.name, Action.START, f"was {was}; {place}", begins_from=kept)
+    restore_path = None if spec.upgrade_mode == STATELESS else last.kept
+    last_status = "stopped" if last.status is JobStatus.FINISHED else last.status.value.lower()
+    last_status = "lost with its application" if last.is_lost else last_status
+    next_action = "it goes on" if restore_path else "it begins anew"
+    return Change(
+        spec.name, Action.START, f"was {last_status}; {next_action}", begins_from=restore_path
+    )

@@ -1,10 +1,9 @@
-"""Starts, stops and upgrades jobs, so that one that does not come up leaves the old one running.
+"""Starting, stopping and upgrading of jobs, with rollback if an upgrade fails.
 
-An old job is stopped with a savepoint, and the new one goes on from there. It has *come up* when
-its first checkpoint is complete. Until then its sinks have committed nothing: so if it fails
-before, it is cancelled, and the old job goes on from the same savepoint with no record lost or
-doubled. (Sinks that write at once, without commits, see the records between again, as with any
-restart.)
+The old job is stopped with a savepoint, and the new job is restored from it. The new job is *ready*
+once its first checkpoint completes. Its sinks commit nothing before that. If it fails earlier, it
+is canceled and the old job resumes from the same savepoint, without lost or duplicated records. As
+with any restart, non-transactional sinks receive the records since the savepoint again.
 """
 
 from __future__ import annotations
@@ -32,18 +31,18 @@ from flowyarn_engine.graph.job_file import APPLIED, read_job
 if TYPE_CHECKING:
     pass
 
-#: A new job that has taken no checkpoint yet is asked for one after this time (s).
+#: The running time after which a checkpoint is triggered for a new job that has none, in seconds.
 RUNS_BEFORE_CHECKPOINT_S: Final = 3.0
 
 
 class Upgrades:
-    """Starts, stops and upgrades the jobs of a cluster.
+    """A client that starts, stops and upgrades the jobs of a cluster.
 
     Args:
-        rest: the cluster.
-        timeout_s: how long a job may take to come up.
-        say: is told each step, in a line.
-        sleep: how to wait between two questions.
+        rest: The cluster's REST client.
+        timeout_s: The maximum time for a job to become ready, in seconds.
+        say: A callback that receives one-line progress messages.
+        sleep: The function that waits between polls.
     """
 
     def __init__(
@@ -60,44 +59,46 @@ class Upgrades:
         self._sleep = sleep
 
     def start(self, name: str, new: Submission, begins_from: str | None) -> None:
-        """Start a job, and see it come up.
+        """Start a job and wait until it is ready.
 
         Args:
-            name: what it is called in messages.
-            new: the job.
-            begins_from: the savepoint or checkpoint with its state, if any.
+            name: The job's name in messages.
+            new: The job to submit.
+            begins_from: The savepoint or checkpoint to restore, if any.
 
         Raises:
-            FlowyarnError: it did not; it is cancelled.
+            FlowyarnError: If the job does not become ready. The job is then canceled.
         """
         job_id = self._submit(new, begins_from)
-        place = f" from {begins_from}" if begins_from else ""
-        self._say(f"{name}: job {job_id} is started{place}")
+        suffix = f" from {begins_from}" if begins_from else ""
+        self._say(f"{name}: job {job_id} is started{suffix}")
         try:
             self._wait_up(RestJobClient(self._rest, job_id, sleep=self._sleep))
         except BaseException:
-            with suppress(FlowyarnError):  # the job may have ended by itself
+            with suppress(FlowyarnError):  # the job may have terminated already
                 self._cancel(job_id)
             raise
 
     def upgrade(self, name: str, new: Submission, old_id: str, *, stateless: bool = False) -> None:
-        """Put a new version in the place of a running job.
+        """Replace a running job with a new version.
 
         Args:
-            name: what both are called in messages.
-            new: the new version.
-            old_id: the job that runs.
-            stateless: the new one begins anew.
+            name: The name of both jobs in messages.
+            new: The new version.
+            old_id: The ID of the running job.
+            stateless: Whether to start the new version without state.
 
         Raises:
-            FlowyarnError: the new one did not come up, or the old one could not be stopped. The old
-                one runs.
+            FlowyarnError: If the old job cannot be stopped or the new job does not become ready. In
+                both cases, the old version is left running.
         """
         old = self._submission(old_id)
-        tell = partial(self._say, f"{name}: the job is being stopped; it is started again then")
-        with ending_in_order():  # CI systems and schedulers end a command by SIGTERM
-            # A stop cannot be taken back: only its savepoint lets the old version go on.
-            with postponed_interrupts(tell) as interrupted:
+        on_interrupt = partial(
+            self._say, f"{name}: the job is being stopped; it is started again then"
+        )
+        with ending_in_order():  # CI systems and schedulers stop commands with SIGTERM
+            # A stop cannot be undone, and the old version needs the resulting savepoint to resume.
+            with postponed_interrupts(on_interrupt) as interrupted:
                 savepoint = self.stop(name, old_id, stateless=stateless)
             try:
                 if interrupted.is_set():
@@ -112,10 +113,10 @@ class Upgrades:
                 raise
 
     def stop(self, name: str, job_id: str, *, stateless: bool = False) -> str | None:
-        """Stop a job; gives its savepoint.
+        """Stop a job and return its savepoint path, or cancel it and return None if `stateless`.
 
         Raises:
-            ClusterError: there could be no savepoint; the job runs on.
+            ClusterError: If the savepoint fails. The job keeps running.
         """
         if stateless:
             self._cancel(job_id)
@@ -126,37 +127,38 @@ class Upgrades:
         self._say(f"{name}: job {job_id} is stopped, its savepoint is {done['location']}")
         return str(done["location"])
 
-    # ---------------------------------------------------------------------------------- one job
+    # -------------------------------------------------------------------------- Single-job helpers
 
     def _submission(self, job_id: str) -> Submission:
-        """What a running job was started with."""
+        """Download the job graph and blobs that a running job was submitted with."""
         answer = self._rest.post(f"/jobs/{job_id}/job-file")
         return Submission(*read_job(io.BytesIO(answer.body)))
 
     def _submit(self, job: Submission, begins_from: str | None) -> str:
-        """Start a job once more, or for the first time; its new id."""
+        """Submit a job under a new ID and return the ID."""
         job.graph.job_id = random_id()
         job.graph.savepoint_path = absolute(begins_from) if begins_from else ""
         if applied := job.graph.configuration.get(APPLIED):
-            # A job that never comes up leaves its state where it began: `found_jobs` looks there.
-            told = {**json.loads(applied), "begins_from": job.graph.savepoint_path or None}
-            job.graph.configuration[APPLIED] = json.dumps(told)
+            # Record the restore path for `found_jobs`, in case the job never completes a
+            # checkpoint.
+            tag = {**json.loads(applied), "begins_from": job.graph.savepoint_path or None}
+            job.graph.configuration[APPLIED] = json.dumps(tag)
         self._rest.submit(job.graph.SerializeToString(), job.blobs)
         return str(job.graph.job_id)
 
     def _cancel(self, job_id: str) -> None:
-        """End a job, and wait until it is over: its slots and sinks are free then."""
+        """Cancel a job and wait until it has terminated and released its slots and sinks."""
         client = RestJobClient(self._rest, job_id, sleep=self._sleep)
         client.cancel().result()
         with suppress(JobCancelledError):
             client.get_job_execution_result().result()
 
     def _wait_up(self, job: RestJobClient) -> None:
-        """Wait until a job has completed a checkpoint, or is over.
+        """Wait until a job completes a checkpoint or terminates.
 
         Raises:
-            JobFailedError: it has failed.
-            ClusterError: it was restarted before, or takes too long.
+            JobFailedError: If the job fails.
+            ClusterError: If the job restarts first or the timeout expires.
         """
         path = f"/jobs/{job.get_job_id()}"
         waited_s, ran_s, wait_s = 0.0, 0.0, 0.05
@@ -190,9 +192,9 @@ class Upgrades:
             wait_s = min(wait_s * POLL_GROWTH, POLL_LAST_S)
 
     def _takes_checkpoint(self, path: str) -> bool:
-        """Have a job begin a checkpoint; whether it takes any."""
+        """Trigger a checkpoint if checkpointing is enabled, and return whether it is enabled."""
         if self._rest.get(f"{path}/checkpoints/config")["interval"] == NO_INTERVAL_MS:
             return False
-        with suppress(ClusterError):  # if the job has failed meanwhile, its own error counts
+        with suppress(ClusterError):  # if the job has just failed, report its own error instead
             begin(self._rest, f"{path}/checkpoints", {})
         return True

@@ -1,8 +1,8 @@
-"""What a job is: digests of its program, its options and its environment.
+"""Job versions: digests of a job's program, options and environment.
 
-The pickled functions of a job are no measure: they differ from run to run. So what they were made
-from is: the files of the program and of its modules, its arguments and options, and what travels
-beside it.
+Pickled functions differ from run to run, so they cannot identify a version. The digests cover their
+inputs instead: the files of the program and its modules, the arguments and options, and the files
+shipped with the job.
 """
 
 from __future__ import annotations
@@ -20,7 +20,7 @@ from flowyarn.tools.apply.manifest import JobSpec
 if TYPE_CHECKING:
     from flowyarn_engine.graph.job_graph_pb2 import JobGraph
 
-#: The number of hex digits that tell versions of a job apart.
+#: The length of a digest, in hex digits.
 _DIGITS = 16
 
 
@@ -32,23 +32,23 @@ class Version(Struct, frozen=True):
     environment: str
 
     def changed_since(self, other: Version) -> tuple[str, ...]:
-        """The parts that are not what they were."""
-        then = asdict(other)
-        return tuple(name for name, digest in asdict(self).items() if then[name] != digest)
+        """Return the names of the parts that differ from `other`."""
+        previous = asdict(other)
+        return tuple(name for name, digest in asdict(self).items() if previous[name] != digest)
 
 
 def version_of(spec: JobSpec, directory: Path, graph: JobGraph) -> Version:
-    """The version of a job that was built.
+    """Compute the version of a built job.
 
     Args:
-        spec: its entry.
-        directory: what the entry's paths are relative to.
-        graph: what the program has made.
+        spec: The job's manifest entry.
+        directory: The base directory for the entry's relative paths.
+        graph: The job graph that the program built.
     """
     program = directory / spec.program
     main_file = program.read_bytes() if spec.program and program.is_file() else b""
     environment = graph.environment
-    files = [(one.name, one.blob or one.path) for one in graph.cached_files]
+    files = [(file.name, file.blob or file.path) for file in graph.cached_files]
     return Version(
         program=_digest([hashlib.sha256(main_file).hexdigest(), *environment.python_files]),
         options=_slow_digest(
@@ -68,8 +68,11 @@ def version_of(spec: JobSpec, directory: Path, graph: JobGraph) -> Version:
 
 
 def _slow_digest(value: Any, salt: str) -> str:
-    """A digest of what may hold a password: the JobManager tells it to whoever may look, and nobody
-    should try out passwords on it at the speed of SHA-256."""
+    """Return an scrypt digest of a value that may contain a password.
+
+    The JobManager exposes the digest to any client with read access, so it must resist brute-force
+    attacks better than SHA-256 does.
+    """
     text = json.dumps(value, sort_keys=True)
     digest = hashlib.scrypt(text.encode(), salt=salt.encode(), n=1 << 14, r=8, p=1)
     return digest.hex()[:_DIGITS]

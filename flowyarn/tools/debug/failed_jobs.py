@@ -1,4 +1,4 @@
-"""Where the failed calls of the job are that a command line names, and its program."""
+"""Retrieval of the failed calls and the program of a job specified on the command line."""
 
 from __future__ import annotations
 
@@ -11,12 +11,14 @@ from flowyarn.tools.options import ClusterOptions, YarnOptions
 
 
 def is_path(job: str) -> bool:
-    """Whether a job is named by the directory of its checkpoints; a name may have a slash, too."""
+    """Return whether `job` is a directory path rather than a name, which may also contain a
+    slash.
+    """
     return "://" in job or ("/" in job and Path(job).is_dir())
 
 
 def names_cluster(cluster: ClusterOptions, yarn: YarnOptions) -> bool:
-    """Whether a command line names a cluster."""
+    """Return whether the command line specifies a cluster."""
     return bool(cluster.jobmanager or cluster.target or yarn.application_id)
 
 
@@ -85,7 +87,7 @@ def _bring(job: str, cluster: ClusterOptions, yarn: YarnOptions, directory: Path
 
 
 def _from_storage(job: str, cluster: ClusterOptions) -> bytes | None:
-    """Return what a job has left on HDFS or in a dead-letter directory, as a zip archive."""
+    """Return a zip archive of a job's files from HDFS or a dead-letter directory, or None."""
     from flowyarn.common.configuration import Configuration
     from flowyarn.deployment.yarn.yarn_cluster import failed_calls_of_ended, staging_directory
     from flowyarn.tools.targets import find_target

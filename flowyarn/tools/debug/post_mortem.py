@@ -1,4 +1,4 @@
-"""A failed call in front of somebody: it is made again, and pdb opens where it fails."""
+"""Post-mortem debugging: replays a failed call and opens pdb at the point of failure."""
 
 from __future__ import annotations
 
@@ -21,15 +21,15 @@ from flowyarn_engine.taskmanager.failures.error_report import (
     users_call,
 )
 
-#: The environment variable with the port where an editor is waited for, in place of pdb.
+#: The environment variable with the port on which to wait for an editor instead of opening pdb.
 LISTEN_VARIABLE: Final = "FLOWYARN_DEBUG_LISTEN"
 
 
 class _AtUsersLine(Pdb):
-    """pdb that begins in the user's own innermost function, not in the library below it."""
+    """A pdb that starts in the innermost user frame rather than in library code."""
 
     def setup(self, f: FrameType | None, tb: TracebackType | None) -> None:
-        """As pdb does, then go up to the user's frame."""
+        """Set up pdb and select the innermost user frame."""
         super().setup(f, tb)
         users = [number for number, (frame, _) in enumerate(self.stack) if is_users(frame)]
         if users:
@@ -41,14 +41,14 @@ class _AtUsersLine(Pdb):
 def call_and_debug(
     call: FailedCallReplay | SingleRecordRun, debugs: bool = True
 ) -> tuple[bool, Any]:
-    """Make a call again; where it fails, open pdb there, else print what it gives.
+    """Replay a call and print its result, or open pdb if it fails.
 
     Args:
-        call: what to call.
-        debugs: open pdb; else the traceback is printed.
+        call: The call to replay.
+        debugs: Whether to open pdb on failure. If false, the traceback is printed.
 
     Returns:
-        Whether it went well, and what it gave, as literals.
+        Whether the call succeeded, and its result converted to literals.
     """
     try:
         with call:
@@ -57,7 +57,7 @@ def call_and_debug(
             for name, value in call.state().items():
                 print(f"  state     {name} = {printable(short(value))}")
             return True, plain(result)
-    except Exception as error:  # usually the error of the user's function that is being debugged
+    except Exception as error:  # usually raised by the user function being debugged
         if isinstance(error, FlowyarnError) and users_call(error)[0] is None:
             raise
         if debugs:
@@ -82,10 +82,10 @@ def _debug(error: Exception) -> None:
 
 
 def _wait_for_editor(port: int, error: Exception) -> None:
-    """Let an editor open where the error was raised, once one has come.
+    """Wait for an editor to attach, then break where the error was raised.
 
     Raises:
-        FlowyarnError: the port is taken.
+        FlowyarnError: If the port is in use.
     """
     # debugpy would warn that it cannot set breakpoints in Python's frozen modules.
     os.environ.setdefault("PYDEVD_DISABLE_FILE_VALIDATION", "1")

@@ -1,7 +1,7 @@
-"""The child process of `flow debug`: makes a failed call again, with the deployed program.
+"""The child process of `flow debug`, which replays a failed call with the deployed program.
 
-What is to be called stands in a file. With a program as it is now, the child is that of `flow run`,
-and `ProgramRun` calls `debug_call` when the program's job is known.
+The call is read from a file. To use the current version of a program, the child process of `flow
+run` is started instead, and `ProgramRun` calls `debug_call` once the program has defined its job.
 """
 
 from __future__ import annotations
@@ -29,49 +29,49 @@ from flowyarn_engine.graph.job_graph_pb2 import JobGraph
 if TYPE_CHECKING:
     from flowyarn.datastream.executor import Pipeline
 
-#: The environment variable with the file of a failed call, for the child of `flow run`.
+#: The environment variable that passes the failed call's file to the child of `flow run`.
 CALL_VARIABLE = "FLOWYARN_FAILED_CALL"
-#: The environment variable that is set if nobody will debug the call.
+#: The environment variable that is set to replay the call without a debugger.
 ALONE_VARIABLE = "FLOWYARN_CALL_ALONE"
 #: The environment variable that is set if the call comes from the job, not from a case file.
 TRUSTED_VARIABLE = "FLOWYARN_CALL_TRUSTED"
-#: The suffix of the file with the result of a function, beside the file of its call.
+#: The suffix appended to the name of a call's file to name its result file.
 RESULT_SUFFIX = ".result"
 
 
 def debug_call(
     path: Path, graph: JobGraph, blob: Callable[[str], bytes], files: Mapping[str, str]
 ) -> bool:
-    """Make the call of a file again, in a job; whether it went well.
+    """Replay the call stored in a file against a job and return whether it succeeded.
 
     Args:
-        path: the file: a failed call, or a `SingleRecordRequest`. What the call gives is written
-            beside it.
-        graph, blob, files: see `call_again`.
+        path: A file with a failed call or a `SingleRecordRequest`. The result is written next to
+            it.
+        graph, blob, files: See `call_again`.
 
     Raises:
-        FlowyarnError: the job has no such function, or the file is no failed call.
+        FlowyarnError: If the job has no such function or the file does not contain a failed call.
     """
-    said = read_literals(path.read_text())
+    fields = read_literals(path.read_text())
     call: FailedCallReplay | SingleRecordRun
     if (
-        "error" in said
-    ):  # every failed call has one, so a stranger's case is never a `SingleRecordRequest`
+        "error" in fields
+    ):  # every failed call has this key, so an untrusted case is never a `SingleRecordRequest`
         may_import = TRUSTED_VARIABLE in os.environ
-        call = call_again(FailedCall(said), graph, blob, files, may_import=may_import)
+        call = call_again(FailedCall(fields), graph, blob, files, may_import=may_import)
     else:
-        call = SingleRecordRun(SingleRecordRequest(**said), graph, blob, files)
-    went_well, result = call_and_debug(call, debugs=ALONE_VARIABLE not in os.environ)
-    if went_well:
+        call = SingleRecordRun(SingleRecordRequest(**fields), graph, blob, files)
+    succeeded, result = call_and_debug(call, debugs=ALONE_VARIABLE not in os.environ)
+    if succeeded:
         path.with_name(path.name + RESULT_SUFFIX).write_text(repr(result))
-    return went_well
+    return succeeded
 
 
 def debug_pipeline(path: Path, pipeline: Pipeline) -> bool:
-    """The same with a job that the program has just described; nothing of it runs.
+    """Run `debug_call` on a pipeline that the program has just defined, without running the job.
 
     Raises:
-        FlowyarnError: see `debug_call`, or the program cannot become a job.
+        FlowyarnError: If the job cannot be built or `debug_call` raises.
     """
     built = build_job(pipeline, embedded=True)
     files = {file.name: file.path for file in built.graph.cached_files}
@@ -79,7 +79,7 @@ def debug_pipeline(path: Path, pipeline: Pipeline) -> bool:
 
 
 def main() -> int:
-    """Call what the first argument names, with the program in the second; the exit code."""
+    """Replay the call in `argv[1]` with the program in `argv[2]` and return the exit code."""
     path, directory = map(Path, sys.argv[1:])
     enter_read_only_mode_if_requested()
     with tempfile.TemporaryDirectory(prefix="flowyarn-debug-") as work_dir:

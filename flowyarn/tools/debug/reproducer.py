@@ -1,4 +1,4 @@
-"""A failed call as a test, for people to read and to go on with."""
+"""Generation of a readable, editable regression test from a failed call."""
 
 from __future__ import annotations
 
@@ -30,17 +30,17 @@ def test_{name}() -> None:
 def test_of(
     call: FailedCall, path: Path, program: Path, arguments: Sequence[str], result: str | None
 ) -> str:
-    """The text of a test.
+    """Return the source code of a regression test.
 
     Args:
-        call: what it is about.
-        path: where it will be.
-        program, arguments: what makes the job.
-        result: what the function has given, as a literal; None where it failed.
+        call: The failed call to reproduce.
+        path: The path that the test will be written to.
+        program, arguments: The program that builds the job, and its arguments.
+        result: The function's result as a literal, or None if the function failed.
     """
-    said = call.said
-    function = said["function"][0]
-    name = said["operator"] if "<" in function else function
+    fields = call.said
+    function = fields["function"][0]
+    name = fields["operator"] if "<" in function else function
     run = f"CALL.run({', '.join(['program', *map(repr, arguments)])})"
     check = f"{run}  # add what it gives: assert ... == ..."
     if result is not None:

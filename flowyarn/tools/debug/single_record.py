@@ -1,6 +1,7 @@
-"""A record of somebody's own, for a step of a job with the state that its key really has.
+"""Execution of one operator on a user-supplied record, with the real state of its key.
 
-The step runs here, alone. Of a checkpoint only the files are read that have the key's group.
+The operator runs in isolation in this process. Only the checkpoint files that contain the record's
+key group are read.
 """
 
 from __future__ import annotations
@@ -47,23 +48,24 @@ from flowyarn_engine.state.timers import EVENT_TIMERS, PROCESSING_TIMERS
 from flowyarn_engine.taskmanager.failures.error_report import users_call
 from flowyarn_engine.taskmanager.snapshot.state_reader import read_state
 
-#: Options that have no meaning here: the directories are a cluster's, and a failure is to be seen.
+#: Options that are ignored here, because the directories belong to the cluster and failures must be
+#: raised.
 _NOT_HERE: Final = (options.ROCKSDB_LOCAL_DIR, options.TMP_DIRS, options.FAILED_RECORDS)
-#: How far the clock is moved to end all windows of processing time (ms).
+#: The clock advance that fires all processing-time windows, in milliseconds.
 _CENTURY_MS: Final = 100 * 365 * 24 * 3600 * 1000
 
 
 class SingleRecordRequest(Struct, frozen=True, kw_only=True):
-    """What `flow debug --operator` was told.
+    """The arguments of `flow debug --operator`.
 
     Attributes:
-        savepoint: the savepoint or checkpoint with the state, or the directory of a job's.
-        copy: the directory that a checkpoint is copied to, as far as it is needed.
-        operator: the step's uid, name or id.
-        record: as it was typed.
-        key: as it was typed; None: the program tells the record's key.
-        timestamp_ms: the record's event time; None: the first moment that is not late.
-        input_index: which input of the step it comes from.
+        savepoint: The savepoint or checkpoint with the state, or a job's checkpoint directory.
+        copy: The directory that the required parts of a checkpoint are copied to.
+        operator: The operator's uid, name or ID.
+        record: The unparsed record.
+        key: The unparsed key. None uses the program's key selector.
+        timestamp_ms: The record's event time. None uses the earliest time that is not late.
+        input_index: The index of the operator input that receives the record.
     """
 
     savepoint: str
@@ -76,17 +78,18 @@ class SingleRecordRequest(Struct, frozen=True, kw_only=True):
 
 
 class SingleRecordRun:
-    """The step, ready to get the record. Use it as a context: that opens and closes its functions.
+    """An operator prepared for one record, as a context manager that opens and closes its
+    functions.
 
     Args:
-        given: what it gets.
-        graph: the job, as it was deployed or as the program makes it now.
-        load_blob: gives a blob of it by its digest.
-        files: where its cached files are, by name.
+        given: The record, the operator and the state to use.
+        graph: The job graph, either as deployed or as built by the current program.
+        load_blob: A function that returns a blob of the job by its digest.
+        files: The paths of the job's cached files, by name.
 
     Raises:
-        FlowyarnError: the job has no such step, that takes no such record, or the savepoint cannot
-            be read.
+        FlowyarnError: If the operator does not exist or does not accept the record, or if the
+            savepoint cannot be read.
     """
 
     def __init__(
@@ -105,13 +108,13 @@ class SingleRecordRun:
         self._key = self._find_key()
         self._has_windows = isinstance(self._blob.spec, WindowSpec | WindowJoinSpec)
         group, groups, self._pieces, self._watermark_ms = self._read(vertex, operator)
-        left_out = {option.key for option in _NOT_HERE}
+        ignored_keys = {option.key for option in _NOT_HERE}
         self._harness = OperatorHarness(
             self._blob.spec,
             keys=self._blob.keys,
             input_types=self._blob.input_types,
             clock=ManualClock(SystemClock().now_ms()),
-            configuration={k: v for k, v in graph.configuration.items() if k not in left_out},
+            configuration={k: v for k, v in graph.configuration.items() if k not in ignored_keys},
             cached_files=files,
             side_outputs=list(self._blob.side_output_types),
             subtask_index=group,
@@ -120,7 +123,7 @@ class SingleRecordRun:
         )
 
     def _find_key(self) -> Any:
-        """The key that is named, else the record's; None where the input has none."""
+        """Return the specified key, or else the record's key. Return None for a non-keyed input."""
         text, index = self._given.key, self._given.input_index
         if not self._keyed:
             if text is not None:
@@ -128,7 +131,7 @@ class SingleRecordRun:
             return None
         try:
             (key,) = key_reader(self._blob.keys[index])(RecordBatch.from_rows([self._record]))
-        except Exception as error:  # a key selector is the user's code, and may raise anything
+        except Exception as error:  # the key selector is user code and may raise any exception
             if text is None:
                 raise InputError(
                     f"the program finds no key in {short(self._record)}",
@@ -136,7 +139,8 @@ class SingleRecordRun:
                     hint="give the record the field that its key is made of, or name one by --key",
                 ) from error
         else:
-            # A shell takes the quotes of `--key '7'` away, so the record says whether it is a text.
+            # The shell strips the quotes from `--key '7'`, so use the record's key to detect a
+            # string.
             if text is None or text == key:
                 return key
         declared = self._blob.key_types[index] if self._blob.key_types else None
@@ -146,19 +150,19 @@ class SingleRecordRun:
     def _read(
         self, vertex: JobVertex, operator: OperatorDescriptor
     ) -> tuple[int, int, list[Piece] | None, int | None]:
-        """The key's group, how many there are, what is in it, and how far event time had come."""
+        """Return the key group, the number of key groups, the group's state and the watermark."""
         narrow = partial(self._narrow, operator.id)
-        path, told = steady(self._given.savepoint, Path(self._given.copy), narrow)
-        print(printable(f"With the state of {told}:"))
+        path, description = steady(self._given.savepoint, Path(self._given.copy), narrow)
+        print(printable(f"With the state of {description}:"))
         directory, content = find_savepoint(path)
         group, groups = self._group(operator.id, content)
-        # Each group gets a subtask of its own here, which keeps nothing of the other groups.
-        alone = JobGraph(allow_non_restored_state=True)
-        one = alone.vertices.add(
+        # Use one subtask per key group, so that no state of other groups is restored.
+        local_graph = JobGraph(allow_non_restored_state=True)
+        local_vertex = local_graph.vertices.add(
             id=vertex.id, parallelism=groups, max_parallelism=groups, max_parallelism_set=True
         )
-        one.operators.add().CopyFrom(operator)
-        restore = Restore(content, directory, alone).of(one, group)
+        local_vertex.operators.add().CopyFrom(operator)
+        restore = Restore(content, directory, local_graph).of(local_vertex, group)
         if restore is None:
             print(f"  (it has nothing of {printable(self._name)}: is the step's uid another one?)")
             return group, groups, None, None
@@ -167,9 +171,11 @@ class SingleRecordRun:
         return group, groups, pieces, restore.watermark if is_timed else None
 
     def _group(self, operator_id: str, content: CheckpointMetadata) -> tuple[int, int]:
-        """The key's group in a checkpoint, and how many there are."""
-        known = (one.max_parallelism for one in content.operators if one.id == operator_id)
-        groups = next(known, 0) or MAX_PARALLELISM_DEFAULT_MIN
+        """Return the key group of the key and the number of key groups in a checkpoint."""
+        max_parallelisms = (
+            operator.max_parallelism for operator in content.operators if operator.id == operator_id
+        )
+        groups = next(max_parallelisms, 0) or MAX_PARALLELISM_DEFAULT_MIN
         return key_group(self._key, groups) if self._keyed else 0, groups
 
     def _narrow(self, operator_id: str, content: CheckpointMetadata) -> None:
@@ -177,9 +183,11 @@ class SingleRecordRun:
         group, _ = self._group(operator_id, content)
         for operator in content.operators:
             for subtask in operator.subtasks:
-                for index, one in reversed(list(enumerate(subtask.sections))):
-                    has_group = one.first_key_group <= group <= one.last_key_group
-                    if operator.id != operator_id or (one.distribution == KEYED and not has_group):
+                for index, section in reversed(list(enumerate(subtask.sections))):
+                    has_group = section.first_key_group <= group <= section.last_key_group
+                    if operator.id != operator_id or (
+                        section.distribution == KEYED and not has_group
+                    ):
                         del subtask.sections[index]
 
     def __enter__(self) -> SingleRecordRun:
@@ -200,7 +208,7 @@ class SingleRecordRun:
         self._harness.chain.close()
 
     def prepare(self) -> Callable[[], list[Any]]:
-        """What gives the step the record, and then what came of it."""
+        """Return a function that sends the record to the operator and returns the output."""
         return self._call
 
     def _call(self) -> list[Any]:
@@ -217,8 +225,8 @@ class SingleRecordRun:
             if self._has_windows:
                 return self._of_windows()
             if isinstance(self._blob.spec, AsyncWaitSpec):
-                harness.end_input()  # waits for the answer
-        except Exception as error:  # the record is anything that somebody has typed
+                harness.end_input()  # waits for the asynchronous result
+        except Exception as error:  # the record is arbitrary user input
             if users_call(error)[0] is not None or isinstance(error, FlowyarnError):
                 raise
             raise InputError(
@@ -226,14 +234,15 @@ class SingleRecordRun:
                 detail=f"{type(error).__name__}: {error}",
             ) from error
         for tag in self._blob.side_output_types:
-            if given := harness.side_output(tag):
-                print(printable(f"side output {tag}: {short(given)}"))
+            if side_records := harness.side_output(tag):
+                print(printable(f"side output {tag}: {short(side_records)}"))
         return harness.records[before:]
 
     def _of_windows(self) -> list[Any]:
-        """What the windows that the record went into give when they end, if no other comes.
+        """Return the output of the record's windows, assuming that no further record arrives.
 
-        The windows of the key's whole group end: what they give without the record is left out.
+        All windows of the key group fire, so results that also appear without the record are
+        removed.
         """
         task = self._harness.task
         other = self._harness.subtask(task.subtask_index, task.parallelism)
@@ -252,11 +261,11 @@ class SingleRecordRun:
         return results
 
     def state(self) -> dict[str, Any]:
-        """What the key has now, by the states' names; nothing of windows."""
+        """Return the key's current state values by name. Window state is not included."""
         backend = self._backend()
         if backend is None:
             return {}
-        return {one.name: one.value for one in state_of_key(backend)}
+        return {entry.name: entry.value for entry in state_of_key(backend)}
 
     def _describe_key(self) -> Iterator[str]:
         for name, value in self.state().items():
@@ -273,7 +282,9 @@ class SingleRecordRun:
         return text
 
     def _backend(self) -> Any:
-        """The keyed state of the step, at the key; None where there is none to be shown."""
+        """Return the keyed state backend set to the key, or None for non-keyed and window
+        operators.
+        """
         if not self._keyed or self._has_windows:
             return None
         (operator,) = self._harness.chain.operators.values()
@@ -283,23 +294,24 @@ class SingleRecordRun:
 
 
 def _find(graph: JobGraph, name: str) -> tuple[JobVertex, OperatorDescriptor]:
-    """The step of that uid, name or id.
+    """Find an operator by uid, name or ID.
 
     Raises:
-        ProgramError: there is none, or there are several.
+        ProgramError: If no operator or more than one operator matches.
     """
-    steps = [(vertex, one) for vertex in graph.vertices for one in vertex.operators]
-    found = [step for step in steps if name in (step[1].uid, step[1].id)]
-    found = found or [step for step in steps if name == step[1].name]
-    if len(found) == 1:
-        return found[0]
-    if found:
+    operators = [(vertex, operator) for vertex in graph.vertices for operator in vertex.operators]
+    matches = [pair for pair in operators if name in (pair[1].uid, pair[1].id)]
+    matches = matches or [pair for pair in operators if name == pair[1].name]
+    if len(matches) == 1:
+        return matches[0]
+    if matches:
         raise ProgramError(
-            f"{len(found)} operators are called {name!r}",
-            detail=f"their ids, in the program's order: {', '.join(one.id for _, one in found)}",
+            f"{len(matches)} operators are called {name!r}",
+            detail="their ids, in the program's order: "
+            f"{', '.join(operator.id for _, operator in matches)}",
             hint="name one by its id, or give it a uid(...)",
         )
-    names = ", ".join(repr(one.uid or one.name) for _, one in steps)
+    names = ", ".join(repr(operator.uid or operator.name) for _, operator in operators)
     raise ProgramError(
         f"the program has no operator {name!r}",
         detail=f"it has {names}",
@@ -308,10 +320,10 @@ def _find(graph: JobGraph, name: str) -> tuple[JobVertex, OperatorDescriptor]:
 
 
 def _check_takes_records(operator: OperatorDescriptor, blob: OperatorBlob, index: int) -> None:
-    """See that a step can be given a record here.
+    """Check that an operator can process a single record locally.
 
     Raises:
-        InputError: it cannot.
+        InputError: If the operator or the input index is not supported.
     """
     name, hint = operator.uid or operator.name, "name a step that calls a function of the program's"
     if "Source" in operator.kind:
@@ -329,10 +341,10 @@ def _check_takes_records(operator: OperatorDescriptor, blob: OperatorBlob, index
 
 
 def _value(option: str, text: str, declared: TypeInformation | None) -> Any:
-    """What somebody has typed: JSON, a literal of Python's, or plain text.
+    """Parse a command-line value as JSON, a Python literal or a plain string.
 
     Raises:
-        InputError: it cannot be read, or is no such value as is declared.
+        InputError: If the value cannot be parsed or does not match the declared type.
     """
     if declared == Types.STRING():
         return text

@@ -1,4 +1,4 @@
-"""What `flow debug` does with the state of a job: gives it a record of one's own, or replays."""
+"""Debugging against a job's state: `flow debug` with a user-supplied record or a replay."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ from flowyarn.tools.targets import cluster_client
 from flowyarn_engine.entrypoint.job_state import job_directory, last_checkpoint, steady
 from flowyarn_engine.graph.job_graph_pb2 import JobGraph
 
-#: Options of a replay. The second attempt has the state of a key as it was before the call.
+#: Configuration for a replay. In the second attempt, the key's state is as it was before the call.
 _REPLAY: Final = {
     "restart-strategy.type": "fixed-delay",
     "restart-strategy.fixed-delay.attempts": "1",
@@ -34,18 +34,19 @@ _REPLAY: Final = {
 
 
 class DebuggedJob:
-    """A job that runs or has ended, with its program and its state.
+    """A running or terminated job, with access to its program and its state.
 
     Args:
-        job: its id or name, or the directory of its checkpoints; None: the one that failed last.
-        cluster, yarn: where it is looked for, before it is among those that failed on this machine.
-        temporary: an empty directory of this user's alone.
+        job: The job's ID, name or checkpoint directory. None selects the most recently failed job.
+        cluster: The cluster to search first, before the jobs that failed on this machine.
+        yarn: The YARN options for locating the cluster.
+        temporary: An empty directory that only the current user can access.
 
     Attributes:
-        program: the directory of its program; None: that is not kept.
+        program: The directory of the job's program, or None if the program was not retained.
 
     Raises:
-        FlowyarnError: there is no such job.
+        FlowyarnError: If the job does not exist.
     """
 
     def __init__(
@@ -71,19 +72,18 @@ class DebuggedJob:
         if not self._status.is_terminal_state():
             self.program = fetch_program(rest, job_id, temporary / "job")
             return
-        with suppress(ClusterError):  # the program of an ended job is kept if a function failed
+        with suppress(ClusterError):  # a terminated job's program is retained if a function failed
             self.program = fetch(rest, job_id, temporary / "job")
 
     def own_record(self, since: str | None, **given: Any) -> str:
-        """A `flowyarn.tools.debug.single_record.Given` with the job's state, as the text of a
-        literal.
+        """Return the fields of a `flowyarn.tools.debug.single_record.Given` as a dict literal.
 
         Args:
-            since: the savepoint or checkpoint; None: the job's newest.
-            given: its other fields.
+            since: The savepoint or checkpoint to read state from. None selects the job's latest.
+            given: The fields other than `savepoint` and `copy`.
 
         Raises:
-            FlowyarnError: the job has no state.
+            FlowyarnError: If the job has no state.
         """
         path = since or self._newest(of_now=True)
         if not path:
@@ -95,25 +95,25 @@ class DebuggedJob:
         return repr({**given, "savepoint": absolute(path), "copy": str(self._temporary / "state")})
 
     def replay(self, version: Version, since: str | None, allowed: tuple[str, ...]) -> Path | None:
-        """Run a version to where the input ends now, muted, until a function fails.
+        """Replay the input with sinks disabled, up to its current end or until a function fails.
 
         Args:
-            since: the savepoint or checkpoint to begin with; None: the job's newest.
-            allowed: the hosts and programs that functions may reach.
+            since: The savepoint or checkpoint to start from. None selects the job's latest.
+            allowed: The hosts and programs that user functions may access.
 
         Returns:
-            The directory with the failed calls; None: it went well.
+            The directory that contains the failed calls, or None if the replay succeeded.
 
         Raises:
-            ProgramError: it has failed, but by no function's call.
+            ProgramError: If the replay failed for a reason other than a failed call.
         """
         path = since or self._newest(of_now=False)
-        savepoint, told = "", "the beginning, for the job has no checkpoint"
+        savepoint, origin = "", "the beginning, for the job has no checkpoint"
         if path:
-            savepoint, told = steady(path, self._temporary / "state")
-        click.echo(printable(f"Everything since {told}, muted ..."))
+            savepoint, origin = steady(path, self._temporary / "state")
+        click.echo(printable(f"Everything since {origin}, muted ..."))
         runs = self._temporary / "run"
-        trials = RehearsalRunner(
+        runner = RehearsalRunner(
             cluster=self._cluster,
             yarn=self._yarn,
             savepoint=savepoint,
@@ -121,7 +121,7 @@ class DebuggedJob:
             options=_REPLAY,
             run_dir=str(runs),
         )
-        failure = trials.run(version, self._temporary / "replay").failure
+        failure = runner.run(version, self._temporary / "replay").failure
         if failure is None:
             return None
         for calls in runs.glob("**/calls"):
@@ -130,10 +130,11 @@ class DebuggedJob:
         raise ProgramError("the replay fails", detail=failure)
 
     def _newest(self, *, of_now: bool) -> str | None:
-        """Where the job's newest state is; at worst that which it began with.
+        """Return the path of the job's latest state, falling back to its initial savepoint.
 
         Args:
-            of_now: a running job that takes no checkpoints by itself is asked for one.
+            of_now: Whether to trigger a checkpoint if the job is running and has no periodic
+                checkpoints or has not completed any yet.
         """
         if self._job is not None and is_path(self._job):
             return self._job
@@ -152,5 +153,5 @@ class DebuggedJob:
                 carry_out(self._rest, checkpoints, {})
                 latest = self._rest.get(checkpoints)["latest"]
         last = kept_state(self._status, {**latest, "savepoint": None})
-        # The job's directory is named, since the checkpoint may be deleted before it is read.
+        # Return the job's directory, because the checkpoint may be deleted before it is read.
         return job_directory(last) if last else graph.savepoint_path

@@ -1,8 +1,8 @@
-"""How the results of a new version of a job differ from those of the old one.
+"""Comparison of the output of a job's old and new versions.
 
-Rows are literals, a line each (`flowyarn.records.literals`). The old version has run twice: rows
-that only one of its runs has are noise, as those with the time of day in them, and say nothing of
-the new one.
+Each row is a literal on its own line (`flowyarn.records.literals`). The old version runs twice.
+Rows that appear in only one of those runs, such as rows that contain the current time, are treated
+as noise and excluded from the comparison.
 """
 
 from __future__ import annotations
@@ -15,26 +15,27 @@ from typing import Any, Final
 
 from flowyarn.records.literals import read_literals, shown
 
-#: The number of differences that are shown, and of rows for each.
+#: Maximum number of differences to show, and of rows per difference.
 SHOWN_MAX: Final = 10
 ROWS_SHOWN_MAX: Final = 3
 
-#: The values of some fields.
+#: The values of a row's key fields.
 _Key = tuple[Any, ...]
 
 
 class Differences:
-    """What became of the rows of one sink.
+    """The differences in the output of one sink.
 
     Args:
-        runs: the rows of the old version, of its second run, and of the new version.
-        by: the fields that say what a row is about.
+        runs: The rows of the old version's first run, of its second run, and of the new version.
+        by: The names of the key fields, which identify a row.
 
     Attributes:
-        same: how many rows are as before.
-        noise: how many differ between the runs of the old version.
-        gone, came: the rows that differ, in order, by the values of those fields.
-        met: which of the fields there are.
+        same: The number of unchanged rows.
+        noise: The number of rows that differ between the two runs of the old version.
+        gone: The removed rows in order, grouped by key.
+        came: The added rows in order, grouped by key.
+        met: The key fields that were found in at least one row.
     """
 
     def __init__(self, runs: Sequence[Iterable[str]], by: Sequence[str] = ()) -> None:
@@ -50,7 +51,7 @@ class Differences:
         self.came = self._grouped(new - ever, noisy)
 
     def __bool__(self) -> bool:
-        """Whether anything differs that is no noise."""
+        """Return whether there are differences other than noise."""
         return bool(self.gone or self.came)
 
     def _grouped(self, rows: Counter[str], noisy: set[_Key]) -> dict[_Key, list[str]]:
@@ -64,10 +65,10 @@ class Differences:
         return tuple(self._field(read_literals(row), name) for name in self._by)
 
     def _field(self, row: Any, name: str) -> Any:
-        """A field of a row, as what can be a key; None where it has none of that name."""
+        """Return the `repr` of a row's field for use in a key, or None if the field is missing."""
         if isinstance(row, str | bytes):
             try:
-                row = json.loads(row)  # values in Kafka are mostly JSON texts
+                row = json.loads(row)  # Kafka values are usually JSON strings
             except ValueError:
                 return None
         if isinstance(row, dict):
@@ -81,11 +82,11 @@ class Differences:
         self.met.add(name)
         return repr(row[name])
 
-    # ------------------------------------------------------------------------------- for people
+    # ---------------------------------------------------------------------------------- formatting
 
     def describe(self, sink: str) -> Iterator[str]:
-        """The differences, line by line: first how many."""
-        gone, came = (sum(map(len, rows.values())) for rows in (self.gone, self.came))
+        """Yield a summary line with the counts, followed by the differences."""
+        removed, added = (sum(map(len, rows.values())) for rows in (self.gone, self.came))
         changed = 0
         if self._by:
             changed = sum(
@@ -93,7 +94,7 @@ class Differences:
             )
         yield (
             f"{sink}: {self.same:,} rows as before, {changed:,} changed, "
-            f"{gone - changed:,} gone, {came - changed:,} new"
+            f"{removed - changed:,} gone, {added - changed:,} new"
         )
         if self.noise:
             yield f"  {self.noise:,} rows differ between two runs of the old version" + (
@@ -104,14 +105,14 @@ class Differences:
             old, new = self.gone.get(key, []), self.came.get(key, [])
             if self._by:
                 named = [pair for pair in zip(self._by, key, strict=True) if pair[1] is not None]
-                if named:  # the rows of one sink may lack fields that those of another have
-                    told = (f"{name} {shown(read_literals(value))}" for name, value in named)
-                    yield "  " + ", ".join(told)
+                if named:  # a sink's rows may lack key fields that other sinks have
+                    labels = (f"{name} {shown(read_literals(value))}" for name, value in named)
+                    yield "  " + ", ".join(labels)
             for sign, rows in (("-", old), ("+", new)):
-                most = ROWS_SHOWN_MAX if self._by else SHOWN_MAX
-                for row in islice(rows, most):
+                max_rows = ROWS_SHOWN_MAX if self._by else SHOWN_MAX
+                for row in islice(rows, max_rows):
                     yield f"    {sign} {shown(read_literals(row))}"
-                if len(rows) > most:
-                    yield f"    {sign} ... {len(rows) - most:,} more"
+                if len(rows) > max_rows:
+                    yield f"    {sign} ... {len(rows) - max_rows:,} more"
         if len(keys) > SHOWN_MAX:
             yield f"  ... {len(keys) - SHOWN_MAX:,} more"

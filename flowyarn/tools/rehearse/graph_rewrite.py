@@ -1,7 +1,8 @@
-"""A job that can be tried out, made of a real one.
+"""Rewriting of a job graph for a rehearsal.
 
-It runs from a savepoint to where the input ends now. What its sinks get is written into files, a
-row a line, as literals; its functions reach nobody outside (`taskmanager/task/rehearsal.py`).
+The rewritten job runs from a savepoint to the current end of the input. Its sinks are replaced with
+sinks that write each row to a file as a literal on its own line. User functions are blocked from
+accessing external systems (`taskmanager/task/rehearsal.py`).
 """
 
 from __future__ import annotations
@@ -39,32 +40,35 @@ from flowyarn_engine.graph.job_graph import BuiltJob
 from flowyarn_engine.graph.job_graph_pb2 import JobGraph, JobVertex, OperatorDescriptor
 from flowyarn_engine.graph.rehearsal import REHEARSED, RehearsalConfig
 
-#: Options that are left out, since the job would leave something behind, or be taken for the real
-#: one by `flow apply`.
+#: Options to remove. With them, the rehearsal would leave data behind or `flow apply` would mistake
+#: it for the real job.
 _NOT_HERE: Final = (
     *(options.CHECKPOINT_INTERVAL.key, options.CHECKPOINT_DIR.key, options.SAVEPOINT_DIR.key),
     *(options.RECOVERY_PATH.key, APPLIED),
 )
-#: Options that name directories of the cluster's machines.
+#: Options that refer to directories on the cluster's machines.
 _OF_THE_CLUSTER: Final = (options.ROCKSDB_LOCAL_DIR.key, options.TMP_DIRS.key)
-#: The kind of the replaced sinks: no savepoint has state of it.
+#: The operator kind of the replacement sinks. No savepoint contains state for this kind.
 _KIND: Final = "RehearsedSink"
-#: The kinds of operators whose records leave the job. A rehearsal that failed can be replayed, too.
+#: Operator kinds whose records leave the job. Includes `_KIND`, so that a failed rehearsal can be
+#: replayed.
 _SINKS: Final = frozenset(
-    one.__name__ for one in (SinkSpec, LegacySinkSpec, PrintSpec, CollectSpec, DiscardSpec)
+    spec_class.__name__
+    for spec_class in (SinkSpec, LegacySinkSpec, PrintSpec, CollectSpec, DiscardSpec)
 ) | {_KIND}
-#: The uid of a query's sink, which has the table's name; the sink's own name is its connector's.
+#: The uid of a query's sink. It contains the table name, whereas the sink is named after its
+#: connector.
 _OF_TABLE: Final = re.compile(r"Sink-(.+)-[0-9a-f]{16}-\d+")
 
 
 class RehearsedJob:
-    """See the module's text.
+    """Rewriter that turns a real job into a rehearsal job.
 
     Args:
-        trial: which run it is for.
-        graph: the real job; it is changed.
-        load_blob: gives a blob of it.
-        ends: see `Source.bounded_replay`.
+        trial: The specification of the run.
+        graph: The graph of the real job, which is modified in place.
+        load_blob: A function that returns one of the job's blobs by digest.
+        ends: The end positions of the input. See `Source.bounded_replay`.
     """
 
     def __init__(
@@ -81,24 +85,26 @@ class RehearsedJob:
         self._names: Counter[str] = Counter()
 
     def job(self) -> BuiltJob:
-        """The job: for a cluster as large as the real one, else for one slot in this process.
+        """Build the rehearsal job.
+
+        On a cluster, the job keeps its parallelism. Otherwise, it uses one slot in this process.
 
         Raises:
-            ProgramError: it has a source that cannot be read again.
-            StateError: it does not take all state of the savepoint.
+            ProgramError: If a source cannot be replayed.
+            StateError: If the savepoint contains state that the job does not restore.
         """
-        graph, trial = self._graph, self._trial
+        graph, spec = self._graph, self._trial
         graph.job_id = random_id()
-        # Commands find a job by its name, and must not find this one in place of the real one.
-        graph.name = f"{graph.name} (tried out: {trial.name})"
+        # Commands look up jobs by name and must not confuse this job with the real job.
+        graph.name = f"{graph.name} (tried out: {spec.name})"
         for key in _NOT_HERE:
             graph.configuration.pop(key, None)
-        said = RehearsalConfig(directory=trial.directory, allowed=trial.allowed)
-        graph.configuration[REHEARSED] = msgspec.json.encode(said).decode()
-        graph.configuration.update({options.RESTART_STRATEGY.key: "none", **trial.options})
-        graph.cancel_on_client_exit = bool(trial.job_file)
-        self._begin_with(trial.savepoint)
-        if not trial.job_file:
+        config = RehearsalConfig(directory=spec.directory, allowed=spec.allowed)
+        graph.configuration[REHEARSED] = msgspec.json.encode(config).decode()
+        graph.configuration.update({options.RESTART_STRATEGY.key: "none", **spec.options})
+        graph.cancel_on_client_exit = bool(spec.job_file)
+        self._begin_with(spec.savepoint)
+        if not spec.job_file:
             self._fit_into_this_process()
         for vertex in graph.vertices:
             self._change(vertex)
@@ -112,11 +118,11 @@ class RehearsedJob:
             ignores = graph.configuration.get(options.IGNORE_UNCLAIMED_STATE.key, "")
             graph.allow_non_restored_state = ignores.lower() == "true"
             check_state(graph)
-            graph.allow_non_restored_state = True  # the state of the replaced sinks is left out
+            graph.allow_non_restored_state = True  # skip the state of the replaced sinks
 
     def _fit_into_this_process(self) -> None:
         graph = self._graph
-        # The process runs in the job's environment already.
+        # The process already runs in the job's environment.
         for name in ("python_files", "requirements", "python_executable"):
             graph.environment.ClearField(name)
         for key in _OF_THE_CLUSTER:
@@ -126,7 +132,7 @@ class RehearsedJob:
             vertex.slot_sharing_group = "default"
 
     def _change(self, vertex: JobVertex) -> None:
-        """Give its sources an end, and its sinks a file."""
+        """Make the vertex's source bounded and replace its sinks with file sinks."""
         for index, operator in enumerate(vertex.operators):
             is_source = vertex.is_source and index == 0
             if not is_source and operator.kind not in _SINKS:
@@ -145,7 +151,7 @@ class RehearsedJob:
             self._blobs[operator.blob] = data
 
     def _rows_of(self, sink: OperatorDescriptor) -> Rows:
-        """The file of a sink; several of one name are told by their order."""
+        """Return the file sink that replaces `sink`. Duplicate names are numbered in order."""
         table = _OF_TABLE.fullmatch(sink.uid)
         name = re.sub("[/:]", "_", table[1] if table else sink.name.removeprefix("Sink: "))[:100]
         self._names[name] += 1
@@ -154,10 +160,11 @@ class RehearsedJob:
 
 
 class Rows(Sink):
-    """Writes each record into a file, as a literal in a line (`flowyarn.records.literals`).
+    """A sink that writes each record as a literal on its own line (`flowyarn.records.literals`).
 
     Args:
-        path: of the first subtask's file, which is written anew; the others add their numbers.
+        path: The file of the first subtask, which is overwritten. The other subtasks append their
+            index to the path.
     """
 
     only_reads = True
@@ -168,7 +175,6 @@ class Rows(Sink):
     def create_writer(
         self, context: SinkWriterContext, recovered: Sequence[Any] = ()
     ) -> SinkWriter:
-        """See Sink."""
         index = context.subtask_index
         return _RowsWriter(f"{self._path}.{index}" if index else self._path)
 

@@ -1,7 +1,7 @@
-"""The child process for one version of a job that is only tried out (`flow rehearse`, `--replay`).
+"""The child process that rehearses one version of a job (`flow rehearse`, `--replay`).
 
-It changes the job (`rehearsed_job.py`), which needs the program's classes. Then it runs that
-embedded, or leaves it in a file for a cluster.
+The process rewrites the job (`graph_rewrite.py`), which requires the program's classes. It then
+runs the job embedded or writes it to a file for submission to a cluster.
 """
 
 from __future__ import annotations
@@ -30,10 +30,10 @@ if TYPE_CHECKING:
 
 
 def rehearse_pipeline(pipeline: Pipeline) -> None:
-    """Try out the job that a program has just described.
+    """Rehearse the pipeline that a program has just defined.
 
     Raises:
-        FlowyarnError: it cannot be tried out, or has failed.
+        FlowyarnError: If the job cannot be rehearsed or fails.
     """
     built = build_job(pipeline, embedded=True)
     _rehearse(RehearsalSpec.of_this_process(), built.graph, built.blobs.__getitem__)
@@ -61,16 +61,16 @@ def _rehearse(trial: RehearsalSpec, graph: JobGraph, load_blob: Callable[[str], 
 
 
 def main() -> int:
-    """Try out the deployed program that the first argument names; the exit code."""
-    trial = (
+    """Rehearse the deployed program in the directory `sys.argv[1]` and return the exit code."""
+    spec = (
         RehearsalSpec.of_this_process()
-    )  # the program's own variables will replace those of the process
-    enter_read_only_mode(trial.allowed)
+    )  # the program's environment variables will replace those of this process
+    enter_read_only_mode(spec.allowed)
     with tempfile.TemporaryDirectory(prefix="flowyarn-rehearsal-") as work_dir:
         try:
             program = DeployedProgram(Path(sys.argv[1]))
             program.enter(Path(work_dir))
-            _rehearse(trial, program.graph, program.blob)
+            _rehearse(spec, program.graph, program.blob)
         except FlowyarnError as error:
             say(describe(error, verbose=False))
             return error.exit_code

@@ -1,4 +1,4 @@
-"""What `flow rehearse` shows when all runs are over."""
+"""The report that `flow rehearse` prints after all runs have finished."""
 
 from __future__ import annotations
 
@@ -15,17 +15,17 @@ from flowyarn.tools.rehearse.runner import RehearsalResult
 from flowyarn.tools.rehearse.spec import ROWS_SUFFIX
 from flowyarn_engine.entrypoint.job_state import open_windows
 
-#: The names of the runs, in order. The old version runs twice, to tell noise from changes.
+#: The names of the runs, in order. The old version runs twice to distinguish noise from changes.
 RUNS: Final = ("old", "again", "new")
 
 
 def show_costs(outcomes: Mapping[str, RehearsalResult]) -> None:
-    """Show what the versions have cost, and on how many records their functions have failed."""
+    """Print each version's resource usage and the number of records that caused errors."""
     click.echo(f"{'':8}{'CPU':>10}{'memory':>10}{'state':>11}{'errors':>8}")
     for name in ("old", "new"):
         outcome = outcomes[name]
-        state_bytes = sum(one.state_bytes for one in outcome.notes)
-        errors = ", ".join(f"{count:,} {what}" for what, count in outcome.errors.most_common(3))
+        state_bytes = sum(report.state_bytes for report in outcome.notes)
+        errors = ", ".join(f"{count:,} {error}" for error, count in outcome.errors.most_common(3))
         line = (
             f"{name:8}{outcome.total('cpu_s'):>8.2f} s{_size(outcome.total('memory_bytes')):>10}"
             f"{_size(state_bytes):>11}{outcome.errors.total():>8,}  {errors}"
@@ -41,31 +41,31 @@ def _size(size_bytes: float) -> str:
 
 
 def show_rows(directory: Path, by: Sequence[str]) -> bool:
-    """Show how the rows of each sink differ; whether they do.
+    """Print the differences for each sink and return whether there are any.
 
     Raises:
-        UsageError: no row has one of the fields.
+        UsageError: If there are differences and a field in `by` is not found in any row.
     """
     names = sorted(
         {path.name for run in RUNS for path in (directory / run).glob(f"*{ROWS_SUFFIX}")}
     )
-    found: dict[str, Differences] = {}
+    diffs_by_sink: dict[str, Differences] = {}
     for name in names:
         runs = [directory / run / name for run in RUNS]
         lines = [path.read_text("utf-8").splitlines() if path.exists() else [] for path in runs]
-        found[name.removesuffix(ROWS_SUFFIX)] = Differences(lines, by)
-    met = set().union(*(one.met for one in found.values()))
-    if any(found.values()) and (missing := set(by) - met):
+        diffs_by_sink[name.removesuffix(ROWS_SUFFIX)] = Differences(lines, by)
+    seen_fields = set().union(*(diff.met for diff in diffs_by_sink.values()))
+    if any(diffs_by_sink.values()) and (missing := set(by) - seen_fields):
         raise UsageError(f"--key: no row has a field {', '.join(sorted(missing))}")
-    for sink, differences in found.items():
+    for sink, differences in diffs_by_sink.items():
         click.echo()
         for line in differences.describe(sink):
             click.echo(printable(line))
-    return any(found.values())
+    return any(diffs_by_sink.values())
 
 
 def show_open_windows(savepoint: str) -> None:
-    """Name the windows whose rows may differ less than they will later."""
+    """Print the savepoint's open windows, whose results may understate the differences."""
     if lines := list(open_windows(savepoint)):
         click.echo("\nWindows that were open already have records as the old version took them:")
         for line in lines:

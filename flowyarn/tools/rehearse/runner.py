@@ -1,6 +1,6 @@
-"""Jobs that are only tried out, here or on a cluster: for `flow rehearse` and `flow debug`.
+"""Execution of rehearsals for `flow rehearse` and `flow debug`, locally or on a cluster.
 
-Each is made by a child process, that of `flowyarn/tools/rehearse/process.py`.
+Each rehearsal job is built by a child process (`flowyarn/tools/rehearse/process.py`).
 """
 
 from __future__ import annotations
@@ -40,52 +40,53 @@ from flowyarn_engine.entrypoint.job_state import SharedDirectory
 from flowyarn_engine.graph.job_file import read_job
 from flowyarn_engine.graph.rehearsal import NOTES_SUFFIX, REHEARSAL_VARIABLE, RehearsalReport
 
-#: A program as it is now, or the directory of one as it was deployed.
+#: The current version of a program, or the directory of a deployed version.
 Version = ProgramOptions | Path
 
-#: The file in the directory of a run with what its child process has printed.
+#: The file in a run's directory that receives the output of the child process.
 _LOG_FILE: Final = "log"
-#: How often a job on the cluster is asked what it waits for (s).
+#: Interval in seconds for polling what a job on the cluster is waiting for.
 _LOOK_S: Final = 3.0
-#: How long Ctrl-C waits for the cancellation of such a job (s).
+#: Timeout in seconds for canceling a job on the cluster after Ctrl-C.
 _CANCEL_S: Final = 30.0
 
 
 @dataclass(frozen=True)
 class RehearsalResult:
-    """What became of a run.
+    """The result of one rehearsal run.
 
     Attributes:
-        failure: what was said where it has failed; None: it went well.
-        notes: those of its subtasks.
+        failure: The error output, or None if the run succeeded.
+        notes: The reports of the subtasks.
     """
 
     failure: str | None
     notes: Sequence[RehearsalReport]
 
     def total(self, name: str) -> float:
-        """The sum of `cpu_s` or `memory_bytes` over its processes."""
-        most: dict[str, float] = {}
-        for one in self.notes:
-            most[one.process] = max(most.get(one.process, 0), getattr(one, name))
-        return sum(most.values())
+        """Return the sum of `cpu_s` or `memory_bytes` over the run's processes."""
+        max_by_process: dict[str, float] = {}
+        for report in self.notes:
+            max_by_process[report.process] = max(
+                max_by_process.get(report.process, 0), getattr(report, name)
+            )
+        return sum(max_by_process.values())
 
     @property
     def errors(self) -> Counter[str]:
-        """How many records were put aside, by error and operator."""
-        return sum((Counter(one.errors) for one in self.notes), Counter())
+        """The number of dead-lettered records, by error and operator."""
+        return sum((Counter(report.errors) for report in self.notes), Counter())
 
 
 @dataclass(frozen=True, kw_only=True)
 class RehearsalRunner:
-    """Tries versions of a job out, all from the same state and on the same input.
+    """Rehearses versions of a job, all from the same state and on the same input.
 
     Attributes:
-        cluster, yarn: what the command line says.
-        savepoint, allowed, options, run_dir: see `RehearsalSpec`.
-        shared: a directory that this machine and those of the cluster reach: the runs are jobs
-            there.
-            "": they are embedded.
+        cluster, yarn: The options from the command line.
+        savepoint, allowed, options, run_dir: See `RehearsalSpec`.
+        shared: A directory that both this machine and the cluster can access. If set, the
+            rehearsals run on the cluster. If empty, they run embedded.
     """
 
     cluster: ClusterOptions
@@ -97,19 +98,19 @@ class RehearsalRunner:
     shared: str = ""
 
     def run(self, version: Version, directory: Path) -> RehearsalResult:
-        """Try a version out.
+        """Rehearse one version.
 
         Args:
-            directory: it is made, and gets a file of rows for each sink. Those of all runs lie in
-                the same directory.
+            directory: The directory to create, which receives one file of rows per sink. The
+                directories of all runs must have the same parent.
 
         Raises:
-            ProgramError: a function would have reached what is not allowed.
-            FlowyarnError: the cluster does not run the job.
+            ProgramError: If a user function tried to access a host or program that is not allowed.
+            FlowyarnError: If the cluster does not run the job.
         """
         directory = directory.absolute()
         directory.mkdir(mode=0o700)
-        trial = RehearsalSpec(
+        spec = RehearsalSpec(
             name=directory.name,
             directory=str(directory),
             ends_file=str(directory.parent / "ends.json"),
@@ -120,16 +121,16 @@ class RehearsalRunner:
         )
         run = self._on_cluster if self.shared else self._in_child
         with _environment({REHEARSAL_VARIABLE: "1"}):
-            failure = run(version, trial, directory)
-        notes = _take_notes(directory)
-        _report_refusals(notes)
-        if failure is None and not notes:
+            failure = run(version, spec, directory)
+        reports = _take_notes(directory)
+        _report_refusals(reports)
+        if failure is None and not reports:
             failure = "the program has started no job"
-        return RehearsalResult(failure, notes)
+        return RehearsalResult(failure, reports)
 
     def _in_child(self, version: Version, trial: RehearsalSpec, directory: Path) -> str | None:
-        """Have a child process do as it is told; what it has printed if it fails."""
-        # The seed makes sets have the same order in all runs.
+        """Run the rehearsal's child process. Return its output if it fails, otherwise None."""
+        # A fixed hash seed keeps the iteration order of sets the same in all runs.
         variables = {
             REHEARSAL_SPEC_VARIABLE: msgspec.json.encode(trial).decode(),
             "PYTHONHASHSEED": "0",
@@ -151,7 +152,7 @@ class RehearsalRunner:
         return log.read_text(errors="replace").strip() if code else None
 
     def _on_cluster(self, version: Version, trial: RehearsalSpec, directory: Path) -> str | None:
-        """Run the job on the cluster, and bring what it has written; its error if it fails."""
+        """Run the job on the cluster and download its output. Return the error if it fails."""
         with (
             tempfile.TemporaryDirectory(prefix="flowyarn-rehearse-") as temporary,
             SharedDirectory(join(self.shared, f"rehearsal-{random_id()[:12]}")) as shared,
@@ -169,7 +170,7 @@ class RehearsalRunner:
         return failure
 
     def _submit(self, name: str, job_file: Path) -> str | None:
-        """Run a job to its end; its error if it fails. It does not outlive this process."""
+        """Run a job to completion and return its error, if any. The job ends with this process."""
         graph, blobs = read_job(job_file)
         rest = cluster_client(self.cluster, self.yarn)
         rest.submit(graph.SerializeToString(), blobs)
@@ -183,7 +184,7 @@ class RehearsalRunner:
         except JobFailedError as error:
             return str(error)
         except KeyboardInterrupt:
-            # The job's end is waited for, since its tasks write notes into the directory until
+            # Wait for the job to terminate, because its tasks write reports to the directory until
             # then.
             with suppress(FlowyarnError, TimeoutError):
                 job.cancel().result(_CANCEL_S)
@@ -193,48 +194,48 @@ class RehearsalRunner:
 
 
 def _wait(job: RestJobClient, end: CompletableFuture[JobExecutionResult]) -> None:
-    """Wait for a job's end, and say so if it lacks slots.
+    """Wait for a job to terminate, and print a message if it is waiting for slots.
 
     Raises:
-        FlowyarnError: it has not finished.
+        FlowyarnError: If the job did not finish successfully.
     """
-    told = ""
+    last_message = ""
     while True:
         with suppress(TimeoutError):
             end.result(_LOOK_S)
             return
-        with suppress(ClusterUnreachableError):  # `end` tells if the JobManager does not come back
+        with suppress(ClusterUnreachableError):  # `end` fails if the JobManager stays unreachable
             waiting = job.progress().waiting
-            if waiting and waiting != told:
+            if waiting and waiting != last_message:
                 click.echo(printable(f"  {waiting}"))
-            told = waiting
+            last_message = waiting
 
 
 def _take_notes(directory: Path) -> list[RehearsalReport]:
-    """The notes of a run's subtasks, whose files are removed."""
-    notes = []
+    """Read the reports of a run's subtasks and delete their files."""
+    reports = []
     for path in directory.glob(f"*{NOTES_SUFFIX}"):
-        with suppress(msgspec.DecodeError):  # a subtask of a job that failed may have been killed
-            notes.append(msgspec.json.decode(path.read_bytes(), type=RehearsalReport))
+        with suppress(msgspec.DecodeError):  # a subtask of a failed job may have been killed
+            reports.append(msgspec.json.decode(path.read_bytes(), type=RehearsalReport))
         path.unlink()
-    return notes
+    return reports
 
 
 def _report_refusals(notes: Sequence[RehearsalReport]) -> None:
-    """Tell what functions were kept from, also where they have caught the error and gone on.
+    """Report blocked access attempts, even if the user function caught the error.
 
     Raises:
-        ProgramError: there is something.
+        ProgramError: If any access was blocked.
     """
-    refused = {text: target for one in notes for text, target in one.refused.items()}
-    if refused:
-        first, *others = refused
-        hint = allow_hint(list(refused.values()))
+    blocked = {text: target for report in notes for text, target in report.refused.items()}
+    if blocked:
+        first, *others = blocked
+        hint = allow_hint(list(blocked.values()))
         raise ReadOnlyError(first, detail="\n".join(others) or None, hint=hint)
 
 
 def _join_rows(directory: Path) -> None:
-    """Add the rows of each sink's further subtasks to the file of its first."""
+    """Append the rows of each sink's other subtasks to the file of its first subtask."""
     for part in sorted(directory.glob(f"*{ROWS_SUFFIX}.*")):
         with open(part, "rb") as rows, open(part.with_suffix(""), "ab") as file:
             shutil.copyfileobj(rows, file)
@@ -243,7 +244,7 @@ def _join_rows(directory: Path) -> None:
 
 @contextmanager
 def _environment(variables: Mapping[str, str]) -> Iterator[None]:
-    """Let children of this process have these variables."""
+    """Temporarily set environment variables, so that child processes inherit them."""
     before = {name: os.environ.get(name) for name in variables}
     os.environ.update(variables)
     try:
@@ -257,7 +258,7 @@ def _environment(variables: Mapping[str, str]) -> Iterator[None]:
 
 @contextmanager
 def _output_into(path: Path) -> Iterator[None]:
-    """Let what this process and its children print go into a file."""
+    """Redirect stdout and stderr of this process and its children to a file."""
     sys.stdout.flush()
     sys.stderr.flush()
     before = os.dup(1), os.dup(2)

@@ -1,4 +1,4 @@
-"""What a command tells the child process that tries a version of a job out (`rehearsal.py`)."""
+"""The specification that a command passes to the rehearsal's child process (`process.py`)."""
 
 from __future__ import annotations
 
@@ -9,22 +9,25 @@ import msgspec
 
 from flowyarn.deployment.program.runner import REHEARSAL_SPEC_VARIABLE
 
-#: The suffix of the file with the rows of a sink. Further subtasks add their numbers behind it.
+#: The suffix of a sink's output file. Subtasks other than the first append their index to it.
 ROWS_SUFFIX: Final = ".rows"
 
 
 class RehearsalSpec(msgspec.Struct, frozen=True, kw_only=True):
-    """One run of one version.
+    """The specification of one rehearsal run of one version.
 
     Attributes:
-        name: which one it is; that stands in the job's name.
-        directory: where its tasks write rows and notes; a path or URL.
-        ends_file: says where the input ends. The first run writes it, for all.
-        savepoint: what it begins with; "": it begins without state.
-        allowed: the hosts and programs that its functions may reach.
-        options: further ones of the job.
-        job_file: where the job is written to, for a cluster; "": the child runs it.
-        run_dir: the run directory in which failed calls are kept; "": the user's own.
+        name: The name of the run, which is included in the job name.
+        directory: The path or URL where tasks write rows and reports.
+        ends_file: The file with the end positions of the input. The first run writes it, and all
+            runs share it.
+        savepoint: The savepoint to restore from. If empty, the job starts without state.
+        allowed: The hosts and programs that user functions may access.
+        options: Additional configuration options for the job.
+        job_file: The file to write the job to for submission to a cluster. If empty, the child
+            process runs the job.
+        run_dir: The run directory that stores failed calls. If empty, the user's run directory is
+            used.
     """
 
     name: str
@@ -38,5 +41,5 @@ class RehearsalSpec(msgspec.Struct, frozen=True, kw_only=True):
 
     @classmethod
     def of_this_process(cls) -> RehearsalSpec:
-        """What this process was started for."""
+        """Return the specification from this process's environment."""
         return msgspec.json.decode(os.environ[REHEARSAL_SPEC_VARIABLE], type=cls)

@@ -1,4 +1,4 @@
-"""SHOW JOBS and STOP JOB: statements about a cluster's jobs, for all who execute SQL there."""
+"""The SHOW JOBS and STOP JOB statements, shared by the SQL shell and the SQL gateway."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ JOB_COLUMNS = ("job id", "job name", "status", "start time")
 
 
 def show_jobs(cluster: RestClient) -> TableResult:
-    """The cluster's jobs, as Flink's SQL client shows them."""
+    """Return the cluster's jobs in the format of Flink's SQL client."""
     rows = []
     for job in cluster.get("/jobs/overview")["jobs"]:
         start = datetime.datetime.fromtimestamp(job["start-time"] / 1000)
@@ -23,12 +23,12 @@ def show_jobs(cluster: RestClient) -> TableResult:
 
 
 def stop_job(cluster: RestClient, node: StopJob, directory: str | None) -> TableResult:
-    """End a job, with a savepoint if the statement says so.
+    """Cancel a job, or stop it with a savepoint if the statement requests that.
 
     Args:
-        cluster: that it runs on.
-        node: the statement.
-        directory: for the savepoint; None: the job's own.
+        cluster: The client for the cluster that runs the job.
+        node: The parsed statement.
+        directory: The target directory for the savepoint. None uses the job's configured directory.
     """
     path = f"/jobs/{node.job_id}"
     if not node.with_savepoint:

@@ -1,4 +1,4 @@
-"""The shell of `flow sql`: reads statements, and shows what they give."""
+"""The `flow sql` shell, which reads statements and prints their results."""
 
 from __future__ import annotations
 
@@ -45,13 +45,13 @@ Statements end in a semicolon. Ctrl-C ends a query, Ctrl-D or `quit;` the shell.
 
 
 class Shell:
-    """A session whose statements come as text.
+    """A SQL session that executes statements from a string, a file or a terminal.
 
     Args:
-        is_embedded: jobs live in this process: it waits for them.
-        as_json: rows are printed as JSON.
-        verbose: errors are shown with their traceback.
-        cluster: gives what reaches the cluster.
+        is_embedded: Whether jobs run in this process, which then waits for them.
+        as_json: Whether to print rows as JSON.
+        verbose: Whether to print errors with their traceback.
+        cluster: A function that returns the cluster's REST client.
     """
 
     def __init__(
@@ -73,7 +73,7 @@ class Shell:
     # ------------------------------------------------------------------------------ statements
 
     def run_file(self, path: str) -> None:
-        """Execute the statements of a file."""
+        """Execute the statements in a file, or from stdin if `path` is "-"."""
         text = sys.stdin.read() if path == "-" else Path(path).read_text(encoding="utf-8")
         try:
             self.run(text)
@@ -82,10 +82,10 @@ class Shell:
             raise
 
     def run(self, text: str) -> None:
-        """Execute statements one after the other; the first that is wrong ends it."""
+        """Execute statements in order, stopping at the first error."""
         source = SqlText(text)
         for node in parse_statements(text):
-            inserting = any(not _state(one).is_terminal_state() for one in self._jobs)
+            inserting = any(not _state(job).is_terminal_state() for job in self._jobs)
             try:
                 self._run_one(node, source)
             except FlowyarnError as error:
@@ -104,23 +104,23 @@ class Shell:
         self._show(node, result)
 
     def _jobs_shown(self) -> TableResult:
-        """The cluster's jobs, as Flink's SQL client shows them; of an embedded shell its own."""
+        """Return the result of SHOW JOBS. An embedded shell lists only the jobs that it started."""
         if self._is_embedded:
-            own = [(str(one.get_job_id()), "", _state(one).name, "") for one in self._jobs]
-            return TableResult.of_texts(JOB_COLUMNS, own)
+            rows = [(str(job.get_job_id()), "", _state(job).name, "") for job in self._jobs]
+            return TableResult.of_texts(JOB_COLUMNS, rows)
         return show_jobs(self._cluster())
 
     def _stopped(self, node: StopJob) -> TableResult:
         directory = self._environment.get_config().get_configuration().get(options.SAVEPOINT_DIR)
         if not self._is_embedded:
             return stop_job(self._cluster(), node, directory)
-        found = [one for one in self._jobs if str(one.get_job_id()) == node.job_id]
-        if not found:
+        matches = [job for job in self._jobs if str(job.get_job_id()) == node.job_id]
+        if not matches:
             raise SqlError(f"no job {node.job_id!r} was started here", hint="SHOW JOBS")
         if not node.with_savepoint:
-            found[0].cancel().result()
+            matches[0].cancel().result()
             return TableResult()
-        savepoint = found[0].stop_with_savepoint(node.with_drain, directory).result()
+        savepoint = matches[0].stop_with_savepoint(node.with_drain, directory).result()
         return TableResult.of_texts(["savepoint path"], [[savepoint]])
 
     def _show(self, node: Node, result: TableResult) -> None:
@@ -137,7 +137,7 @@ class Shell:
             result.print()
 
     def wait(self) -> int:
-        """Wait for the jobs that live in this process; the exit code."""
+        """Wait for the jobs that run in this process and return the exit code."""
         if self._is_embedded:
             for job in self._jobs:
                 job.get_job_execution_result().result()
@@ -146,7 +146,7 @@ class Shell:
     # ----------------------------------------------------------------------------- interactive
 
     def interact(self) -> int:
-        """Read statements until the input ends; the exit code."""
+        """Read and execute statements until the end of input, and return the exit code."""
         is_terminal = sys.stdin.isatty()
         if is_terminal:
             self._edit_lines()
@@ -169,7 +169,7 @@ class Shell:
         if not is_terminal:
             return self.wait()
         self._tell_failures()
-        running = [one for one in self._jobs if not _state(one).is_terminal_state()]
+        running = [client for client in self._jobs if not _state(client).is_terminal_state()]
         if self._is_embedded and running:
             count = len(running)
             say(f"jobs that end with this shell: {count} (on a cluster, -m host:port, they go on)")
@@ -178,8 +178,8 @@ class Shell:
         return 0
 
     def _tell_failures(self) -> None:
-        """Say why jobs have failed that nobody waits for, each once."""
-        for job in [one for one in self._jobs if _state(one) is JobStatus.FAILED]:
+        """Print the error of each failed background job once."""
+        for job in [client for client in self._jobs if _state(client) is JobStatus.FAILED]:
             self._jobs.remove(job)
             try:
                 job.get_job_execution_result().result()
@@ -187,7 +187,7 @@ class Shell:
                 say(describe(error, verbose=self._verbose))
 
     def _edit_lines(self) -> None:
-        """History and completion, where Python has them."""
+        """Enable history and tab completion if `readline` is available."""
         try:
             import atexit
             import readline
@@ -202,12 +202,12 @@ class Shell:
         readline.parse_and_bind("tab: complete")
 
     def _completion(self, begun: str, number: int) -> str | None:
-        """The name or word of that number which begins so."""
+        """Return the completion with index `number` for a prefix, or None if there are no more."""
         names = [*self._environment.list_tables(), *self._environment.list_user_defined_functions()]
         words = [*RESERVED, *function_names()]
-        found = [name for name in names if name.startswith(begun)]
-        found += [word for word in sorted(words) if begun and word.startswith(begun.upper())]
-        return found[number] if number < len(found) else None
+        matches = [name for name in names if name.startswith(begun)]
+        matches += [word for word in sorted(words) if begun and word.startswith(begun.upper())]
+        return matches[number] if number < len(matches) else None
 
 
 def _state(job: JobClient) -> JobStatus:
@@ -215,7 +215,7 @@ def _state(job: JobClient) -> JobStatus:
 
 
 def _lines(is_terminal: bool) -> Iterator[str]:
-    """Lines as they are typed; Ctrl-C gives one that ends what was begun."""
+    """Yield input lines. Ctrl-C yields a NUL character, which discards the current statement."""
     if not is_terminal:
         yield from sys.stdin
         return
@@ -236,22 +236,22 @@ def _lines(is_terminal: bool) -> Iterator[str]:
 
 
 def _statements_of(lines: Iterable[str]) -> Iterator[str]:
-    """Lines together, up to each semicolon that ends a statement."""
-    begun = ""
+    """Join lines into statements, each ending at a terminating semicolon."""
+    statement = ""
     for line in lines:
         if line == "\0":
-            begun = ""
+            statement = ""
             continue
-        begun += line
-        if line.rstrip().endswith(";") and _is_whole(begun):
-            yield begun
-            begun = ""
-    if begun.strip():
-        yield begun
+        statement += line
+        if line.rstrip().endswith(";") and _is_whole(statement):
+            yield statement
+            statement = ""
+    if statement.strip():
+        yield statement
 
 
 def _is_whole(text: str) -> bool:
-    """Whether no quote or comment is open."""
+    """Return whether all quotes and comments in `text` are closed."""
     try:
         SqlText(text).tokens()
     except SqlError as error:
@@ -260,7 +260,7 @@ def _is_whole(text: str) -> bool:
 
 
 def _json_lines(result: TableResult, rows: Iterable[Row]) -> Iterator[str]:
-    """Each row as an object; where rows may change, with what it does."""
+    """Yield each row as a JSON object, including the row kind for updating results."""
     for row in rows:
         values: dict[str, Any] = (
             {"op": row.get_row_kind().short_string} if result.with_kinds else {}
@@ -271,17 +271,17 @@ def _json_lines(result: TableResult, rows: Iterable[Row]) -> Iterator[str]:
 
 
 def _plain(data_type: DataType, value: Any) -> Any:
-    """A value as JSON has it; numbers that it does not know are texts."""
+    """Convert a value for JSON encoding. Non-finite numbers become strings."""
     if value is None:
         return None
     if isinstance(data_type, RowType):
         pairs = zip(data_type.fields, value, strict=True)
-        return {field.name: _plain(field.data_type, one) for field, one in pairs}
+        return {field.name: _plain(field.data_type, item) for field, item in pairs}
     if data_type.name == "ARRAY":
-        return [_plain(data_type.parameters[0], one) for one in value]
+        return [_plain(data_type.parameters[0], item) for item in value]
     if isinstance(value, dict):
         inner = data_type.parameters[-1] if data_type.name == "MAP" else DataTypes.INT()
-        return {str(key): _plain(inner, one) for key, one in value.items()}
+        return {str(key): _plain(inner, item) for key, item in value.items()}
     if isinstance(value, bytes):
         return base64.b64encode(value).decode()
     if isinstance(value, float) and not math.isfinite(value):

@@ -1,4 +1,4 @@
-"""Operators, a sensor and a trigger by which Airflow runs flowyarn's jobs."""
+"""Airflow operators, a sensor and a trigger for running flowyarn jobs."""
 
 from __future__ import annotations
 
@@ -6,7 +6,7 @@ from typing import Any
 
 
 def provider_info() -> dict[str, Any]:
-    """What Airflow is told of this package."""
+    """Return the Airflow provider metadata of this package."""
     return {
         "package-name": "flowyarn-airflow",
         "name": "flowyarn",

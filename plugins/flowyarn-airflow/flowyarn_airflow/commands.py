@@ -1,6 +1,6 @@
-"""The `flow` command, called by Airflow's workers and triggerers.
+"""Wrappers around the `flow` command for Airflow workers and triggerers.
 
-It may live in an environment of its own: nothing of flowyarn is imported here.
+This module does not import flowyarn, so `flow` can be installed in a separate environment.
 """
 
 from __future__ import annotations
@@ -16,7 +16,7 @@ from typing import Any
 
 from airflow.exceptions import AirflowException
 
-#: The states in which a job is over.
+#: Terminal job states.
 OVER = ("FINISHED", "FAILED", "CANCELED", "SUSPENDED")
 
 _SUBMITTED = re.compile(r"^Job has been submitted with JobID ([0-9a-f]{32})$", re.M)
@@ -26,14 +26,14 @@ _PAGE = re.compile(r"^JobManager Web Interface: (\S+)$", re.M)
 
 @dataclass(frozen=True)
 class Job:
-    """A job, and how commands reach it.
+    """A job and the settings that `flow` commands need to reach it.
 
     Attributes:
-        flow: the command: a name on the PATH, or a path.
-        job_id: 32 hex digits.
-        cluster: the options that name its cluster.
-        page: the address of the cluster's web page; "" where none was told.
-        env: variables for the commands, beside this process's own.
+        flow: The `flow` executable, as a name on the PATH or a path.
+        job_id: The job ID, 32 hex digits.
+        cluster: The command-line options that select the job's cluster.
+        page: The URL of the cluster's web UI, or "" if it is unknown.
+        env: Environment variables for the commands, added to those of this process.
     """
 
     flow: str
@@ -43,61 +43,64 @@ class Job:
     env: Mapping[str, str] = field(default_factory=dict)
 
     def command(self, name: str, *options: str) -> list[str]:
-        """A command about the job."""
+        """Return the command line that runs the subcommand `name` on this job."""
         return [self.flow, name, *self.cluster, *options, self.job_id]
 
     def stop(self) -> str:
-        """End it with a savepoint; gives what the command says."""
+        """Stop the job with a savepoint and return the command's output."""
         return call(self.command("stop"), self.env)
 
     def state(self) -> str:
-        """Where it stands, in Flink's words."""
+        """Return the Flink job status, such as "RUNNING"."""
         return state_of(call(self.command("info", "--json"), self.env))
 
     def why(self) -> str:
-        """What there is to say of its end: the user's own traceback, where it failed."""
+        """Return the output of `flow info`, which includes the user's traceback if the job
+        failed.
+        """
         return call(self.command("info"), self.env)
 
 
 def submitted(flow: str, output: str, env: Mapping[str, str]) -> Job:
-    """The job of which `flow run` has told.
+    """Parse the submitted job from the output of `flow run`.
 
     Raises:
-        AirflowException: it told of none.
+        AirflowException: If the output contains no job ID.
     """
-    found = _SUBMITTED.search(output)
-    if found is None:
+    match = _SUBMITTED.search(output)
+    if match is None:
         raise AirflowException(f"the program started no job:\n{output}")
     cluster, page = _CLUSTER.search(output), _PAGE.search(output)
     options = tuple(cluster[1].split()) if cluster else ()
-    return Job(flow, found[1], options, page[1] if page else "", env)
+    return Job(flow, match[1], options, page[1] if page else "", env)
 
 
 def state_of(text: str) -> str:
-    """The state in what `flow info --json` prints."""
+    """Return the job state from the output of `flow info --json`."""
     job: Mapping[str, Any] = json.loads(text)
     return str(job["state"])
 
 
 def call(command: Sequence[str], env: Mapping[str, str]) -> str:
-    """Run a command, with some variables beside this process's own; gives what it prints.
+    """Run a command with additional environment variables and return its standard output.
 
     Raises:
-        AirflowException: it failed; with all that it said, so a user's traceback too.
+        AirflowException: If the command cannot be started or fails. The message includes the
+            command's error output, such as the user's traceback.
     """
     try:
-        ran = subprocess.run(
+        process = subprocess.run(
             command, capture_output=True, text=True, env={**os.environ, **env}, check=False
         )
     except OSError as error:
         raise AirflowException(
             f"{command[0]} cannot be run: {error.strerror}; `flow` says where it is"
         ) from error
-    return _said(command, ran.returncode, ran.stdout, ran.stderr)
+    return _said(command, process.returncode, process.stdout, process.stderr)
 
 
 async def call_without_waiting(command: Sequence[str], env: Mapping[str, str]) -> str:
-    """`call`, while others of the event loop go on."""
+    """Run a command like `call`, without blocking the event loop."""
     pipe = asyncio.subprocess.PIPE
     process = await asyncio.create_subprocess_exec(
         *command, stdout=pipe, stderr=pipe, env={**os.environ, **env}

@@ -1,4 +1,4 @@
-"""Operators: a program's job, and a directory of jobs."""
+"""Airflow operators that run a single program or deploy a directory of jobs."""
 
 from __future__ import annotations
 
@@ -13,17 +13,17 @@ from airflow.sdk import BaseOperator, BaseOperatorLink
 from flowyarn_airflow.commands import OVER, Job, call, submitted
 from flowyarn_airflow.triggers import JobTrigger
 
-#: Targets whose cluster ends with its job: nobody could be asked for its result afterwards.
+#: Per-job targets. Their cluster shuts down with the job, so the result cannot be polled later.
 _OF_ONE_JOB = ("yarn-cluster", "yarn-per-job")
 
 
 class JobLink(BaseOperatorLink):
-    """Leads from a task to the web page of its job's cluster."""
+    """A link from an Airflow task to its job in the cluster's web UI."""
 
     name = "flowyarn"
 
     def get_link(self, operator: Any, *, ti_key: Any) -> str:
-        """See BaseOperatorLink."""
+        """Return the job's URL in the web UI, or "" if it is unknown."""
         from airflow.sdk.execution_time.xcom import XCom
 
         job = XCom.get_value(ti_key=ti_key, key="job")
@@ -31,19 +31,20 @@ class JobLink(BaseOperatorLink):
 
 
 class FlowRunOperator(BaseOperator):
-    """Runs a program, and waits for its job: `flow run [options] program [arguments]`.
+    """Runs `flow run [options] program [arguments]` and waits for the job.
 
     Args:
-        program: a .py or .sql file, a directory, a wheel; on the worker.
-        arguments: the program's own.
-        options: of `flow run`: the cluster, parallelism, requirements ...
-        flow: the command, where it is not on the PATH.
-        env: variables for it, beside the worker's own.
-        wait: False: the task is done when the job is submitted.
-        deferrable: wait without a worker. (For a cluster of one job, `-m yarn-cluster`, a worker
-            waits.)
-        poll_interval: between two questions (s).
-        stop_on_kill: stop the job with a savepoint when a user ends the task.
+        program: The path on the worker of a .py or .sql file, a directory or a wheel.
+        arguments: The arguments to pass to the program.
+        options: Options for `flow run`, such as the cluster, parallelism and requirements.
+        flow: The path of the `flow` executable, if it is not on the PATH.
+        env: Environment variables for the command, added to those of the worker.
+        wait: Whether to wait for the job to end. If false, the task succeeds as soon as the job is
+            submitted.
+        deferrable: Whether to wait in a trigger instead of occupying a worker. With a per-job
+            cluster (`-m yarn-cluster`), the task always waits on a worker.
+        poll_interval: The time between job status checks, in seconds.
+        stop_on_kill: Whether to stop the job with a savepoint when a user kills the task.
     """
 
     template_fields = ("program", "arguments", "options", "env")
@@ -76,45 +77,46 @@ class FlowRunOperator(BaseOperator):
         self._job: Job | None = None
 
     def execute(self, context: Any) -> str:
-        """Submit the job, and wait for it; its id."""
-        is_alone = not set(self.options).isdisjoint(_OF_ONE_JOB)
-        detached = [] if is_alone and self.wait else ["-d"]
+        """Submit the job, wait for it if `wait` is set, and return the job ID."""
+        is_per_job = not set(self.options).isdisjoint(_OF_ONE_JOB)
+        detached = [] if is_per_job and self.wait else ["-d"]
         command = [self.flow, "run", *detached, *self.options, self.program, *self.arguments]
         output = call(command, self.env)
         self.log.info("%s", output)
         self._job = job = submitted(self.flow, output, self.env)
-        told = {**asdict(job), "cluster": list(job.cluster)}
-        # Whoever may look at Airflow sees this, and variables may be secrets.
-        shown = {name: value for name, value in told.items() if name != "env"}
-        context["ti"].xcom_push(key="job", value=shown)
-        if not self.wait or is_alone:
+        job_fields = {**asdict(job), "cluster": list(job.cluster)}
+        # XCom values are visible to Airflow users, and environment variables may contain secrets.
+        public_fields = {name: value for name, value in job_fields.items() if name != "env"}
+        context["ti"].xcom_push(key="job", value=public_fields)
+        if not self.wait or is_per_job:
             return job.job_id
         if self.deferrable:
-            trigger = JobTrigger(told, self.poll_interval, stops=self.stop_on_kill)
+            trigger = JobTrigger(job_fields, self.poll_interval, stops=self.stop_on_kill)
             self.defer(trigger=trigger, method_name="ended")
         while (state := job.state()) not in OVER:
             time.sleep(self.poll_interval)
         return self.ended(context, {"job_id": job.job_id, "state": state, "why": job.why()})
 
     def ended(self, context: Any, event: Mapping[str, str]) -> str:
-        """The job is over: fail as it did, with the user's own traceback."""
+        """Return the ID of a finished job, or fail the task with the job's state and traceback."""
         if event["state"] != "FINISHED":
             raise AirflowException(f"job {event['job_id']} is {event['state']}\n{event['why']}")
         return event["job_id"]
 
     def on_kill(self) -> None:
-        """Stop the job with a savepoint while a worker waits for it."""
+        """Stop the job with a savepoint if the task is killed while waiting on a worker."""
         if self._job is not None and self.stop_on_kill:
             self.log.info("%s", self._job.stop())
 
 
 class FlowApplyOperator(BaseOperator):
-    """Has a cluster run the jobs of a directory: `flow apply [options] directory`.
+    """Deploys a directory of jobs to a cluster with `flow apply [options] directory`.
 
     Args:
-        directory: with its jobs.yaml; on the worker.
-        options: of `flow apply`: the cluster, `--prune` ...
-        flow, env: see FlowRunOperator.
+        directory: The path on the worker of the directory that contains jobs.yaml.
+        options: Options for `flow apply`, such as the cluster and `--prune`.
+        flow: The path of the `flow` executable, if it is not on the PATH.
+        env: Environment variables for the command, added to those of the worker.
     """
 
     template_fields = ("directory", "options", "env")
@@ -135,7 +137,7 @@ class FlowApplyOperator(BaseOperator):
         self.env = dict(env or {})
 
     def execute(self, context: Any) -> str:
-        """Apply the directory; what the command says."""
+        """Run `flow apply` and return its output."""
         command = [self.flow, "apply", *self.options, self.directory]
         output = call(command, self.env)
         self.log.info("%s", output)

@@ -1,4 +1,4 @@
-"""A sensor: a job that somebody else has started."""
+"""Airflow sensor for a job that was submitted elsewhere."""
 
 from __future__ import annotations
 
@@ -14,14 +14,14 @@ from flowyarn_airflow.triggers import JobTrigger
 
 
 class FlowJobSensor(BaseSensorOperator):
-    """Waits until a job is in one of some states.
+    """Waits until a job reaches one of the specified states.
 
     Args:
-        job_id: the job's.
-        cluster: the options that name its cluster, as of `flow list`.
-        states: those that are waited for; a job that is over otherwise fails the task.
-        flow: the command, where it is not on the PATH.
-        deferrable: wait without a worker.
+        job_id: The ID of the job.
+        cluster: The command-line options that select the job's cluster, as for `flow list`.
+        states: The states to wait for. The task fails if the job ends in any other state.
+        flow: The path of the `flow` executable, if it is not on the PATH.
+        deferrable: Whether to wait in a trigger instead of occupying a worker.
     """
 
     template_fields = ("job_id", "cluster")
@@ -44,7 +44,7 @@ class FlowJobSensor(BaseSensorOperator):
         self.deferrable = deferrable
 
     def execute(self, context: Any) -> Any:
-        """Wait, by a trigger if that may be."""
+        """Wait for the job, deferring to a trigger if `deferrable` is set."""
         if not self.deferrable:
             return super().execute(context)
         job = {**asdict(self._job()), "cluster": self.cluster}
@@ -52,7 +52,7 @@ class FlowJobSensor(BaseSensorOperator):
         return self.defer(trigger=trigger, method_name="came")
 
     def poke(self, context: Any) -> bool:
-        """Whether the job is in such a state."""
+        """Return whether the job is in one of `states`, or raise if it ended in another state."""
         job = self._job()
         state = job.state()
         if state in OVER and state not in self.states:
@@ -60,7 +60,7 @@ class FlowJobSensor(BaseSensorOperator):
         return state in self.states
 
     def came(self, context: Any, event: Mapping[str, str]) -> None:
-        """The trigger has fired."""
+        """Handle the trigger's event, failing the task unless the job is in one of `states`."""
         if event["state"] not in self.states:
             raise AirflowException(f"job {self.job_id} is {event['state']}\n{event['why']}")
 

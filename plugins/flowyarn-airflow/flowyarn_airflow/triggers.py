@@ -1,4 +1,4 @@
-"""Waits for a job where it costs no worker."""
+"""Airflow trigger that waits for a job without occupying a worker."""
 
 from __future__ import annotations
 
@@ -12,18 +12,18 @@ from airflow.triggers.base import BaseTrigger, TriggerEvent
 
 from flowyarn_airflow.commands import OVER, Job, call_without_waiting, state_of
 
-#: So many questions in a row may have no answer: a JobManager may be starting again.
+#: Consecutive failed status checks before giving up. The JobManager may be restarting.
 SILENT_MAX = 10
 
 
 class JobTrigger(BaseTrigger):
-    """Fires when a job is in one of some states.
+    """Fires when a job reaches one of the specified states or a terminal state.
 
     Args:
-        job: the fields of a `commands.Job`.
-        poll_interval: between two questions (s).
-        states: those that are waited for.
-        stops: the job is stopped with a savepoint when a user ends the task.
+        job: The fields of a `commands.Job`.
+        poll_interval: The time between job status checks, in seconds.
+        states: The states to wait for. Defaults to the terminal states.
+        stops: Whether to stop the job with a savepoint when a user kills the task.
     """
 
     def __init__(
@@ -40,24 +40,27 @@ class JobTrigger(BaseTrigger):
         self.stops = stops
 
     def serialize(self) -> tuple[str, dict[str, Any]]:
-        """See BaseTrigger."""
+        """Return the class path and the arguments that recreate this trigger."""
         job = {**asdict(self.job), "cluster": list(self.job.cluster)}
-        told = {"poll_interval": self.poll_interval, "states": self.states, "stops": self.stops}
-        return "flowyarn_airflow.triggers.JobTrigger", {"job": job, **told}
+        options = {"poll_interval": self.poll_interval, "states": self.states, "stops": self.stops}
+        return "flowyarn_airflow.triggers.JobTrigger", {"job": job, **options}
 
     async def run(self) -> AsyncIterator[TriggerEvent]:
-        """See BaseTrigger."""
-        silent = 0
+        """Poll the job and yield one event when it reaches one of `states` or ends.
+
+        After `SILENT_MAX` consecutive failed status checks, the event has the state "UNKNOWN".
+        """
+        failures = 0
         while True:
             try:
                 text = await call_without_waiting(self.job.command("info", "--json"), self.job.env)
             except AirflowException as error:
-                silent += 1
-                if silent >= SILENT_MAX:
+                failures += 1
+                if failures >= SILENT_MAX:
                     yield self._event("UNKNOWN", str(error))
                     return
             else:
-                silent, state = 0, state_of(text)
+                failures, state = 0, state_of(text)
                 if state in self.states or state in OVER:
                     yield self._event(state, await self._why(state))
                     return
@@ -72,6 +75,6 @@ class JobTrigger(BaseTrigger):
         return await call_without_waiting(self.job.command("info"), self.job.env)
 
     async def on_kill(self) -> None:
-        """Stop the job with a savepoint: a user has ended its task."""
+        """Stop the job with a savepoint if `stops` is set and a user kills the task."""
         if self.stops:
             await call_without_waiting(self.job.command("stop"), self.job.env)

@@ -1,7 +1,7 @@
-"""Tables of ClickHouse as sources and sinks of flowyarn.
+"""ClickHouse source and sink connectors for flowyarn.
 
-In SQL: `CREATE TABLE ... WITH ('connector' = 'clickhouse', ...)`. In programs: `ClickHouseSource`
-and `ClickHouseSink`.
+In SQL, use `CREATE TABLE ... WITH ('connector' = 'clickhouse', ...)`. In the DataStream API, use
+`ClickHouseSource` and `ClickHouseSink`.
 """
 
 from flowyarn_clickhouse.server import ClickHouse

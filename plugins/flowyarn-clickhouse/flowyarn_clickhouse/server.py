@@ -1,4 +1,4 @@
-"""Speaks to ClickHouse over HTTP."""
+"""Client for the ClickHouse HTTP interface."""
 
 from __future__ import annotations
 
@@ -16,36 +16,37 @@ from flowyarn.io.retry import RETRY_TIMEOUT_S, OutageLog, exponential_backoff, s
 
 T = TypeVar("T")
 
-#: How long the server may say nothing (s). It says nothing while it sorts.
+#: Socket timeout in seconds. The server sends no data while it sorts.
 TIMEOUT_S: Final = 300.0
 
-#: Errors of a server that does the same later: too busy, too many parts, no keeper ...
+#: Codes of transient errors, such as an overloaded server, too many parts or a Keeper outage.
 _PASSING: Final = frozenset({159, 202, 203, 209, 210, 236, 241, 242, 252, 279, 319, 999})
 
 _outages: Final = OutageLog(logging.getLogger(__name__))
 
 
 class RefusedError(Exception):
-    """The server refuses a query.
+    """The server rejected a query.
 
     Attributes:
-        code: ClickHouse's number of the reason; 0 if the answer has none.
+        code: The ClickHouse error code, or 0 if the response contains none.
     """
 
     def __init__(self, text: str) -> None:
         super().__init__(text)
-        found = re.match(r"Code: (\d+)", text)
-        self.code = int(found[1]) if found else 0
+        match = re.match(r"Code: (\d+)", text)
+        self.code = int(match[1]) if match else 0
 
 
 @dataclass(frozen=True)
 class ClickHouse:
-    """Where the server is, and who asks.
+    """The address of a ClickHouse server and the credentials to connect with.
 
     Attributes:
-        url: `http://host:8123`, or `https://host:8443`.
-        username, password: who logs in.
-        database: that of tables that are named without one.
+        url: The URL of the HTTP interface, such as `http://host:8123` or `https://host:8443`.
+        username: The user to log in as.
+        password: The user's password.
+        database: The database for unqualified table names.
     """
 
     url: str
@@ -61,24 +62,24 @@ class ClickHouse:
             )
 
     def ask(self, query: str, data: bytes | None = None, **settings: object) -> HTTPResponse:
-        """The answer to a query, to be read and closed.
+        """Send a query and return the response, which the caller must read and close.
 
         Args:
-            query: ends with FORMAT, if there are data.
-            data: what is inserted.
-            settings: of ClickHouse, for this query.
+            query: The SQL statement. It must end with a FORMAT clause if `data` is passed.
+            data: The data to insert.
+            settings: ClickHouse settings for this query.
 
         Raises:
-            RefusedError: the server refuses it.
-            OSError, HTTPException: it cannot be reached.
+            RefusedError: If the server rejects the query.
+            OSError, HTTPException: If the server is unreachable.
         """
         address = urlsplit(self.url)
         parameters = {"database": self.database, **settings}
         if data is not None:
             parameters["query"] = query
-        kind = HTTPSConnection if address.scheme == "https" else HTTPConnection
+        connection_class = HTTPSConnection if address.scheme == "https" else HTTPConnection
         port = address.port or (8443 if address.scheme == "https" else 8123)
-        connection = kind(str(address.hostname), port, timeout=TIMEOUT_S)
+        connection = connection_class(str(address.hostname), port, timeout=TIMEOUT_S)
         try:
             connection.request(
                 "POST",
@@ -87,20 +88,20 @@ class ClickHouse:
                 {
                     "X-ClickHouse-User": self.username,
                     "X-ClickHouse-Key": self.password,
-                    "Connection": "close",  # so the answer has the connection for itself
+                    "Connection": "close",  # the response then owns the connection
                 },
             )
-            answer = connection.getresponse()
-            if answer.status != 200:
-                with answer:
-                    raise RefusedError(answer.read().decode(errors="replace").strip())
-            return answer
+            response = connection.getresponse()
+            if response.status != 200:
+                with response:
+                    raise RefusedError(response.read().decode(errors="replace").strip())
+            return response
         except BaseException:
             connection.close()
             raise
 
     def lines(self, query: str) -> list[str]:
-        """The one column of a short answer."""
+        """Run a query with a small, single-column result and return the values as strings."""
 
         def read() -> list[str]:
             with self.ask(f"{query} FORMAT TabSeparatedRaw") as answer:
@@ -114,10 +115,10 @@ class ClickHouse:
         kind: type[FlowyarnError],
         retry_timeout_s: float = RETRY_TIMEOUT_S,
     ) -> T:
-        """Do something again and again while the server is away or busy.
+        """Call `action`, retrying with exponential backoff while the server is unavailable or busy.
 
         Raises:
-            kind: the server refuses it, or is away for `retry_timeout_s`.
+            kind: If the server rejects the request or is unavailable for `retry_timeout_s` seconds.
         """
         pauses = exponential_backoff(retry_timeout_s)
         while True:
@@ -142,13 +143,13 @@ class ClickHouse:
 
 
 def quoted(name: str) -> str:
-    """A name as SQL has it; that of a table may have its database in front."""
+    """Return a quoted SQL identifier. A table name may be qualified with its database."""
     escaped = name.replace("\\", "\\\\").replace("`", "``")
     return ".".join([f"`{part}`" for part in escaped.split(".")])
 
 
 def literal(value: object) -> str:
-    """A value as SQL has it."""
+    """Return a value as a SQL literal."""
     if isinstance(value, bool | int | float | Decimal):
         return str(value)
     if isinstance(value, bytes):

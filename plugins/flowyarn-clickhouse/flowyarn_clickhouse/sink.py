@@ -1,4 +1,4 @@
-"""Writes rows to a table, many at once."""
+"""A sink that writes rows to a ClickHouse table in batches."""
 
 from __future__ import annotations
 
@@ -20,24 +20,25 @@ from flowyarn.records.batch import RecordBatch
 from flowyarn.records.data_types import RowType
 from flowyarn_clickhouse.server import ClickHouse, literal, quoted
 
-#: Keys that one statement deletes.
+#: Maximum number of keys per DELETE statement.
 _KEYS_MAX: Final = 1_000
 _GONE: Final = (RowKind.DELETE, RowKind.UPDATE_BEFORE)
 
 
 class ClickHouseSink(Sink):
-    """Inserts rows; for `sink_to`. When a checkpoint is complete, all rows before it are there.
+    """A sink that inserts rows into a ClickHouse table; pass it to `sink_to`.
 
-    After a failure some are inserted again. With a key that does no harm: the table is a
-    ReplacingMergeTree whose sorting key it is, and has the latest row of each key.
+    Delivery is at-least-once. When a checkpoint completes, all preceding rows have been written.
+    After a failure, some rows are inserted again. With a key, these duplicates are harmless: the
+    table must be a ReplacingMergeTree sorted by that key, which retains the latest row per key.
 
     Args:
-        server: where it is.
-        table: its name, with or without its database.
-        row_type: the columns that are written: `DataTypes.ROW([DataTypes.FIELD("id", ...), ...])`.
-        key: names of columns; without them all rows are new ones.
-        batch_rows: as many rows are inserted at once.
-        flush_interval_ms: or those that have waited so long.
+        server: The ClickHouse server.
+        table: The table name, optionally qualified with the database.
+        row_type: The columns to write, such as `DataTypes.ROW([DataTypes.FIELD("id", ...), ...])`.
+        key: The names of the key columns. If empty, every row is appended.
+        batch_rows: The number of buffered rows that triggers an insert.
+        flush_interval_ms: The interval between periodic flushes, in milliseconds.
     """
 
     takes_columns = True
@@ -56,18 +57,18 @@ class ClickHouseSink(Sink):
         self.server = server
         self.table = table
         self.names = row_type.names
-        self.key = tuple([self.names.index(one) for one in key])
+        self.key = tuple([self.names.index(name) for name in key])
         self.batch_rows = batch_rows
         self.flush_interval_ms = flush_interval_ms
         self.files = ParquetBulkWriters.for_row_type(row_type)
-        kind = row_type.to_type_info()
-        assert isinstance(kind, RowTypeInfo)
-        self.type_info = kind
+        type_info = row_type.to_type_info()
+        assert isinstance(type_info, RowTypeInfo)
+        self.type_info = type_info
 
     def create_writer(
         self, context: SinkWriterContext, recovered: Sequence[Any] = ()
     ) -> SinkWriter:
-        """The writer of a subtask; it has no state."""
+        """Create the stateless writer for a subtask."""
         return _KeyedWriter(self, context) if self.key else _Writer(self, context)
 
     def __repr__(self) -> str:
@@ -75,14 +76,14 @@ class ClickHouseSink(Sink):
 
 
 class _Writer(SinkWriter):
-    """Gathers columns until they are worth an insertion: each makes a part of the table."""
+    """A writer that buffers column batches, because every INSERT creates a table part."""
 
     def __init__(self, sink: ClickHouseSink, context: SinkWriterContext) -> None:
         self._sink = sink
         self._context = context
         self._batches: list[pa.RecordBatch] = []
         self._rows = 0
-        # What is wrong with table or login shows at the start.
+        # Fail at startup if the table or the credentials are invalid.
         self._execute(f"DESCRIBE TABLE {quoted(sink.table)}", retry_timeout_s=START_RETRY_TIMEOUT_S)
         context.call_later(sink.flush_interval_ms, self._flush_regularly)
 
@@ -102,7 +103,7 @@ class _Writer(SinkWriter):
         self._rows += columns.num_rows
 
     def flush(self, end_of_input: bool) -> None:
-        """Insert what waits; the server has it when this returns."""
+        """Insert the buffered rows and wait for the server's acknowledgment."""
         if not self._batches:
             return
         file = io.BytesIO()
@@ -117,7 +118,7 @@ class _Writer(SinkWriter):
         self._batches, self._rows = [], 0
 
     def _execute(self, statement: str, data: bytes | None = None, **options: float) -> None:
-        """Have a statement done, once: replicated tables know a batch that comes again."""
+        """Execute a statement with retries; a token lets replicated tables deduplicate them."""
         token = uuid4().hex
 
         def execute() -> None:
@@ -127,14 +128,14 @@ class _Writer(SinkWriter):
                 input_format_null_as_default=0,
                 insert_deduplication_token=token,
                 wait_end_of_query=1,
-            ) as answer:
-                answer.read()
+            ) as response:
+                response.read()
 
         self._sink.server.with_retry(execute, OutputError, **options)
 
 
 class _KeyedWriter(_Writer):
-    """Writes the latest row of each key, and deletes those that are gone."""
+    """A writer that upserts the latest row per key and deletes retracted keys."""
 
     def __init__(self, sink: ClickHouseSink, context: SinkWriterContext) -> None:
         super().__init__(sink, context)
@@ -143,18 +144,21 @@ class _KeyedWriter(_Writer):
 
     def write_batch(self, batch: RecordBatch, watermark: int) -> None:
         for row in batch.rows():
-            key = tuple([row[place] for place in self._sink.key])
+            key = tuple([row[index] for index in self._sink.key])
             self._latest[key] = None if row.get_row_kind() in _GONE else tuple(row)
         if len(self._latest) >= self._sink.batch_rows:
             self.flush(False)
 
     def flush(self, end_of_input: bool) -> None:
-        """Bring the table to what is known now."""
+        """Apply the buffered deletes and upserts to the table."""
         latest, self._latest = self._latest, {}
-        gone = [key for key, row in latest.items() if row is None]
-        names = ", ".join([quoted(self._sink.names[place]) for place in self._sink.key])
-        for start in range(0, len(gone), _KEYS_MAX):
-            keys = [f"({', '.join(map(literal, key))})" for key in gone[start : start + _KEYS_MAX]]
+        deleted_keys = [key for key, row in latest.items() if row is None]
+        names = ", ".join([quoted(self._sink.names[index]) for index in self._sink.key])
+        for start in range(0, len(deleted_keys), _KEYS_MAX):
+            keys = [
+                f"({', '.join(map(literal, key))})"
+                for key in deleted_keys[start : start + _KEYS_MAX]
+            ]
             self._execute(
                 f"DELETE FROM {quoted(self._sink.table)} WHERE ({names}) IN ({', '.join(keys)})"
             )

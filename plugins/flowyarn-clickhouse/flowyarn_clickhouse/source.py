@@ -1,4 +1,4 @@
-"""Reads a table: each of its partitions is a split."""
+"""A source that reads a ClickHouse table, with one split per partition."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ from flowyarn.records.batch import RecordBatch
 from flowyarn.records.data_types import DataType, RowType
 from flowyarn_clickhouse.server import ClickHouse, literal, quoted
 
-#: What the server is to make of its columns: SQL's type -> ClickHouse's.
+#: SQL type name -> ClickHouse type to which the server casts the column.
 _TYPES: Final = {
     "BOOLEAN": "Bool",
     "TINYINT": "Int8",
@@ -40,27 +40,28 @@ _TYPES: Final = {
 
 @dataclass(frozen=True)
 class Partition(PositionedSplit):
-    """A partition of a table; `position` counts the rows that were read, in this order."""
+    """A table partition; `position` is the number of rows read when sorted by `order`."""
 
     order: str = ""
 
 
 class ClickHouseSource(Source):
-    """The rows of a table, as they are when they are read.
+    """A bounded source that reads the current rows of a ClickHouse table.
 
-    They come in the order of the table's sorting key, partition by partition: so a job goes on
-    where it was after a failure. If others change the table meanwhile rows may come twice then, or
-    not at all.
+    Each partition is read in the order of the table's sorting key, so a job resumes from its
+    position after a failure. If the table is modified in the meantime, rows may be duplicated or
+    skipped on recovery.
 
     Args:
-        server: where it is.
-        table: its name, with or without its database.
-        row_type: the columns that are read: `DataTypes.ROW([DataTypes.FIELD("id", ...), ...])`.
-        final: of rows with the same sorting key only the last one: for a ReplacingMergeTree.
+        server: The ClickHouse server.
+        table: The table name, optionally qualified with the database.
+        row_type: The columns to read, such as `DataTypes.ROW([DataTypes.FIELD("id", ...), ...])`.
+        final: Whether to read with `FINAL`, which returns only the latest row per sorting key of a
+            ReplacingMergeTree.
 
     Raises:
-        ConfigurationError: ClickHouse has no such type.
-        InputError (when the job runs): the server does not answer, or refuses the query.
+        ConfigurationError: If a column type has no ClickHouse equivalent.
+        InputError: At runtime, if the server does not respond or rejects the query.
     """
 
     side_effect_free = True
@@ -71,31 +72,32 @@ class ClickHouseSource(Source):
         self.server = server
         self.table = table
         self.final = final
-        self.names = [one.name for one in row_type.fields]
-        self.types = [clickhouse_type(one.data_type) for one in row_type.fields]
-        kind = row_type.to_type_info()
-        assert isinstance(kind, RowTypeInfo)
-        self.type_info = kind
+        self.names = [column.name for column in row_type.fields]
+        self.types = [clickhouse_type(column.data_type) for column in row_type.fields]
+        type_info = row_type.to_type_info()
+        assert isinstance(type_info, RowTypeInfo)
+        self.type_info = type_info
 
     def create_enumerator(
         self, context: SplitEnumeratorContext, restored: Any = None
     ) -> FixedSplitEnumerator:
-        """A split for each partition."""
+        """Create an enumerator with one split per partition."""
         return FixedSplitEnumerator(context, self._splits, restored)
 
     def _splits(self) -> list[Partition]:
         *database, name = self.table.split(".")
-        place = f"database = {literal((database or [self.server.database])[0])}"
+        database_filter = f"database = {literal((database or [self.server.database])[0])}"
         keys = self.server.lines(
-            f"SELECT sorting_key FROM system.tables WHERE {place} AND name = {literal(name)}"
+            f"SELECT sorting_key FROM system.tables WHERE {database_filter} AND name = "
+            f"{literal(name)}"
         )
         order = ", ".join([*filter(None, keys), *map(quoted, self.names)])
-        found = self.server.lines(
+        partition_ids = self.server.lines(
             "SELECT DISTINCT partition_id FROM system.parts "
-            f"WHERE active AND {place} AND table = {literal(name)} ORDER BY 1"
+            f"WHERE active AND {database_filter} AND table = {literal(name)} ORDER BY 1"
         )
         # Views and tables of other engines have no parts.
-        return [Partition(one, order=order) for one in found or [""]]
+        return [Partition(partition_id, order=order) for partition_id in partition_ids or [""]]
 
     def create_reader(self, context: SourceReaderContext) -> SourceReaderBase[Partition]:
         return _Reader(context, self)
@@ -108,10 +110,10 @@ class ClickHouseSource(Source):
 
 
 def clickhouse_type(kind: DataType) -> str:
-    """What a column is to be as which the server sends it.
+    """Return the ClickHouse type to which the server casts a column of type `kind`.
 
     Raises:
-        ConfigurationError: it has no such type.
+        ConfigurationError: If the type has no ClickHouse equivalent.
     """
     if kind.name == "ARRAY":
         return f"Array({clickhouse_type(kind.parameters[0])})"
@@ -128,7 +130,7 @@ def clickhouse_type(kind: DataType) -> str:
 
 
 class _Reader(SourceReaderBase[Partition]):
-    """Reads one partition after the other."""
+    """A source reader that reads partitions sequentially."""
 
     def __init__(self, context: SourceReaderContext, source: ClickHouseSource) -> None:
         super().__init__(context)
@@ -139,7 +141,7 @@ class _Reader(SourceReaderBase[Partition]):
 
 
 class _PartitionReader(SplitReader[Partition]):
-    """Takes the rows as Arrow columns; asks again behind the last one if the connection breaks."""
+    """An Arrow reader for one partition that resumes after the last row on reconnect."""
 
     blocking = True
 
@@ -151,7 +153,7 @@ class _PartitionReader(SplitReader[Partition]):
         self._batches: Any = None
 
     def fetch(self) -> Block:
-        """The next block; None of it comes twice."""
+        """Return the next block; retries do not duplicate rows."""
         batch = self._source.server.with_retry(self._next, InputError)
         if batch is None:
             return Block(None, self._rows, finished=True)
@@ -161,8 +163,8 @@ class _PartitionReader(SplitReader[Partition]):
             column if kind is None or column.type == kind else cast_column(column, kind)
             for column, kind in zip(batch.columns, types, strict=True)
         ]
-        made = pa.RecordBatch.from_arrays(columns, names=self._source.names)
-        return Block(RecordBatch.from_columns(made, self._source.type_info), self._rows)
+        arrow_batch = pa.RecordBatch.from_arrays(columns, names=self._source.names)
+        return Block(RecordBatch.from_columns(arrow_batch, self._source.type_info), self._rows)
 
     def _next(self) -> pa.RecordBatch | None:
         try:
@@ -194,6 +196,6 @@ class _PartitionReader(SplitReader[Partition]):
         return f"SELECT {columns} FROM {table}{final}{where} {order}"
 
     def close(self) -> None:
-        answer, self._answer, self._batches = self._answer, None, None
-        if answer is not None:
-            answer.close()
+        response, self._answer, self._batches = self._answer, None, None
+        if response is not None:
+            response.close()

@@ -1,4 +1,4 @@
-"""The connector `clickhouse`: tables of ClickHouse in SQL."""
+"""The `clickhouse` SQL connector."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ from flowyarn_clickhouse.source import ClickHouseSource
 
 
 class ClickHouseTable(Connector):
-    """Rows that are there when the job reads them; with a primary key, rows that are replaced."""
+    """A connector that scans a ClickHouse table and writes inserts or, with a key, upserts."""
 
     name = "clickhouse"
     side_effect_free = True
@@ -29,12 +29,12 @@ class ClickHouseTable(Connector):
     required = ("url", "table-name")
 
     def check(self, table: TableDescriptor) -> None:
-        """Say what is wrong with the options."""
+        """Validate the table options."""
         super().check(table)
         _server(table)
 
     def accepts(self, table: TableDescriptor) -> SinkChangelogMode:
-        """The latest row of each key, if there is a key."""
+        """Accept upserts if the table has a primary key, and only inserts otherwise."""
         return SinkChangelogMode.UPSERTS if table.schema.primary_key else SinkChangelogMode.INSERTS
 
     def read(
@@ -67,7 +67,7 @@ class ClickHouseTable(Connector):
 def _server(table: TableDescriptor) -> ClickHouse:
     options = table.options
     url = options["url"]
-    if url.startswith("clickhouse://"):  # as tables for Java's connector have it
+    if url.startswith("clickhouse://"):  # the URL scheme of the Java connector
         url = url.replace("clickhouse", "http", 1)
     return ClickHouse(
         url,

@@ -1,9 +1,9 @@
-"""ClickHouse's engine behind the part of its HTTP interface that the connector uses.
+"""A ClickHouse test server with the subset of the HTTP interface that the connector uses.
 
-python clickhouse_server.py DIRECTORY PORT
+    python clickhouse_server.py DIRECTORY PORT
 
-The real server is no Python package; chDB is its engine as one. So queries, types and tables are
-ClickHouse's, and what is around them is this file.
+The real server is not available as a Python package, but its engine is (chDB). Queries, types and
+tables therefore behave as in ClickHouse. This file supplies only the HTTP layer.
 """
 
 from __future__ import annotations
@@ -19,7 +19,7 @@ PASSWORD = "secret"
 
 
 class Interface(BaseHTTPRequestHandler):
-    """One query at a time."""
+    """An HTTP request handler that runs one query at a time."""
 
     session: Session
 
@@ -40,9 +40,9 @@ class Interface(BaseHTTPRequestHandler):
         self.wfile.write(answer)
 
     def execute(self, settings: dict[str, str], body: bytes) -> bytes:
-        """What the query of a request gives."""
+        """Run the query of a request and return the response body."""
         query, database = settings.pop("query", None), settings.pop("database")
-        settings.pop("wait_end_of_query", None)  # one has to
+        settings.pop("wait_end_of_query", None)  # this server always waits
         self.session.query(f"USE {database}")
         for name, value in settings.items():
             self.session.query(f"SET {name} = '{value}'")
@@ -57,7 +57,7 @@ class Interface(BaseHTTPRequestHandler):
         return b""
 
     def log_message(self, format: str, *arguments: object) -> None:
-        """Say nothing of requests."""
+        """Suppress request logging."""
 
 
 if __name__ == "__main__":

@@ -1,4 +1,4 @@
-"""A server for the tests, in a process of its own."""
+"""Fixture that runs a ClickHouse test server in a subprocess."""
 
 from __future__ import annotations
 
@@ -16,14 +16,14 @@ from flowyarn_clickhouse import ClickHouse
 
 
 class Server(ClickHouse):
-    """One that takes all statements."""
+    """A ClickHouse client that can run arbitrary statements."""
 
     def execute(self, statement: str) -> None:
         with self.ask(statement) as answer:
             answer.read()
 
     def new_table(self, columns: str, engine: str = "MergeTree ORDER BY tuple()") -> str:
-        """An empty table with a name of its own."""
+        """Create an empty table and return its unique name."""
         name = f"t{uuid4().hex[:12]}"
         self.execute(f"CREATE TABLE {name} ({columns}) ENGINE = {engine}")
         return name

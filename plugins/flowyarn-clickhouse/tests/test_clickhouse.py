@@ -1,4 +1,4 @@
-"""Tables of ClickHouse, read and written while jobs fail; and in SQL."""
+"""Tests for the ClickHouse source and sink, under job failures and in SQL."""
 
 from __future__ import annotations
 
@@ -57,7 +57,7 @@ def test_no_row_is_lost_whatever_fails(server: Server, seed: int) -> None:
 def test_a_table_with_a_key_has_the_latest_rows(server: Server) -> None:
     table = server.new_table("id Int64, name String", "ReplacingMergeTree ORDER BY id")
     rows = [Row(id=number % 10, name=str(number)) for number in range(60)]
-    for row in rows[55:]:  # 5 to 9 are deleted in the end
+    for row in rows[55:]:  # keys 5 to 9 end up deleted
         row.set_row_kind(RowKind.DELETE)
 
     def written() -> list[str]:

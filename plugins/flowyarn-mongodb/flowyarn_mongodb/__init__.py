@@ -1,7 +1,7 @@
-"""Collections of MongoDB as sources and sinks of flowyarn.
+"""MongoDB connector for flowyarn.
 
-In SQL: `CREATE TABLE ... WITH ('connector' = 'mongodb', ...)`. In programs: `MongoSource` and
-`MongoSink`.
+In SQL, use `CREATE TABLE ... WITH ('connector' = 'mongodb', ...)`. In the DataStream API, use
+`MongoSource` and `MongoSink`.
 """
 
 from flowyarn_mongodb.server import MongoCollection

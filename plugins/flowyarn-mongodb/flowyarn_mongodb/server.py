@@ -1,4 +1,4 @@
-"""Reaches a collection, however long its server is away."""
+"""Access to a MongoDB collection, with retries while the server is unavailable."""
 
 from __future__ import annotations
 
@@ -16,10 +16,10 @@ from flowyarn.io.retry import RETRY_TIMEOUT_S, OutageLog, exponential_backoff, s
 
 T = TypeVar("T")
 
-#: How long the driver looks for a server before it says that there is none (ms).
+#: The driver's server selection timeout, in milliseconds.
 _SELECTION_MS: Final = 5_000
 
-#: Errors of a server that does the same later: it steps down, is no primary yet, shuts down ...
+#: Codes of transient server errors, such as a primary election or a shutdown.
 _PASSING: Final = frozenset({6, 7, 89, 91, 189, 262, 9001, 10107, 11600, 11602, 13435, 13436})
 
 _outages: Final = OutageLog(logging.getLogger(__name__))
@@ -27,14 +27,15 @@ _outages: Final = OutageLog(logging.getLogger(__name__))
 
 @dataclass(frozen=True)
 class MongoCollection:
-    """Where documents are.
+    """The location of a MongoDB collection.
 
     Attributes:
-        uri: `mongodb://user:password@host:27017`.
-        database, name: which collection of that server.
+        uri: The connection string, such as `mongodb://user:password@host:27017`.
+        database: The database name.
+        name: The collection name.
 
     Raises:
-        ConfigurationError: that is no address of MongoDB.
+        ConfigurationError: If `uri` is not a valid MongoDB connection string.
     """
 
     uri: str = field(repr=False)
@@ -43,7 +44,7 @@ class MongoCollection:
 
     def __post_init__(self) -> None:
         try:
-            # (Names of `mongodb+srv` are looked up when a job runs.)
+            # Parsing a `mongodb+srv` URI needs a DNS lookup, so defer it until the job runs.
             if not self.uri.startswith("mongodb+srv://"):
                 uri_parser.parse_uri(self.uri)
         except (PyMongoError, ValueError) as error:
@@ -54,7 +55,10 @@ class MongoCollection:
             ) from error
 
     def open(self) -> Collection[dict[str, Any]]:
-        """The collection, by a client of its own: close `collection.database.client`."""
+        """Open the collection with a new client.
+
+        The caller must close `collection.database.client`.
+        """
         client: MongoClient[dict[str, Any]] = MongoClient(
             self.uri, serverSelectionTimeoutMS=_SELECTION_MS, appname="flowyarn"
         )
@@ -66,32 +70,33 @@ class MongoCollection:
         kind: type[FlowyarnError],
         retry_timeout_s: float = RETRY_TIMEOUT_S,
     ) -> T:
-        """Do something again and again while the server is away.
+        """Call `action` and return its result, retrying transient errors with backoff.
 
         Raises:
-            kind: the server refuses it, or is away for `retry_timeout_s`.
+            FlowyarnError: An instance of `kind`, if the server rejects the request or remains
+                unavailable for `retry_timeout_s` seconds.
         """
-        pauses = exponential_backoff(retry_timeout_s)
+        delays = exponential_backoff(retry_timeout_s)
         while True:
             try:
                 return action()
             except PyMongoError as error:
-                pause_s = next(pauses, None) if _passes(error) else None
-                if pause_s is None:
-                    does = (
+                delay_s = next(delays, None) if _passes(error) else None
+                if delay_s is None:
+                    problem = (
                         "cannot be reached" if isinstance(error, ConnectionFailure) else "refuses"
                     )
                     raise kind(
-                        f"MongoDB {does}: collection {self.database}.{self.name}",
+                        f"MongoDB {problem}: collection {self.database}.{self.name}",
                         detail=_told(error),
                         hint="check the uri, and that the server runs" if _passes(error) else None,
                     ) from error
                 _outages.warn("MongoDB is asked again reason=%s", _told(error))
-            sleep(pause_s)
+            sleep(delay_s)
 
 
 def _passes(error: PyMongoError) -> bool:
-    """Whether the same may work later."""
+    """Return whether the error is transient, so that a retry may succeed."""
     if isinstance(error, BulkWriteError):
         return bool(error.details and error.details.get("writeConcernErrors")) and not (
             error.details.get("writeErrors")
@@ -102,7 +107,7 @@ def _passes(error: PyMongoError) -> bool:
 
 
 def _told(error: PyMongoError) -> str:
-    """An error in a line or two: that of a bulk quotes all its documents."""
+    """Return a short error summary; a full bulk write error quotes all its documents."""
     if isinstance(error, BulkWriteError) and (failed := (error.details or {}).get("writeErrors")):
         return f"{len(failed)} writes failed, the first with: {failed[0].get('errmsg')}"
     return str(error).partition(", Topology Description")[0]

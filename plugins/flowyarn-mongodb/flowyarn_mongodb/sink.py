@@ -1,4 +1,4 @@
-"""Writes Rows as documents, many at once."""
+"""A sink that writes rows to MongoDB as documents, using bulk writes."""
 
 from __future__ import annotations
 
@@ -20,17 +20,20 @@ _GONE = (RowKind.DELETE, RowKind.UPDATE_BEFORE)
 
 
 class MongoSink(Sink):
-    """Writes Rows with names; for `sink_to`. When a checkpoint is complete, all before it is there.
+    """A sink that writes rows with named fields to MongoDB; pass it to `sink_to`.
 
-    With a key its value is the document's `_id`: a later Row of that key sets the fields that it
-    has, a deleted one removes the document, and a failure does no harm. Without one each Row is a
-    new document, and some are there twice after a failure.
+    When a checkpoint completes, all preceding rows have been written.
+
+    With a key, the key's value is the document's `_id` and writes are idempotent. A later row with
+    the same key sets the fields that it contains, and a retraction deletes the document. Without a
+    key, each row that has no `_id` value becomes a new document, and a failure can cause
+    duplicates.
 
     Args:
-        collection: where documents are written.
-        key: names of fields. Of several `_id` is a document.
-        bulk_documents: as many are written at once.
-        flush_interval_ms: or those that have waited so long.
+        collection: The collection to write to.
+        key: The names of the key fields. For a composite key, `_id` is an embedded document.
+        bulk_documents: The number of buffered documents that triggers a bulk write.
+        flush_interval_ms: The interval between periodic flushes, in milliseconds.
     """
 
     only_reads = True
@@ -51,7 +54,7 @@ class MongoSink(Sink):
     def create_writer(
         self, context: SinkWriterContext, recovered: Sequence[Any] = ()
     ) -> SinkWriter:
-        """The writer of a subtask; it has no state."""
+        """Create the stateless writer for a subtask."""
         return _Writer(self, context)
 
     def __repr__(self) -> str:
@@ -59,14 +62,14 @@ class MongoSink(Sink):
 
 
 class _Writer(SinkWriter):
-    """Gathers the latest change of each document until a bulk is worth it."""
+    """A writer that buffers the latest change per document for bulk writes."""
 
     def __init__(self, sink: MongoSink, context: SinkWriterContext) -> None:
         self._sink = sink
         self._context = context
         self._documents = sink.collection.open()
         self._changes: dict[Any, UpdateOne | DeleteOne] = {}
-        # What is wrong with the address or the login shows at the start.
+        # Fail at startup if the address or the credentials are invalid.
         sink.collection.with_retry(
             self._documents.estimated_document_count, OutputError, START_RETRY_TIMEOUT_S
         )
@@ -79,30 +82,32 @@ class _Writer(SinkWriter):
     def write_batch(self, batch: RecordBatch, watermark: int) -> None:
         for row in batch.rows():
             fields = {name: to_document(value) for name, value in row.as_dict().items()}
-            mark = self._id_of(fields)
+            document_id = self._id_of(fields)
             if self._sink.key and row.get_row_kind() in _GONE:
-                self._changes[repr(mark)] = DeleteOne({"_id": mark})
+                self._changes[repr(document_id)] = DeleteOne({"_id": document_id})
             else:
                 fields.pop("_id", None)
                 change = {"$set": fields} if fields else {"$setOnInsert": {}}
-                self._changes[repr(mark)] = UpdateOne({"_id": mark}, change, upsert=True)
+                self._changes[repr(document_id)] = UpdateOne(
+                    {"_id": document_id}, change, upsert=True
+                )
         if len(self._changes) >= self._sink.bulk_documents:
             self.flush(False)
 
     def _id_of(self, fields: Mapping[str, Any]) -> Any:
-        """The `_id` of the document that a Row belongs to."""
+        """Return the `_id` of the document for a row's fields."""
         names = self._sink.key or ("_id",)
         if len(names) > 1:
             return {name: fields[name] for name in names}
-        mark = fields.get(names[0])
-        if names == ("_id",) and isinstance(mark, str) and ObjectId.is_valid(mark):
-            return ObjectId(mark)  # so a document that was read as text is the same one
-        if mark is None and not self._sink.key:
-            return ObjectId()  # a bulk that is written again does not double its documents
-        return mark
+        document_id = fields.get(names[0])
+        if names == ("_id",) and isinstance(document_id, str) and ObjectId.is_valid(document_id):
+            return ObjectId(document_id)  # an ObjectId read as a string must match its document
+        if document_id is None and not self._sink.key:
+            return ObjectId()  # assigned here so that a retried bulk write adds no duplicates
+        return document_id
 
     def flush(self, end_of_input: bool) -> None:
-        """Write what waits; the server has it when this returns."""
+        """Write the buffered changes and wait for the server's acknowledgment."""
         if self._changes:
             changes = list(self._changes.values())
             self._sink.collection.with_retry(

@@ -1,4 +1,4 @@
-"""Reads a collection in the order of its ids, ranges of them in parallel."""
+"""A source that reads ID ranges of a MongoDB collection in parallel, each in ID order."""
 
 from __future__ import annotations
 
@@ -21,10 +21,10 @@ _RANGES_MAX: Final = 1_000
 
 @dataclass(frozen=True)
 class IdRange(PositionedSplit):
-    """Documents whose ids are not below `first`, and below `end` if there is one.
+    """The documents with IDs from `first` (inclusive) to the optional `end` (exclusive).
 
-    Both have the type of the ids in it: MongoDB compares only those. `position` is the last id that
-    was read, in a tuple.
+    Both bounds have the same type as the IDs in the range, because MongoDB's range queries only
+    compare values of the same type. `position` is a tuple that contains the last ID read.
     """
 
     first: Any = None
@@ -32,21 +32,22 @@ class IdRange(PositionedSplit):
 
 
 class MongoSource(Source):
-    """The documents of a collection, as they are when they are read.
+    """A bounded source that reads the current documents of a MongoDB collection.
 
-    After a failure a range goes on behind the last id that was read: no document that is there all
-    the time comes twice, or not at all, whatever others change meanwhile.
+    After a failure, each ID range resumes after the last ID read. A document that exists for the
+    whole scan is read exactly once, even if the collection is modified concurrently.
 
     Args:
-        collection: where they are.
-        row_type: the fields that are read: `DataTypes.ROW([DataTypes.FIELD("name", ...), ...])`.
-        range_documents: so many are in a range; more if there were more than a thousand ranges.
-        fetch_documents: so many are fetched at once.
+        collection: The collection to read.
+        row_type: The fields to read, such as `DataTypes.ROW([DataTypes.FIELD("name", ...), ...])`.
+        range_documents: The number of documents per ID range. It is increased if there would
+            otherwise be more than about 1,000 ranges.
+        fetch_documents: The maximum number of documents per request.
 
     Raises:
-        ConfigurationError: MongoDB has nothing for one of the types.
-        InputError (when the job runs): the server does not answer, or refuses the query; or a value
-            is of another type than its column.
+        ConfigurationError: If a column type has no MongoDB equivalent.
+        InputError: At runtime, if the server does not respond or rejects the query, or if a value
+            does not match its column type.
     """
 
     side_effect_free = True
@@ -63,15 +64,15 @@ class MongoSource(Source):
         self.row_type = row_type
         self.range_documents = range_documents
         self.fetch_documents = fetch_documents
-        document_reader(row_type)  # says what it has nothing for
-        kind = row_type.to_type_info()
-        assert isinstance(kind, RowTypeInfo)
-        self.type_info = kind
+        document_reader(row_type)  # raises for unsupported types
+        type_info = row_type.to_type_info()
+        assert isinstance(type_info, RowTypeInfo)
+        self.type_info = type_info
 
     def create_enumerator(
         self, context: SplitEnumeratorContext, restored: Any = None
     ) -> FixedSplitEnumerator:
-        """A split for each range of ids."""
+        """Create an enumerator with one split per ID range."""
         return FixedSplitEnumerator(
             context, lambda: self.collection.with_retry(self._splits, InputError), restored
         )
@@ -87,29 +88,33 @@ class MongoSource(Source):
         return [IdRange(str(n), first=first, end=end) for n, (first, end) in enumerate(ranges)]
 
     def _lowest_ids(self, documents: Any) -> list[Any]:
-        """The lowest id of each type."""
-        found: list[Any] = []
+        """Return the lowest ID of each BSON type."""
+        lowest_ids: list[Any] = []
         while True:
-            others = {"$nor": [{"_id": {"$gte": one}} for one in found]} if found else {}
-            lowest = documents.find_one(others, {"_id": 1}, sort=[("_id", 1)])
+            other_types = (
+                {"$nor": [{"_id": {"$gte": lowest_id}} for lowest_id in lowest_ids]}
+                if lowest_ids
+                else {}
+            )
+            lowest = documents.find_one(other_types, {"_id": 1}, sort=[("_id", 1)])
             if lowest is None:
-                return found
-            found.append(lowest["_id"])
+                return lowest_ids
+            lowest_ids.append(lowest["_id"])
 
     def _ranges(self, documents: Any, first: Any) -> Iterator[tuple[Any, tuple[Any, ...]]]:
-        """Cut the ids of a type into ranges of the same size: where each begins and ends.
+        """Yield the bounds of equally sized ranges of the IDs with the same type as `first`.
 
-        MongoDB walks over the ids alone for that, once: a small part of what reading costs.
+        This takes a single scan of the IDs, which is much cheaper than reading the documents.
         """
         size = max(self.range_documents, documents.estimated_document_count() // _RANGES_MAX)
         while True:
-            above = {"_id": {"$gte": first}}
-            next_one = documents.find_one(above, {"_id": 1}, sort=[("_id", 1)], skip=size)
-            if next_one is None:
+            query = {"_id": {"$gte": first}}
+            boundary = documents.find_one(query, {"_id": 1}, sort=[("_id", 1)], skip=size)
+            if boundary is None:
                 yield first, ()
                 return
-            yield first, (next_one["_id"],)
-            first = next_one["_id"]
+            yield first, (boundary["_id"],)
+            first = boundary["_id"]
 
     def create_reader(self, context: SourceReaderContext) -> SourceReaderBase[IdRange]:
         return _Reader(context, self)
@@ -122,7 +127,7 @@ class MongoSource(Source):
 
 
 class _Reader(SourceReaderBase[IdRange]):
-    """Reads one range after the other."""
+    """A source reader that reads ID ranges sequentially."""
 
     def __init__(self, context: SourceReaderContext, source: MongoSource) -> None:
         super().__init__(context)
@@ -133,7 +138,7 @@ class _Reader(SourceReaderBase[IdRange]):
 
 
 class _RangeReader(SplitReader[IdRange]):
-    """Asks for the documents behind the last one, some at a time."""
+    """A reader that pages through an ID range, querying after the last ID read."""
 
     blocking = True
 
@@ -146,13 +151,13 @@ class _RangeReader(SplitReader[IdRange]):
         self._fields = {"_id": 1} | dict.fromkeys(source.row_type.names, 1)
 
     def fetch(self) -> Block:
-        """The next documents; none of them comes twice."""
-        found = self._source.collection.with_retry(self._next, InputError)
-        if not found:
+        """Return the next block of documents; retries do not duplicate documents."""
+        documents = self._source.collection.with_retry(self._next, InputError)
+        if not documents:
             return Block(None, self._position, finished=True)
-        self._position = (found[-1]["_id"],)
-        batch = RecordBatch.from_rows(self._read(found), type_info=self._source.type_info)
-        return Block(batch, self._position, finished=len(found) < self._source.fetch_documents)
+        self._position = (documents[-1]["_id"],)
+        batch = RecordBatch.from_rows(self._read(documents), type_info=self._source.type_info)
+        return Block(batch, self._position, finished=len(documents) < self._source.fetch_documents)
 
     def _next(self) -> list[dict[str, Any]]:
         ids = {"$gte": self._split.first} if self._position is None else {"$gt": self._position[0]}

@@ -1,4 +1,4 @@
-"""The connector `mongodb`: collections in SQL."""
+"""The `mongodb` SQL connector."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from flowyarn_mongodb.source import MongoSource
 
 
 class MongoTable(Connector):
-    """Documents that are there when the job reads them; with a primary key, ones that change."""
+    """A connector that scans a collection and writes inserts or, with a key, upserts."""
 
     name = "mongodb"
     side_effect_free = True
@@ -27,12 +27,12 @@ class MongoTable(Connector):
     required = ("uri", "database", "collection")
 
     def check(self, table: TableDescriptor) -> None:
-        """Say what is wrong with the options."""
+        """Validate the table options."""
         super().check(table)
         _collection(table)
 
     def accepts(self, table: TableDescriptor) -> SinkChangelogMode:
-        """The latest row of each key, if there is a key."""
+        """Accept upserts if the table has a primary key, and only inserts otherwise."""
         return SinkChangelogMode.UPSERTS if table.schema.primary_key else SinkChangelogMode.INSERTS
 
     def read(

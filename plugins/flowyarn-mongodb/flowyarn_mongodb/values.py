@@ -1,4 +1,4 @@
-"""Documents as Rows, and Rows as documents."""
+"""Conversion between MongoDB documents and rows."""
 
 from __future__ import annotations
 
@@ -18,20 +18,20 @@ from flowyarn.common.types import row_maker
 from flowyarn.errors import ConfigurationError, InputError, OutputError
 from flowyarn.records.data_types import DataType, RowType
 
-#: What no value of MongoDB's can become.
+#: SQL types that have no MongoDB equivalent.
 _UNKNOWN: Final = ("TIME", "INTERVAL_DAY_TIME", "INTERVAL_YEAR_MONTH", "MULTISET")
 _WHOLE: Final = ("TINYINT", "SMALLINT", "INT", "BIGINT")
 
 
 def document_reader(row_type: RowType) -> Callable[[Sequence[Mapping[str, Any]]], list[Row]]:
-    """What makes Rows of documents: a field that a document lacks is null.
+    """Return a function that converts documents to rows; missing fields become null.
 
     Raises:
-        ConfigurationError: MongoDB has nothing for one of the types.
-        InputError (of the result): a value is of another type than its column.
+        ConfigurationError: If a column type has no MongoDB equivalent.
+        InputError: From the returned function, if a value does not match its column type.
     """
-    converters = [(one.name, _converter(one.data_type)) for one in row_type.fields]
-    make = row_maker(row_type.names)
+    converters = [(column.name, _converter(column.data_type)) for column in row_type.fields]
+    make_rows = row_maker(row_type.names)
 
     def read(documents: Sequence[Mapping[str, Any]]) -> list[Row]:
         rows = []
@@ -48,13 +48,13 @@ def document_reader(row_type: RowType) -> Callable[[Sequence[Mapping[str, Any]]]
                         hint="declare the column as it is, or as STRING",
                     ) from error
             rows.append(tuple(values))
-        return make(rows)
+        return make_rows(rows)
 
     return read
 
 
 def _converter(data_type: DataType) -> Callable[[Any], Any]:
-    """What a value of a document, which is not null, becomes in a column of that type."""
+    """Return a function that converts a non-null document value to `data_type`."""
     name = data_type.name
     if name in _UNKNOWN:
         raise ConfigurationError(f"documents of MongoDB have no values of type {data_type}")
@@ -62,12 +62,15 @@ def _converter(data_type: DataType) -> Callable[[Any], Any]:
         read = document_reader(data_type)
         return lambda value: read([_of(Mapping, value)])[0]
     if name == "ARRAY":
-        item = _converter(data_type.parameters[0])
-        return lambda value: [None if one is None else item(one) for one in _of(list, value)]
+        convert_element = _converter(data_type.parameters[0])
+        return lambda value: [
+            None if element is None else convert_element(element) for element in _of(list, value)
+        ]
     if name == "MAP":
-        item = _converter(data_type.parameters[1])
+        convert_element = _converter(data_type.parameters[1])
         return lambda value: {
-            key: None if one is None else item(one) for key, one in _of(Mapping, value).items()
+            key: None if element is None else convert_element(element)
+            for key, element in _of(Mapping, value).items()
         }
     if name in _WHOLE:
         return _to_int
@@ -81,15 +84,15 @@ def _of(kind: Any, value: Any) -> Any:
 
 
 def _to_int(value: Any) -> int:
-    """The shell writes whole numbers as floats."""
+    """Convert to int, accepting floats because the MongoDB shell writes integers as floats."""
     if isinstance(value, Decimal128):
         value = value.to_decimal()
     if isinstance(value, bool) or not isinstance(value, int | float | Decimal):
         raise TypeError("it should be a number")
-    whole = int(value)
-    if whole != value:
+    integer = int(value)
+    if integer != value:
         raise ValueError(f"{value} is no whole number")
-    return whole
+    return integer
 
 
 def _to_float(value: Any) -> float:
@@ -109,7 +112,7 @@ def _to_decimal(value: Any) -> Decimal:
 
 
 def _to_text(value: Any) -> str:
-    """What is no text has one: documents and lists are JSON, as MongoDB's tools write it."""
+    """Convert any value to a string; documents and lists become relaxed Extended JSON."""
     if isinstance(value, str):
         return value
     if isinstance(value, Mapping | list):
@@ -138,26 +141,26 @@ _SIMPLE: Final[dict[str, Callable[[Any], Any]]] = {
 
 
 def to_document(value: Any) -> Any:
-    """A value as MongoDB has it; times are UTC, and have milliseconds.
+    """Convert a value to its MongoDB form; times are stored in UTC, in milliseconds.
 
     Raises:
-        OutputError: it has nothing for such a value.
+        OutputError: If the value's type has no MongoDB equivalent.
     """
     if value is None or isinstance(
         value, bool | str | float | bytes | datetime.datetime | ObjectId
     ):
         return value
-    if isinstance(value, int):  # else small ones would be of another type than large ones
+    if isinstance(value, int):  # otherwise the BSON type would depend on the magnitude
         return Int64(value)
     if isinstance(value, Decimal):
         with localcontext(create_decimal128_context()):
             return Decimal128(value)
     if isinstance(value, Row):
-        return {name: to_document(one) for name, one in value.as_dict().items()}
+        return {name: to_document(element) for name, element in value.as_dict().items()}
     if isinstance(value, Mapping):
-        return {str(key): to_document(one) for key, one in value.items()}
+        return {str(key): to_document(element) for key, element in value.items()}
     if isinstance(value, list | tuple):
-        return [to_document(one) for one in value]
+        return [to_document(element) for element in value]
     if isinstance(value, datetime.date):
         return datetime.datetime.combine(value, datetime.time())
     if isinstance(value, Instant):

@@ -1,4 +1,4 @@
-"""A server for the tests, and what they put into it by themselves."""
+"""MongoDB server fixture, with helpers that access the data without the connector."""
 
 from __future__ import annotations
 
@@ -20,14 +20,14 @@ SERVICES = Path(__file__).parents[3] / "scripts" / "services"
 
 
 class Server:
-    """One to fill and to look into."""
+    """A MongoDB server with helpers to populate and inspect collections."""
 
     def __init__(self, uri: str) -> None:
         self.uri = uri
         self.client: MongoClient[dict[str, Any]] = MongoClient(uri)
 
     def filled(self, documents: Iterable[dict[str, Any]]) -> MongoCollection:
-        """A new collection with these documents."""
+        """Create a collection that contains `documents`."""
         collection = MongoCollection(self.uri, "tests", f"t{uuid4().hex[:12]}")
         documents = list(documents)
         if documents:
@@ -40,7 +40,7 @@ class Server:
 
 @pytest.fixture(scope="session")
 def server() -> Iterator[Server]:
-    """That of $MONGODB_URI, or one that speaks as MongoDB does (scripts/services)."""
+    """Use the server at $MONGODB_URI, or start a compatible one with scripts/services."""
     if uri := os.environ.get("MONGODB_URI"):
         server = Server(uri)
         yield server
@@ -49,7 +49,7 @@ def server() -> Iterator[Server]:
         return
     with socket.create_server(("127.0.0.1", 0)) as free:
         port = free.getsockname()[1]
-    # Not `tmp_path`: root's server runs as another user.
+    # Avoid `tmp_path`: when root starts the server, it runs as another user.
     with tempfile.TemporaryDirectory(prefix="fy-mongodb-", dir="/tmp") as directory:
         Path(directory).chmod(0o711)
         environ = {**os.environ, "FLOW_SERVICES_DIR": directory, "FLOW_SERVICES_PORT": str(port)}

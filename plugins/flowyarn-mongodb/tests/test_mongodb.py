@@ -1,4 +1,4 @@
-"""Collections of MongoDB, read and written while jobs fail; and in SQL."""
+"""Tests for the MongoDB source and sink, under job failures and in SQL."""
 
 from __future__ import annotations
 
@@ -38,7 +38,7 @@ def declared(collection: MongoCollection, columns: str) -> str:
 
 @pytest.mark.parametrize("seed", range(3))
 def test_each_document_is_read_once_whatever_fails(server: Server, seed: int) -> None:
-    """Ids are numbers, texts and those that MongoDB makes."""
+    """The IDs are a mix of integers, strings and ObjectIds."""
     ids: list[Any] = [*range(60), *map(str, range(50)), *(ObjectId() for _ in range(40))]
     documents = [{"_id": one, "id": number, "name": str(one)} for number, one in enumerate(ids)]
     collection = server.filled(documents)
@@ -69,7 +69,7 @@ def test_no_row_is_lost_whatever_fails(server: Server, seed: int) -> None:
 def test_a_collection_with_a_key_has_the_latest_rows(server: Server, key: list[str]) -> None:
     collection = server.filled([])
     rows = [Row(id=number % 10, group="a", name=str(number)) for number in range(60)]
-    for row in rows[55:]:  # 5 to 9 are deleted in the end
+    for row in rows[55:]:  # keys 5 to 9 end up deleted
         row.set_row_kind(RowKind.DELETE)
 
     def written() -> list[str]:

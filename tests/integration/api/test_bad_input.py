@@ -1,4 +1,4 @@
-"""What a user is told who gets something wrong: one primary line, detail, hint, an exit code."""
+"""Tests of how user errors are reported: one primary line, details, a hint and an exit code."""
 
 from __future__ import annotations
 
@@ -31,14 +31,16 @@ env = StreamExecutionEnvironment.get_execution_environment()
 
 @dataclass
 class Ended:
-    """A command that has ended."""
+    """The exit code and output of a finished command."""
 
     code: int
     out: str
     err: str
 
     def told(self, *parts: str, code: int = 1) -> str:
-        """Check that it failed as it should; gives the primary line."""
+        """Assert that the command failed with `code` and printed `parts`. Return the primary
+        line.
+        """
         assert self.code == code, self
         [primary] = [line for line in self.err.splitlines() if line.startswith("error: ")]
         for part in parts:
@@ -48,7 +50,7 @@ class Ended:
 
 
 class Commands:
-    """Runs commands in a directory of their own, and sees what they leave behind."""
+    """A runner that executes commands in a separate directory and checks that they clean up."""
 
     def __init__(self, directory: Path) -> None:
         self.directory = directory
@@ -91,7 +93,7 @@ class Commands:
         return name
 
     def job(self, text: str, *options: str) -> Ended:
-        """Run a program that begins as all do."""
+        """Run a program that consists of the common preamble `BEGIN` followed by `text`."""
         return self.flow("run", *options, self.write("job.py", BEGIN + textwrap.dedent(text)))
 
     def script(self, name: str, *arguments: str) -> Ended:
@@ -108,7 +110,7 @@ class Commands:
 
 
 def processes_of(run: str) -> list[psutil.Process]:
-    """What still runs of a command, wherever it has gone."""
+    """Return the live processes that a command started, including detached processes."""
     found = []
     for process in psutil.process_iter():
         try:
@@ -204,7 +206,7 @@ def test_ports_in_use(cluster: Commands, run: Commands) -> None:
     assert done.code == 1
     assert f"the JobManager cannot listen on 127.0.0.1:{cluster.rpc_port}" in done.err
     assert "standalonesession did not start" in done.err
-    assert "Traceback" not in done.err and "add_port" not in done.err  # grpc's own words
+    assert "Traceback" not in done.err and "add_port" not in done.err  # no raw gRPC error
     assert list((run.directory / "pids").iterdir()) == []
 
 
@@ -392,7 +394,7 @@ def check_raised(run: Commands, place: str, *options: str) -> None:
     assert primary.endswith(f": ValueError: boom in {place}")
     out = run.directory / "out"
     visible = [out] if out.is_file() else [f for f in out.glob("*") if f.name[0] != "."]
-    # Whether a source function ends nobody knows: what came of it can be read as it is written.
+    # A source function may be unbounded, so its output is visible as soon as it is written.
     assert bool(visible) == (place == "source"), visible
     for file in visible:
         file.unlink()

@@ -1,5 +1,8 @@
-"""Records, keys and times that cannot be, and functions that fail on them: operator, key and record
-are named, and nothing is dropped in silence. (Late records are counted: `test_window.py`.)"""
+"""Tests of invalid records, keys and timestamps, and of functions that fail on a record.
+
+Errors name the operator, key and record, and nothing is dropped silently. See `test_window.py` for
+the counting of late records.
+"""
 
 from __future__ import annotations
 
@@ -134,7 +137,7 @@ def test_functions_that_raise() -> None:
 
 
 class InOpen(KeyedProcessFunction):
-    """Does something with state when it is opened."""
+    """A function that calls `action` with the runtime context in `open()`."""
 
     def __init__(self, action: Callable[[Any], Any]) -> None:
         self.action = action

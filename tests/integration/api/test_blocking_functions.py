@@ -1,6 +1,6 @@
-"""Functions that wait, for a web service or a database, hold up nothing that does not need them.
+"""Tests that a blocking function, such as a database call, does not stall unrelated operators.
 
-Each waits here for something that only another part of the job can do, so that no clock decides.
+Each function waits for an action of another part of the job, so the tests do not depend on timing.
 """
 
 from __future__ import annotations
@@ -39,7 +39,7 @@ def environment(parallelism: int) -> StreamExecutionEnvironment:
 
 
 def waits_for(directory: Path, names: list[str]) -> Callable[[Any], bool]:
-    """A function that returns whether all of these files came."""
+    """Return a function that waits for all named files and returns false on timeout."""
 
     def call(value: Any) -> bool:
         deadline = time.monotonic() + DEADLINE_S
@@ -89,7 +89,7 @@ def test_a_branch_gets_through_beside_one_of_the_same_source(
 
 
 class Apply(BroadcastProcessFunction):
-    """Notes that a rule is there, once in each subtask."""
+    """A function that creates a marker file per subtask when it receives a rule."""
 
     def __init__(self, directory: Path) -> None:
         self.directory = directory
@@ -122,7 +122,7 @@ def test_rules_are_there_before_events_that_take_long_to_make(
 
 
 class FromDatabase(MapFunction):
-    """sqlite3 refuses a connection on another thread than the one that made it."""
+    """A function with a sqlite3 connection, which only the creating thread can use."""
 
     def open(self, runtime_context: Any) -> None:
         self.connection = sqlite3.connect(":memory:")
@@ -160,7 +160,7 @@ def test_the_decimal_context_of_the_program_holds_on_every_thread(parallelism: i
 
 
 def test_a_failure_ends_the_job_though_another_function_waits_on(tmp_path: Path) -> None:
-    """In the program's own process, where nothing can be killed."""
+    """The job runs in the program's own process, so the blocked function cannot be killed."""
     env = environment(1)
     pipe = tmp_path / "pipe"
     os.mkfifo(pipe)

@@ -1,4 +1,4 @@
-"""Every example runs as it is and prints what its text promises."""
+"""Tests that every example runs unmodified and prints its documented output."""
 
 from __future__ import annotations
 
@@ -31,12 +31,12 @@ SENSORS = [
     )
 ]
 HELLO = (EXAMPLES / "data" / "hello.txt").read_text()
-#: Each of these has a test below; a new example without one fails `test_every_example_is_tested`.
-TESTED = {f"jobs/{name}" for name in ("pages.py", "revenue.sql", "visits.py")}  # by `flow apply`
+#: The examples that have a test. An untested example fails `test_every_example_is_tested`.
+TESTED = {f"jobs/{name}" for name in ("pages.py", "revenue.sql", "visits.py")}  # via `flow apply`
 
 
 def example(name: str, *arguments: str) -> list[str]:
-    """The lines that an example prints."""
+    """Run an example and return the lines that it prints."""
     done = subprocess.run(
         [sys.executable, str(EXAMPLES / name), *arguments],
         capture_output=True,
@@ -51,7 +51,9 @@ def example(name: str, *arguments: str) -> list[str]:
 
 
 def tagged(lines: list[str], tag: str) -> list[str]:
-    """What was printed under a sink identifier, with or without a subtask."""
+    """Return the values printed with the sink identifier `tag`, with or without a subtask
+    number.
+    """
     pattern = re.compile(rf"{re.escape(tag)}(:\d+)?> (.*)")
     return [match[2] for line in lines if (match := pattern.fullmatch(line))]
 
@@ -156,7 +158,7 @@ def test_redis_sink(redis: Service, monkeypatch: pytest.MonkeyPatch) -> None:
 
 @covers("connectors/elasticsearch_sink.py")
 def test_elasticsearch_sink(elasticsearch: SearchServer) -> None:
-    for _ in range(2):  # with ids, twice is as good as once
+    for _ in range(2):  # document IDs make the second run idempotent
         assert example("connectors/elasticsearch_sink.py", "--host", elasticsearch.address) == []
     documents = elasticsearch.documents("sensor")
     assert {one: found["temperature"] for one, found in documents.items()} == {
@@ -360,7 +362,7 @@ def test_functions() -> None:
     assert "lambda> SENSOR_1,1547718199000,35.8" in lines
     assert tagged(lines, "function") == [s for s, _, _ in SENSORS]
     assert len(tagged(lines, "class")) == sum(s == "sensor_10" for s, _, _ in SENSORS)
-    # Half of the records pass: those that the round robin gave to subtask 0.
+    # Only the records that round-robin partitioning sent to subtask 0 pass, which is half.
     assert len(tagged(lines, "rich")) == len(SENSORS) / 2
     for event in ("opened", "closed"):
         assert sorted(line for line in lines if event in line) == [
@@ -376,7 +378,7 @@ def test_functions() -> None:
 
 @covers("state/temperature_alerts.py")
 def test_temperature_alerts() -> None:
-    # The others' rises end within ten seconds; these go on when the file ends.
+    # These two sensors are still rising at the end of the file. The others fall within ten seconds.
     assert tagged(example("state/temperature_alerts.py"), "rising") == [
         str(("sensor_6", 1547718230000 + 10_000)),
         str(("sensor_10", 1547718239000 + 10_000)),

@@ -1,7 +1,8 @@
-"""The same programs give the same records: embedded at 1, embedded at 2, standalone 2 x 1.
+"""Tests that transformations produce the same records on all execution targets.
 
-Here: transformations. Values of all types: `test_same_values.py`; sources and sinks:
-`test_same_files.py`.
+The targets are embedded at parallelism 1 and 2, and a standalone cluster of two TaskManagers with
+one slot each. See `test_same_values.py` for data types and `test_same_files.py` for sources and
+sinks.
 """
 
 from __future__ import annotations
@@ -104,7 +105,7 @@ def names_and_chains(env: Env) -> DataStream:
 
 
 class OwnShare(RichFilterFunction):
-    """Knows its subtask; keeps all records nevertheless."""
+    """A filter that reads its subtask index, but whose result does not depend on it."""
 
     def __init__(self, least: int) -> None:
         self.least = least
@@ -135,7 +136,7 @@ def batches(env: Env) -> DataStream:
 
 
 def mutable_records(env: Env) -> DataStream:
-    """Two consumers of records that one of them changes."""
+    """Send the same records to several consumers, some of which mutate them."""
 
     def changed(record: list[int]) -> list[int]:
         record.append(record[0])
@@ -181,7 +182,7 @@ def many_aggregates(env: Env) -> DataStream:
 
 
 def sums_of_sums(env: Env) -> DataStream:
-    """The second exchange is by another key of the same records."""
+    """Aggregate twice, with a different key for the second exchange."""
     counted = env.from_collection([("k", n % 3, 1) for n in range(99)]).key_by(1).sum(2)
     return counted.map(lambda r: (r[1] % 2, r[2])).set_parallelism(1).key_by(0).max(1)
 
@@ -215,7 +216,7 @@ class Sides(CoMapFunction):
 
 
 class Met(KeyedCoProcessFunction):
-    """Counts both sides of a key; the counts are said when all has come."""
+    """A function that emits, per key, the left count and the right values at the end of input."""
 
     def open(self, runtime_context: Any) -> None:
         self.left = runtime_context.get_state(ValueStateDescriptor("left", Types.LONG()))
@@ -234,7 +235,7 @@ class Met(KeyedCoProcessFunction):
 
 
 class Ruled(KeyedBroadcastProcessFunction):
-    """When all has come, every key sees all rules."""
+    """A function that emits all broadcast rules for each key at the end of input."""
 
     def process_element(self, value: Any, ctx: Any) -> None:
         ctx.timer_service().register_event_time_timer(2**62)
@@ -319,7 +320,7 @@ class Alarm(KeyedProcessFunction):
 
 
 class Jumps(KeyedProcessFunction):
-    """Says by how much a key's reading differs from the one before, with its time."""
+    """A function that emits the difference from a key's previous reading, with the timestamp."""
 
     def open(self, runtime_context: Any) -> None:
         self.last = runtime_context.get_state(ValueStateDescriptor("last", Types.DOUBLE()))
@@ -421,7 +422,7 @@ def batch_reduce(env: Env) -> DataStream:
 
 
 class KeyByKey(KeyedCoProcessFunction):
-    """Numbers the records of a key; a key whose timer fired has no more."""
+    """A function that numbers each key's records and asserts that none follows the key's timer."""
 
     def open(self, runtime_context: Any) -> None:
         self.count = runtime_context.get_state(ValueStateDescriptor("count", Types.LONG()))
@@ -454,7 +455,7 @@ def batch_sorted_on_disk(env: Env) -> DataStream:
 
 READING_SUM = Types.TUPLE([Types.LONG(), Types.LONG()])
 
-#: Their records of one key must keep their order: the source is one instance, edges are by key.
+#: Programs that must preserve per-key order: the source has one subtask, and exchanges are keyed.
 IN_ORDER = [
     batch_by_key,
     batch_sorted_on_disk,

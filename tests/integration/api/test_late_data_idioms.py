@@ -1,4 +1,4 @@
-"""Whatever functions do with a record after they gave it, others get it as it was."""
+"""Tests that mutating a record after emitting it does not affect downstream operators."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ class Itself(TimestampAssigner):
 
 
 class Source(SourceFunction):
-    """Has the habit too."""
+    """A source that also reuses and mutates the record that it emitted."""
 
     def run(self, ctx: Any) -> None:
         give = Habit()

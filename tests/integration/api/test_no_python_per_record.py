@@ -1,8 +1,8 @@
-"""Aggregates, GROUP BY, CSV and Parquet make no Python call of ours per record, on either face.
+"""Tests that aggregates, GROUP BY, CSV and Parquet need no per-record Python call into flowyarn.
 
-Python calls into flowyarn are counted while a job runs in this thread, on few and on many records.
-Batches are as large as they get, whatever else the machine does: what is done once a batch then
-vanishes beside a call a record.
+This applies to both columnar and row data. Calls are counted while a job runs in this thread, on a
+small and a large input. Batches have their maximum size regardless of machine load, so per-batch
+work is negligible compared with one call per record.
 """
 
 from __future__ import annotations
@@ -52,7 +52,7 @@ FEW, MANY = 50_000, 300_000
 #: that by about 0.001. A single call per record adds 1.
 CALLS_PER_RECORD_MAX = 0.02
 
-#: The time a batch may take, and the rows it may have: none is cut for being slow.
+#: Generous time and row limits per batch, so that slow processing never shrinks a batch.
 LARGE_BATCHES = {"task.time-slice": "100 s", "task.batch.max-rows": "100000"}
 
 NAMES = ["id", "amount", "temperature"]
@@ -86,9 +86,11 @@ def parquet_source(directory: Path, rows: int) -> FileSource:
 
 @pytest.fixture(autouse=True)
 def large_chunks(monkeypatch: pytest.MonkeyPatch) -> None:
-    """What a source or a flat_map makes comes in large chunks too, for the same reason; as much may
-    wait for a task, which is slow while its calls are counted. None is given singly because of
-    that (`taskmanager.caution`)."""
+    """Make sources and `flat_map` emit large chunks, so that per-chunk work is negligible too.
+
+    Counting calls slows a task down. Allow equally large chunks to queue for it, and disable
+    processing records one at a time (`taskmanager.caution`).
+    """
     monkeypatch.setattr(number_seq, "BLOCK_ROWS", 100_000)
     monkeypatch.setattr(function_operator, "CHUNK_ROWS_MAX", 100_000)
     monkeypatch.setattr(buffer_debloater, "HELD_S", 100.0)
@@ -119,7 +121,7 @@ def environment(*, reuse_objects: bool = False) -> StreamExecutionEnvironment:
 
 
 def calls_of(stream: DataStream) -> Counter[str]:
-    """The Python calls into flowyarn while the job runs, by function."""
+    """Run the job and return the number of Python calls into flowyarn, by function."""
     stream.sink_to(DiscardingSink())
     calls: Counter[str] = Counter()
 
@@ -137,8 +139,8 @@ def calls_of(stream: DataStream) -> Counter[str]:
 
 
 def check(make: Callable[[int], DataStream]) -> None:
-    """Count the calls of a job on few and on many records: no more of the latter."""
-    calls_of(make(1000))  # imports, and what is done once
+    """Assert that a large input causes almost no more calls than a small input."""
+    calls_of(make(1000))  # warm up imports and one-time initialization
     few, many = calls_of(make(FEW)), calls_of(make(MANY))
     assert sum(few.values()) > 100, "the job did not run in this thread"
     on_top = (sum(many.values()) - sum(few.values())) / (MANY - FEW)
@@ -165,7 +167,7 @@ def test_columns(tmp_path: Path, make_source, kind, field) -> None:
 
 
 def test_group_by(tmp_path: Path) -> None:
-    """Nearly every record has another key: there is little to combine before they are counted."""
+    """Nearly every record has a distinct key, so pre-aggregation can combine very few of them."""
 
     def make(rows: int) -> DataStream:
         source, env = parquet_source(tmp_path, rows), environment()
@@ -185,7 +187,10 @@ class Reading(NamedTuple):
 
 
 def anew(record: Any) -> Any:
-    """An equal record, made without a call of ours: what a function keeps would be copied."""
+    """Return an equal record without calling into flowyarn.
+
+    The engine would copy a mutable record that the function still references.
+    """
     if type(record) is dict:
         return dict(record)
     if type(record) is not Row:
@@ -197,7 +202,9 @@ def anew(record: Any) -> Any:
 
 
 def records(rows: int, make_record: Callable[[str, int, float], Any]) -> DataStream:
-    """A stream of records, each an object of its own; to copy those that can change takes calls."""
+    """Return a stream of records, with object reuse for mutable types because copying adds
+    calls.
+    """
     made = [make_record(f"sensor_{i % 200}", i, i / 10) for i in range(1000)]
     env = environment(reuse_objects=not all_immutable(made))
     return env.generate_sequence(1, rows).map(lambda i: anew(made[i % 1000]))
@@ -233,7 +240,7 @@ def test_several_aggregates_and_key_fields(record) -> None:
 
 
 class Keyed(MapFunction, FilterFunction, FlatMapFunction):
-    """May use state, so it is told the key of every record."""
+    """A function that may use state, so the current key must be set for every record."""
 
     def open(self, runtime_context: RuntimeContext) -> None:
         self.subtask = runtime_context.get_index_of_this_subtask()

@@ -1,4 +1,4 @@
-"""Tables in a real Jupyter kernel, in an environment of its own."""
+"""Tests of tables in a real Jupyter kernel, which runs in a separate virtual environment."""
 
 from __future__ import annotations
 
@@ -18,8 +18,8 @@ pytestmark = [pytest.mark.integration, pytest.mark.external]
 HOME = Path(__file__).parents[3]
 CACHE = Path(os.environ.get("XDG_CACHE_HOME") or Path.home() / ".cache") / "flowyarn"
 
-#: Runs the cells that it reads, stops one that takes longer than some seconds, and writes what they
-#: show.
+#: A script that runs the cells from standard input, interrupts the unbounded query after 8 seconds,
+#: and prints the cell outputs.
 RUN = """
 import json, sys
 import nbformat
@@ -51,7 +51,9 @@ tables.execute_sql("CREATE TABLE numbers (n INT) WITH ('connector' = 'datagen', 
 
 
 def kernel() -> Path:
-    """The Python of an environment with a Jupyter kernel, which is made once."""
+    """Return the interpreter of a cached virtual environment with Jupyter, creating it if
+    needed.
+    """
     python = CACHE / "notebook" / "bin" / "python"
     if not (ready := CACHE / "notebook" / "ready").exists():
         venv = (sys.executable, "-m", "venv", "--clear", str(CACHE / "notebook"))
@@ -77,7 +79,7 @@ def test_a_notebook() -> None:
     shown: list[list[Any]] = json.loads(ran.stdout)
     _, [table], [stream], [status], [again], [error] = shown
     assert "<td>x</td><td>7</td>" in "".join(table["data"]["text/html"])
-    # The cell was stopped, which ended the query; its rows can be seen again.
+    # Interrupting the cell canceled the query. Its rows can still be displayed again.
     html = "".join(stream["data"]["text/html"])
     assert html.count("<tr><td>") == 3 and "3 rows, stopped" in html
     assert "CANCELED" in status["data"]["text/plain"]

@@ -1,4 +1,4 @@
-"""Ordinary jobs stay about as fast as they were, measured in plain loops that do the same."""
+"""Performance regression tests that compare typical jobs with equivalent plain Python loops."""
 
 from __future__ import annotations
 

@@ -1,6 +1,7 @@
-"""Programs of the kinds that people publish for PyFlink run as they are, with `flow run`.
+"""Tests that typical PyFlink programs run unmodified with `flow run`.
 
-They lie in `pyflink_programs/`, written as for PyFlink: mend flowyarn, not them.
+The programs in `pyflink_programs/` are written for PyFlink. If a test fails, fix flowyarn, not the
+program.
 """
 
 from __future__ import annotations
@@ -20,7 +21,7 @@ pytestmark = [pytest.mark.integration, pytest.mark.slow]
 
 PROGRAMS = Path(__file__).with_name("pyflink_programs")
 
-#: Runs a program with arguments and variables of the environment; gives the lines that it prints.
+#: Runs a program with arguments and environment variables, and returns the lines that it prints.
 Run = Callable[..., list[str]]
 
 
@@ -49,13 +50,13 @@ def run(request: pytest.FixtureRequest) -> Iterator[Run]:
 
 
 def lines_below(directory: Path) -> list[str]:
-    """What the files of a sink have, sorted."""
+    """Return the sorted lines of all files under `directory`."""
     files = [one for one in directory.rglob("*") if one.is_file()]
     return sorted(line for file in files for line in file.read_text().splitlines())
 
 
 def values(kafka: KafkaServer, topic: str) -> list[Mapping[str, object]]:
-    """The JSON in a topic, sorted by its text."""
+    """Return the parsed JSON values in a topic, sorted by their serialized form."""
     return [json.loads(text) for text in sorted(one.value().decode() for one in kafka.read(topic))]
 
 

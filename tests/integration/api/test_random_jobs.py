@@ -1,4 +1,7 @@
-"""Random programs, configurations and accidents beside plain Python: see `random_jobs.py`."""
+"""Tests that compare random jobs, configurations and failures with plain Python.
+
+See `random_jobs.py`.
+"""
 
 import pytest
 from random_jobs import differences

@@ -1,7 +1,7 @@
-"""What a function gave does not wait for its next call, however long that takes.
+"""Tests that a function's results are not delayed by its next call, however slow that call is.
 
-Each slow call waits here until all that was given before it has come through, so that no clock
-decides: a result that waited for the call would hold it up for ever.
+Each slow call waits until all earlier results have reached the sink, so the tests do not depend on
+timing. A result that was buffered until the call returned would cause a deadlock.
 """
 
 from __future__ import annotations
@@ -25,13 +25,13 @@ from flowyarn.datastream.functions import SinkFunction
 
 pytestmark = pytest.mark.integration
 
-#: The calls that are slow: an early one, and those soon after it.
+#: The inputs whose calls are slow: an early one and a few shortly after it.
 SLOW = {3, 10, 11, 15}
 COUNT = 20
 
 
 class Results(NamedTuple):
-    """The files that say which results have come through."""
+    """Marker files that record which results have reached the sink."""
 
     directory: Path
 
@@ -39,7 +39,7 @@ class Results(NamedTuple):
         (self.directory / str(number)).touch()
 
     def wait_for(self, numbers: range) -> bool:
-        """Wait until all of them have come; whether they did."""
+        """Wait until all `numbers` have arrived. Return false on timeout."""
         deadline = time.monotonic() + DEADLINE_S
         while not all((self.directory / str(number)).exists() for number in numbers):
             if time.monotonic() > deadline:
@@ -49,14 +49,14 @@ class Results(NamedTuple):
 
 
 def mapped(numbers: DataStream, results: Results) -> DataStream:
-    """Slow before it gives its result."""
+    """Apply a map function that blocks before it returns its result."""
     return numbers.map(
         lambda number: (number, number not in SLOW or results.wait_for(range(number)))
     )
 
 
 def _given(number: int, results: Results) -> Iterator[tuple[int, bool]]:
-    """Slow between two results."""
+    """Yield two results, and block between them if `number` is in `SLOW`."""
     yield 2 * number, True
     yield 2 * number + 1, number not in SLOW or results.wait_for(range(2 * number + 1))
 
@@ -82,7 +82,7 @@ def processed_by_key(numbers: DataStream, results: Results) -> DataStream:
 
 
 def behind_many(numbers: DataStream, results: Results) -> DataStream:
-    """The records that one record became come together."""
+    """Apply the slow map downstream of a `flat_map` that emits ten records at once."""
     tens = numbers.filter(lambda number: number % 10 == 0)
     return mapped(tens.flat_map(lambda ten: list(range(ten, ten + 10))), results)
 
@@ -101,7 +101,7 @@ GIVING = [mapped, flat_mapped, processed, processed_by_key, behind_many]
 def test_results_come_through_while_the_next_call_waits(
     give: Callable[[DataStream, Results], DataStream], parallelism: int, tmp_path: Path
 ) -> None:
-    """parallelism: of what is behind an exchange; 0: all is chained."""
+    """`parallelism` applies downstream of an exchange. With 0, all operators are chained."""
     results, late = Results(tmp_path), tmp_path / "late"
 
     class Arrive(SinkFunction):

@@ -1,4 +1,4 @@
-"""What a type checker tells a user about a program, before it runs."""
+"""Errors that static type checkers report for a user program."""
 
 import json
 import os
@@ -38,7 +38,7 @@ env.from_collection([(1, "a")], Types.ROW([Types.INT(), Types.STRING()])).map(la
 pairs.key_by(lambda pair: pair[0]).reduce(lambda a, b: (a[0], a[1] + b[1])).print()
 env.execute("typed")
 """
-#: The number of each wrong line -> mypy's word for the mistake.
+#: Maps the number of each incorrect line to its expected mypy error code.
 MISTAKES = {
     number: line.split("  # ")[1]
     for number, line in enumerate(PROGRAM.splitlines(), 1)
@@ -63,7 +63,7 @@ def test_mypy_finds_mistakes_and_nothing_else(tmp_path: Path) -> None:
 
 @pytest.mark.external
 def test_pyright_finds_the_same_mistakes(tmp_path: Path) -> None:
-    """Editors ask pyright, too."""
+    """Pyright matters because editors use it too."""
     require("npm")
     pyright = CACHE / PYRIGHT / "node_modules" / ".bin" / "pyright"
     if not pyright.exists():

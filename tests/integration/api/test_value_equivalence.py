@@ -1,7 +1,7 @@
-"""Values of all types are the same everywhere: as records, as keys, in state, in columns.
+"""Values of all types are preserved as records, as keys, in state and in columns.
 
-Wherever a record goes (in its process, through a socket as rows or as columns, to the client), what
-comes out is what went in: the same value, of the same type.
+A record keeps its value and type on every path: within a process, through a socket as rows or
+columns, and to the client.
 """
 
 from __future__ import annotations
@@ -58,7 +58,7 @@ class Sensor:
 
 
 def any_value(chance: random.Random, depth: int = 0) -> Any:
-    """A value of any kind, nested up to three levels."""
+    """Return a random value of any type, nested up to three levels."""
     kind = chance.randrange(10 if depth > 2 else 15)
     if kind < 6:
         return chance.choice([*INTS, *FLOATS, None, True, False, Decimal("1.10"), 1 + 2j])
@@ -76,7 +76,7 @@ def any_value(chance: random.Random, depth: int = 0) -> Any:
 
 
 def described(value: Any) -> str:
-    """Value and type, so that 1, 1.0 and True differ."""
+    """Format a value with its type name, so that 1, 1.0 and True differ."""
     return f"{type(value).__name__} {value!r}"
 
 
@@ -133,7 +133,7 @@ class Nth(KeyedProcessFunction):
 
 
 def repeated(keys: list[Any]) -> list[tuple[Any, int]]:
-    """Each key twenty times, in any order; equal ones are objects of their own."""
+    """Return twenty `(key, n)` pairs for each key, shuffled."""
     pairs = [(key, n) for key in keys for n in range(20)]
     random.Random(1).shuffle(pairs)
     return pairs
@@ -160,7 +160,7 @@ def keys_of_all_types(env: Env) -> DataStream:
 
 
 def of_declared(kind: Any, records: list[Any]) -> Callable[[Env], DataStream]:
-    """Through columns, rows and columns again."""
+    """Return a program that converts records from columns to rows and back to columns."""
 
     def program(env: Env) -> DataStream:
         typed = env.from_collection(records * 3, kind).rebalance().map(lambda r: r, kind)
@@ -206,7 +206,7 @@ DECLARED: dict[str, tuple[Any, list[Any]]] = {
 
 
 def keyed_columns(kind: Any, values: list[Any]) -> Callable[[Env], DataStream]:
-    """The key in a column of a type: aggregated by columns, and beside it as rows."""
+    """Return a program that keys by a typed column and aggregates vectorized and row by row."""
 
     def program(env: Env) -> DataStream:
         pairs = [(value, n) for n in range(10) for value in values]
@@ -263,7 +263,7 @@ def test_keys(keys: list[Any], everywhere: Any) -> None:
 
 
 def together(make: Callable[..., Program], names: list[str]) -> Program:
-    """The programs of several types as one job: jobs are what takes time here."""
+    """Combine the programs of several types into one job, because each job is slow to run."""
 
     def program(env: Env) -> DataStream:
         streams = [make(*DECLARED[name])(env) for name in names]

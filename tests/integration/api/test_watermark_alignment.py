@@ -1,4 +1,4 @@
-"""Two sources of one group in a real job: the fast one waits where it was told to."""
+"""Watermark alignment in a real job: the faster of two sources pauses at the maximum drift."""
 
 from __future__ import annotations
 
@@ -24,13 +24,14 @@ from flowyarn.records.batch import RecordBatch
 
 pytestmark = [pytest.mark.integration, pytest.mark.slow]
 
-#: The fast source needs half a second for so many records: the first comparison comes before.
+#: The fast source takes half a second to emit this many records, so the first alignment check
+#: happens before it reaches the limit.
 DRIFT_MS = 500_000
 BATCH_MAX = 65_536
 
 
 class SteadySource(Source):
-    """Gives -1; and -2, at the time -1 as well, once a file is there."""
+    """A source that emits -1, and then -2 with the same event time once `file` exists."""
 
     def __init__(self, file: Path) -> None:
         self.file = file
@@ -60,17 +61,19 @@ class _Steady(SplitReader[PositionedSplit]):
             self.first = False
             return Block(RecordBatch.from_rows([-1]), -2)
         if not self.file.exists():
-            time.sleep(0.02)  # as one who waits for the outside
+            time.sleep(0.02)  # simulate waiting for an external system
             return None
-        for _ in range(50):  # a fast source that does not wait is too far within this second
+        for _ in range(50):  # an unaligned fast source would overshoot within this second
             if not self.file.with_name("too far").exists():
                 time.sleep(0.02)
         return Block(RecordBatch.from_rows([-2]), None, finished=True)
 
 
 class Greatest(KeyedProcessFunction):
-    """Lets the steady source go on when the fast one is where it has to wait; says how far it was
-    when the steady one did."""
+    """A function that releases the steady source when the fast source reaches the drift limit.
+
+    It emits the largest value seen when the steady source's second record arrives.
+    """
 
     def __init__(self, file: Path) -> None:
         self.file = file

@@ -1,4 +1,4 @@
-"""`flow cluster`: a standalone cluster without scripts, as pip installs it."""
+"""`flow cluster`: managing a standalone cluster from a pip installation, without scripts."""
 
 from __future__ import annotations
 
@@ -15,12 +15,12 @@ from ports import free_port
 
 pytestmark = pytest.mark.integration
 
-#: ssh that only says what it was asked for.
+#: A fake ssh that only records its arguments.
 SSH = '#!/bin/sh\nprintf "%s\\n" "$*" >> "$0.said"\n'
 
 
 class Flow:
-    """The command, with a configuration and a home of its own."""
+    """A runner for the `flow` command with an isolated configuration and home directory."""
 
     def __init__(self, directory: Path) -> None:
         (directory / "conf").mkdir()

@@ -1,4 +1,4 @@
-"""JobManager and TaskManagers as real processes: who finds whom. (Who dies: test_faults.py.)"""
+"""Discovery between JobManager and TaskManager processes. See test_faults.py for failures."""
 
 from __future__ import annotations
 
@@ -37,7 +37,7 @@ env.execute("job")
 
 
 class Cluster:
-    """Processes of one cluster; ends what it started."""
+    """A cluster that tracks the processes it starts and stops them on close."""
 
     def __init__(self, directory: Path) -> None:
         self.directory = directory
@@ -52,7 +52,7 @@ class Cluster:
         }
 
     def start(self, module: str, **options: str) -> subprocess.Popen[bytes]:
-        """Start a process and wait until it says that it is ready, or has ended."""
+        """Start a process and wait until it reports readiness or exits."""
         ready = self.directory / f"ready{len(self.processes)}"
         log = self.directory / f"{module}{len(self.processes)}.log"
         values = self.options | {key.replace("__", "."): value for key, value in options.items()}
@@ -105,7 +105,7 @@ class Cluster:
     def run(
         self, work: str = "time.sleep(0.01)", parallelism: int = 2, wait: str = "RUNNING"
     ) -> str:
-        """Submit a job, detached; gives its id once all its tasks run."""
+        """Submit a detached job and return its ID once all its tasks have the status `wait`."""
         program = self.directory / "program.py"
         text = textwrap.dedent(PROGRAM).format(work=work, parallelism=parallelism)
         program.write_text(text)
@@ -133,7 +133,7 @@ class Cluster:
         return str(self.get(f"/jobs/{job_id}/status")["status"])
 
     def slots(self, manager: subprocess.Popen[bytes]) -> list[psutil.Process]:
-        """The slots' processes: children of the TaskManager's zygote."""
+        """Return the slot processes, which are children of the TaskManager's zygote."""
         return [
             slot for zygote in psutil.Process(manager.pid).children() for slot in zygote.children()
         ]

@@ -1,4 +1,4 @@
-"""The data plane between real processes: forked slots, their sockets, their ends."""
+"""The data plane between real processes: forked slots, their sockets and their termination."""
 
 from __future__ import annotations
 
@@ -41,11 +41,11 @@ from flowyarn_engine.rpc.certificates import certificates_of
 pytestmark = pytest.mark.integration
 
 SECRET = b"s" * 32
-#: How slots meet: on one machine, between machines, and there without encryption.
+#: Transports between slots: Unix sockets on one machine, and TLS or plain TCP between machines.
 WAYS: dict[str, dict[str, Any]] = {
     "unix": {},
     "tls": {"certificates": pb.Certificates(**vars(certificates_of(SECRET)))},
-    "tcp": {"bind_host": "127.1"},  # is not seen to be this machine's own address
+    "tcp": {"bind_host": "127.1"},  # not recognized as a loopback address
 }
 TYPE = Types.ROW_NAMED(["k", "v"], [Types.STRING(), Types.LONG()])
 
@@ -66,13 +66,14 @@ def start_slot(name: str, directory: Path, task_manager: str = "tm", **more: Any
     )
 
 
-# Slots are forked from a process without threads, as on a cluster. This one has had some, and grpc.
+# As on a cluster, slots are forked from a process without threads. The test process has already
+# used threads and grpc.
 PROCESSES = multiprocessing.get_context("forkserver")
 PROCESSES.set_forkserver_preload([__name__])
 
 
 def run_slot(start: bytes, body: bytes, parent: Connection) -> None:
-    """What a forked slot does: say its address, run `body`, and wait to be killed."""
+    """Run a forked slot: report its address, run `body`, and wait to be killed."""
     plane = DataPlane(pb.StartSlot.FromString(start), lambda error: None)
     parent.send_bytes(plane.address.SerializeToString())
     cloudpickle.loads(body)(plane)
@@ -99,7 +100,7 @@ class Planes:
     def fork(
         self, name: str, body: Callable[[DataPlane], None], **more: Any
     ) -> tuple[pb.DataAddress, int]:
-        """A slot in a process of its own, which runs `body` and then waits to be killed."""
+        """Fork a slot process that runs `body`, and return its address and PID."""
         here, there = PROCESSES.Pipe()
         start = start_slot(name, self.work_dir, **WAYS[self.way] | more).SerializeToString()
         process = PROCESSES.Process(target=run_slot, args=(start, cloudpickle.dumps(body), there))
@@ -145,12 +146,12 @@ def partitions(
 
 
 def subtask(attempt: str) -> int:
-    """The number of a producer that the test has a name for."""
+    """Derive a producer's subtask index from its attempt name."""
     return int.from_bytes(attempt.encode()[:3])
 
 
 def gate(plane: DataPlane, *inputs: tuple[str, int, pb.DataAddress]) -> InputGate:
-    """A gate of channels given as (producer's attempt, its channel, its address)."""
+    """Create an input gate from (producer attempt, channel, address) tuples."""
     here = plane.address.slot_id
     return plane.join(
         [
@@ -161,7 +162,7 @@ def gate(plane: DataPlane, *inputs: tuple[str, int, pb.DataAddress]) -> InputGat
 
 
 class Reader:
-    """Polls a gate, waiting where there is nothing."""
+    """A blocking reader for an input gate."""
 
     def __init__(self, one: InputGate) -> None:
         self.gate = one
@@ -178,7 +179,7 @@ class Reader:
             assert self._awake.wait(max(0.0, deadline - time.monotonic())), "nothing arrived"
 
     def to_the_end(self, channels: int) -> dict[int, list[Any]]:
-        """Records and control elements of each channel, until all have ended."""
+        """Read until all channels have ended; return their records and control elements."""
         received: dict[int, list[Any]] = {channel: [] for channel in range(channels)}
         ended = 0
         while ended < channels:
@@ -189,7 +190,7 @@ class Reader:
 
 
 def flat(element: Any) -> list[Any]:
-    """An element as its records, timestamps and marks: however it was cut or merged."""
+    """Flatten an element into records and watermarks, independent of batch boundaries."""
     if not isinstance(element, RecordBatch):
         return [element]
     stamps = element.timestamps or [NO_TIMESTAMP] * len(element)
@@ -202,7 +203,7 @@ def flat(element: Any) -> list[Any]:
 
 
 def random_elements(seed: int, count: int) -> Iterator[Any]:
-    """Batches of both faces and all sizes, with and without timestamps, and control elements."""
+    """Yield row and columnar batches of varied sizes, some timestamped, and control elements."""
     rng = random.Random(seed)
     for number in range(count):
         length = rng.choice([1, 2, 10, 300, 5000])
@@ -271,7 +272,7 @@ def test_elements_arrive_in_order_and_complete(planes: Planes, credit: str) -> N
 
 
 def test_slots_exchange_by_key_in_both_directions(planes: Planes) -> None:
-    """Two slots, each with a producer and a consumer: local and remote channels side by side."""
+    """Two slots use a mix of local and remote channels."""
 
     def key(row: tuple[str, int]) -> str:
         return row[0]
@@ -290,7 +291,7 @@ def test_slots_exchange_by_key_in_both_directions(planes: Planes) -> None:
         Reader(gate(plane, ("a", channel, plane.address), ("b", channel, address)))
         for channel in (0, 1)
     ]
-    # A local channel and its consumer belong to one thread: produce in between.
+    # A local channel and its consumer share a thread, so interleave producing and polling.
     producing = partitions(plane, 2, "HASH", "a", key=key)
     rows = [(f"k{i % 100}", i) for i in range(20_000)]
     received: list[dict[int, list[Any]]] = [{0: [], 1: []}, {0: [], 1: []}]
@@ -318,7 +319,7 @@ def test_slots_exchange_by_key_in_both_directions(planes: Planes) -> None:
 
 
 def test_a_slow_consumer_holds_up_nobody_else(planes: Planes) -> None:
-    """One channel without credit; records and barriers of another pass on the same connection."""
+    """While one channel has no credit, another channel on the same connection still delivers."""
 
     def produce(plane: DataPlane) -> None:
         stuck, free = partitions(plane, attempt="stuck"), partitions(plane, attempt="free")
@@ -339,7 +340,7 @@ def test_a_slow_consumer_holds_up_nobody_else(planes: Planes) -> None:
     free = Reader(gate(plane, ("free", 0, address)))
     received = free.to_the_end(1)[0]
     assert [one.checkpoint_id for one in received if isinstance(one, Barrier)] == list(range(50))
-    # And what was stuck comes when it is asked for.
+    # The blocked channel delivers its data once it is read.
     while not isinstance(stuck.next()[1], Barrier):
         pass
 
@@ -404,7 +405,7 @@ def test_a_producer_goes_on_when_its_consumer_is_killed(planes: Planes) -> None:
 def test_records_that_cannot_be_pickled_fail_the_job_by_name(
     planes: Planes, finished: bool
 ) -> None:
-    """A producer that sends them itself raises; one that has finished lets its consumer raise."""
+    """A running producer raises the error. If the producer has finished, its consumer does."""
     said = planes.work_dir / "said"
 
     def produce(plane: DataPlane) -> None:
@@ -477,7 +478,7 @@ def test_another_version_is_refused_by_name(
 
 
 def test_strangers_on_the_port_do_no_harm(planes: Planes) -> None:
-    """Garbage, half a greeting, silence: the slot serves its peers meanwhile."""
+    """The slot keeps serving peers while clients send garbage, a partial handshake or nothing."""
     address, _ = planes.fork("p", lambda plane: emit_all(plane, repeat_rows(20)))
     rng = random.Random(5)
     strangers = []
@@ -494,7 +495,7 @@ def test_strangers_on_the_port_do_no_harm(planes: Planes) -> None:
             elif number % 3 == 1:
                 stranger.sendall(b"FLWY"[: number % 5])
         except (BrokenPipeError, ConnectionResetError):
-            pass  # thrown out while it was talking
+            pass  # the slot closed the connection during the send
     reader = Reader(gate(planes.here("c"), ("a", 0, address)))
     assert len(reader.to_the_end(1)[0]) == 2001
     assert planes.children[0].is_alive()
@@ -503,7 +504,7 @@ def test_strangers_on_the_port_do_no_harm(planes: Planes) -> None:
 
 
 def test_strangers_cannot_fill_the_log(planes: Planes, caplog: pytest.LogCaptureFixture) -> None:
-    """One who refuses us, as only a peer might, has his own words logged: few, and as text."""
+    """A client's forged rejection message is logged once, truncated and escaped."""
     address = planes.here("p").address
     words = b"\x1b[2J\nforged " * 150
     for _ in range(20):
@@ -519,7 +520,7 @@ def test_strangers_cannot_fill_the_log(planes: Planes, caplog: pytest.LogCapture
 
 
 def test_a_garbled_frame_ends_the_connection_with_a_reason(planes: Planes) -> None:
-    """A peer that has proved itself but sends nonsense: its channels fail, nothing else does."""
+    """Invalid data from an authenticated peer fails only that peer's channels."""
 
     def produce(plane: DataPlane) -> None:
         partition = partitions(plane)
@@ -555,7 +556,7 @@ def test_close_releases_everything(planes: Planes, tmp_path: Path) -> None:
         plane.close()
         assert len(os.listdir("/proc/self/fd")) == files
         assert threading.active_count() == threads
-    assert len(list(tmp_path.glob("data-*.sock"))) <= 1  # the producer's
+    assert len(list(tmp_path.glob("data-*.sock"))) <= 1  # the producer's socket
 
 
 def test_a_closed_gate_lets_its_producer_go_on(planes: Planes) -> None:
@@ -575,7 +576,7 @@ def test_long_work_directories_are_no_problem(planes: Planes, tmp_path: Path) ->
     deep = tmp_path / ("d" * 120)
     deep.mkdir()
     address, _ = planes.fork("p", lambda one: emit_all(one, repeat_rows(1)), work_dir=str(deep))
-    # In the slot's own directory, so that nothing is left elsewhere when it is killed.
+    # The socket is in the slot's work directory, so a killed slot leaves nothing elsewhere.
     assert Path(address.unix_path).parent == deep and Path(address.unix_path).is_socket()
     plane = planes.here("c", work_dir=str(deep))
     (producer,) = {one for one in deep.iterdir() if str(one) != plane.address.unix_path}

@@ -1,4 +1,4 @@
-"""The Python of this test run, packed and unpacked somewhere else."""
+"""Packing the test run's Python environment and unpacking it in another directory."""
 
 from __future__ import annotations
 
@@ -35,7 +35,7 @@ print(json.dumps({
 
 
 class Shipping:
-    """Environments of this test run, on a file system that is a directory."""
+    """A helper that ships the test run's environment to a local directory."""
 
     def __init__(self, directory: Path) -> None:
         self.directory = directory
@@ -89,7 +89,8 @@ def test_it_runs_from_any_directory_and_uses_nothing_of_this_machines(container:
     assert seen["module"].startswith(f"{container}/sources/")
     assert seen["has_compiled"]
     assert seen["source"] == "def dumps"
-    # Those of editable packages and of others: by them programs find connectors of other packages.
+    # Programs discover third-party connectors through entry points, so both editable and regular
+    # packages must keep theirs.
     assert {"flowyarn.cli.start:flow", "numpy._configtool:main"} <= set(seen["entry_points"])
     assert not seen["pytest"]
     assert [one for one in seen["variables"] if "PYTHON" in one or "LD_" in one] == []
@@ -111,14 +112,14 @@ def test_child_processes_have_it_too(container: Path) -> None:
 
 def test_the_second_time_nothing_is_packed(shipping: Shipping, container: Path) -> None:
     first = shipping.ship()
-    # (Whoever works on flowyarn while this runs changes its sources.)
+    # Ignore the sources archive, because a developer may edit flowyarn while this test runs.
     assert not [one for one in shipping.said if "the Python environment" in one]
     large, small = (Path(first.files[one].removeprefix("file://")) for one in ("env", "sources"))
     assert large.stat().st_size > 10 * small.stat().st_size
-    # The archive holds the sources and their byte code, compressed, and nothing large beside them.
+    # The archive contains the compressed sources and their bytecode, and no other large files.
     source_bytes = sum(file.stat().st_size for file in (container / "sources").rglob("*.py"))
     assert small.stat().st_size < 1.2 * source_bytes
-    # What somebody has removed, or another cluster lacks, only travels again.
+    # An archive that is missing on the cluster is uploaded again without being repacked.
     large.unlink()
     assert shipping.ship().files["env"] == first.files["env"]
     assert large.exists()
@@ -128,7 +129,7 @@ def test_the_second_time_nothing_is_packed(shipping: Shipping, container: Path) 
 @pytest.mark.skipif(not Path("/usr/bin/python3.11").exists(), reason="needs /usr/bin/python3.11")
 @pytest.mark.skipif(sys.version_info[:2] != (3, 11), reason="needs Python 3.11 in .venv")
 def test_a_virtual_environment_of_the_systems_python(shipping: Shipping, tmp_path: Path) -> None:
-    """Debian's: other directories for packages, no shared libpython, no search path of its own."""
+    """Debian's Python has different package directories, no shared libpython and no rpath."""
     made = tmp_path / "made"
     subprocess.run(["/usr/bin/python3.11", "-m", "venv", "--without-pip", made], check=True)
     (site,) = made.glob("lib/python3*/site-packages")

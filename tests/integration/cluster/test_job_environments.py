@@ -1,4 +1,4 @@
-"""What jobs bring along, on a standalone cluster: packages, archives, interpreters."""
+"""Job dependencies on a standalone cluster: packages, archives and interpreters."""
 
 from __future__ import annotations
 
@@ -30,7 +30,7 @@ with env.from_collection([1]).map(see).execute_and_collect() as found:
 
 
 def wheel(directory: Path, name: str, version: str, text: str) -> Path:
-    """A wheel with one module."""
+    """Build a wheel that contains one module."""
     directory.mkdir(exist_ok=True)
     info = f"{name}-{version}.dist-info"
     path = directory / f"{name}-{version}-py3-none-any.whl"
@@ -52,7 +52,7 @@ def cluster(start_cluster_of_module: Any) -> Any:
 
 
 class Flow:
-    """`flow run` in a directory of its own."""
+    """A runner for `flow run` with its own working directory."""
 
     def __init__(self, cluster: Any, directory: Path) -> None:
         self.directory = directory
@@ -97,7 +97,7 @@ def test_conflicting_requirements_run_side_by_side(flow: Flow) -> None:
     for version in ("1.0", "2.0"):
         packages = flow.directory / f"packages-{version}"
         wheel(packages, "clash", version, f"VERSION = {version!r}")
-        # What the engine speaks with is not a job's to change.
+        # A job must not override the packages that the engine uses to communicate.
         wheel(packages, "cloudpickle", "2.2", "raise RuntimeError('of the job')")
         requirements = flow.directory / f"requirements-{version}.txt"
         requirements.write_text("clash\ncloudpickle\n")

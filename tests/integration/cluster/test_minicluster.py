@@ -33,7 +33,7 @@ LINES = ["to be or not to be", "that is the question", "whether tis nobler"] * 7
 
 @pytest.fixture(scope="module", autouse=True)
 def zygote() -> None:
-    """A program keeps it, and a socket to it, from its first job on."""
+    """Start the zygote, which a program caches along with its socket after the first job."""
     environment(2).from_collection([1]).execute_and_collect().close()
 
 
@@ -44,7 +44,7 @@ def nothing_left_behind(
     """No process, thread, descriptor or temporary directory outlives a job."""
     monkeypatch.setattr(tempfile, "tempdir", str(tmp_path))
     me = psutil.Process()
-    # What asyncio and the zygote's machinery open once and keep is opened before counting.
+    # Long-lived descriptors of asyncio and the zygote are already open at this point.
     descriptors = me.num_fds()
     yield
     deadline = time.monotonic() + DEADLINE_S
@@ -77,7 +77,7 @@ def word_count(parallelism: int) -> None:
 
 
 def records(output: str) -> list[str]:
-    """Printed records without the prefix of the subtask, sorted."""
+    """Return the printed records, sorted and without the subtask prefix."""
     return sorted(line.split("> ", 1)[-1] for line in output.splitlines())
 
 
@@ -92,7 +92,7 @@ def run_program(text: str, *arguments: str) -> subprocess.CompletedProcess[str]:
 
 
 def is_alive(process: psutil.Process) -> bool:
-    """Whether it runs; an orphan that nobody has reaped yet does not."""
+    """Return whether the process is running. An unreaped zombie does not count."""
     try:
         return process.status() != psutil.STATUS_ZOMBIE
     except psutil.NoSuchProcess:

@@ -1,4 +1,4 @@
-"""What ends slots: cancellation of whatever user code does, kill -9, memory."""
+"""Slot termination: cancellation of arbitrary user code, SIGKILL and process cleanup."""
 
 from __future__ import annotations
 
@@ -50,7 +50,7 @@ def swallows_everything(value: int) -> int:
 
 
 def keeps_the_interpreter(value: int) -> int:
-    re.match("(a*)*b", "a" * 40)  # one call into C, for years
+    re.match("(a*)*b", "a" * 40)  # a single C call that holds the GIL for years
     return value
 
 
@@ -109,7 +109,7 @@ def has_started(vertex: VertexProgress) -> bool:
 
 @contextlib.contextmanager
 def running(client: JobClient) -> Iterator[JobClient]:
-    """A job all of whose tasks run; cancelled in the end if it still does."""
+    """Wait until all tasks have started, and cancel the job on exit if it is still running."""
     try:
         await_condition(lambda: all(has_started(vertex) for vertex in client.progress().vertices))
         yield client
@@ -207,7 +207,7 @@ def test_what_user_code_left_running_does_not_outlive_the_slot(tmp_path: Path, h
         # Blocking in `map` could stop the source before it has sent the other slot's record.
         def open(self, runtime_context: Any) -> None:
             is_first = runtime_context.get_index_of_this_subtask() == 0
-            detached = is_first and how != "loses its zygote"  # then only its group is known
+            detached = is_first and how != "loses its zygote"  # else found only by process group
             process = subprocess.Popen(["sleep", str(HOUR_S)], start_new_session=detached)
             (tmp_path / str(process.pid)).touch()
             if how != "finishes":

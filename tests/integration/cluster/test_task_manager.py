@@ -1,4 +1,4 @@
-"""TaskManagers as processes: jobs on a standalone cluster, and how its parts die."""
+"""TaskManager processes: jobs on a standalone cluster, and process failures."""
 
 from __future__ import annotations
 
@@ -26,7 +26,7 @@ def cluster(start_cluster: Callable[..., Any]) -> Any:
 
 
 def sleeper(cluster: Any) -> Any:
-    """A job that is in its users' functions."""
+    """Start a job that blocks in a user function, and return its client."""
     env = cluster.environment()
     env.from_collection([1, 2, 3, 4]).rebalance().map(lambda n: time.sleep(HOUR_S) or n).print()
     client = env.execute_async("sleeper")
@@ -82,7 +82,7 @@ def test_sigterm_ends_a_task_manager_in_order(cluster: Any) -> None:
 def test_it_comes_back_to_a_job_manager_that_was_restarted(cluster: Any) -> None:
     cluster.job_manager.terminate()
     cluster.job_manager.wait(DEADLINE_S)
-    assert cluster.task_manager.wait(DEADLINE_S) == 0  # told to shut down
+    assert cluster.task_manager.wait(DEADLINE_S) == 0  # shut down by the JobManager
     cluster.start_job_manager()
     cluster.start_task_manager()
     cluster.job_manager.kill()
@@ -113,7 +113,7 @@ def test_slots_listen_where_they_are_told(
     start_cluster: Callable[..., Any], unused_port: Callable[[], int]
 ) -> None:
     port = unused_port()
-    # Without encryption they would need no port on this machine.
+    # Without encryption, slots on a single machine do not open a TCP port.
     options = f"taskmanager.data.port: {port}\nsecurity.ssl.internal.enabled: true"
     cluster = start_cluster(task_managers=1, slots=1, options=options)
     env = cluster.environment(1)

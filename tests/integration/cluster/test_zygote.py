@@ -1,4 +1,4 @@
-"""The zygote: forking, reaping, killing, and that nothing outlives it."""
+"""The zygote: forking, reaping and killing slots, and cleanup on exit."""
 
 from __future__ import annotations
 
@@ -75,7 +75,7 @@ def test_a_slot_ends_when_its_task_manager_hangs_up() -> None:
 
 def test_many_are_forked_quickly() -> None:
     async def test(zygote: ZygoteClient) -> None:
-        await end(await Child().fork(zygote))  # the zygote is up
+        await end(await Child().fork(zygote))  # wait for the zygote to start
         loop = asyncio.get_running_loop()
         start = loop.time()
         children = [await Child().fork(zygote) for _ in range(20)]

@@ -1,4 +1,4 @@
-"""The zygote that a program keeps between its embedded jobs."""
+"""The zygote that a program caches between its embedded jobs."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ pytestmark = pytest.mark.integration
 
 
 def run(function: Callable[[int], Any]) -> Any:
-    """What a function gives in a slot."""
+    """Run `function` in a slot and return its result."""
     env = StreamExecutionEnvironment.get_execution_environment()
     env.set_parallelism(2)
     with env.from_collection([1]).map(function).execute_and_collect() as results:
@@ -152,7 +152,7 @@ def test_it_ends_with_the_program(how: str) -> None:
         program.kill()
         program.wait(DEADLINE_S)
         assert ends(kept)
-        if of_child:  # it lives on, with a zygote of its own
+        if of_child:  # the forked child survives and has its own zygote
             child, other = of_child
             assert other != kept and not has_ended(other)
             os.kill(child, signal.SIGKILL)

@@ -1,4 +1,4 @@
-"""A table of a real database, copied and followed while it changes and slots are killed."""
+"""CDC on real databases: snapshot and log reading with concurrent writes and killed slots."""
 
 from __future__ import annotations
 
@@ -52,14 +52,14 @@ def two_orders(server: DatabaseServer) -> str:
 
 
 def is_forgotten(server: DatabaseServer, slot: str) -> bool:
-    """Whether the server keeps nothing for a job that is over."""
+    """Return whether the server retains no replication slot named `slot`."""
     if server.kind != "postgresql":
         return True
     return not server.query(f"SELECT 1 FROM pg_replication_slots WHERE slot_name = '{slot}'")
 
 
 def declared_orders(server: DatabaseServer, table: str, option: str) -> StreamTableEnvironment:
-    """An environment with a table `orders`, which is that of the server."""
+    """Create an environment with a CDC table `orders` that reads `table` from the server."""
     env = StreamExecutionEnvironment.get_execution_environment()
     env.set_parallelism(1)
     tables = StreamTableEnvironment.create(env)
@@ -88,10 +88,10 @@ def test_a_query_of_a_table_that_is_only_copied(server: DatabaseServer) -> None:
 
 @pytest.mark.parametrize("server_name", ["mariadb", "mysql"])
 def test_instants_as_keys(request: pytest.FixtureRequest, server_name: str) -> None:
-    """They are compared as such, whatever clock shows them."""
+    """The comparison does not depend on the server's time zone."""
     server = request.getfixturevalue(server_name)
     table = server.new_table("at timestamp NOT NULL, id int, PRIMARY KEY (at, id)")
-    # Clocks in Berlin show the hour from 02:00 to 03:00 twice.
+    # In Berlin, the hour from 02:00 to 03:00 occurs twice on this date.
     hours = [f"('2026-10-25 0{hour}:{at}:00', {at})" for hour in range(4) for at in (10, 40)]
     server.query(f"INSERT INTO {table} VALUES {', '.join(hours)}")
     env = StreamExecutionEnvironment.get_execution_environment()
@@ -114,13 +114,13 @@ def test_instants_as_keys(request: pytest.FixtureRequest, server_name: str) -> N
 def test_a_table_that_is_renamed_ends_the_job(
     server: DatabaseServer, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Its changes have another name then, and would be missed."""
+    """Later changes would be logged under the new name and would be missed."""
     monkeypatch.setattr("flowyarn.connectors.cdc.postgres.log._PUBLICATION_INTERVAL_S", 0.1)
     table = two_orders(server)
     tables = declared_orders(server, table, "'scan.startup.mode' = 'initial'")
     with tables.execute_sql("SELECT * FROM orders").collect() as rows:
         next(rows), next(rows)
-        # Something of the log is read: what the publication has is known.
+        # Read a change from the log, so that the source has loaded the publication's tables.
         server.query(f"UPDATE {table} SET price = 4 WHERE id = 2")
         next(rows), next(rows)
         server.query(f"ALTER TABLE {table} RENAME TO {table}_old")
@@ -129,7 +129,6 @@ def test_a_table_that_is_renamed_ends_the_job(
 
 
 def test_a_stream_of_changes(server: DatabaseServer) -> None:
-    """Copied rows, then what happens to them."""
     table = two_orders(server)
     builder: CdcSourceBuilder = MySqlSource.builder().table_list(f"flow.{table}")
     if server.kind == "postgresql":
@@ -159,12 +158,11 @@ def test_a_stream_of_changes(server: DatabaseServer) -> None:
         ("d", tea, None),
     ]
     assert {one["source"]["table"] for one in changes} == {table}
-    await_condition(lambda: is_forgotten(server, table))  # nobody can go on without checkpoints
+    await_condition(lambda: is_forgotten(server, table))  # no checkpoint to resume from
 
 
 @pytest.mark.filterwarnings("ignore::DeprecationWarning:pyiceberg")
 def test_a_table_in_the_lake(postgresql: DatabaseServer, tmp_path: Path) -> None:
-    """Updates and deletions arrive there, too."""
     table = two_orders(postgresql)
     columns = "(id INT, item STRING, price DECIMAL(10, 2), PRIMARY KEY (id) NOT ENFORCED)"
     env = StreamExecutionEnvironment.get_execution_environment()

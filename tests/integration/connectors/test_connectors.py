@@ -1,4 +1,4 @@
-"""Sources and sinks in whole jobs, embedded, at parallelism 1 and (in slot processes) 2."""
+"""Sources and sinks in embedded jobs, at parallelism 1 and at 2 (in slot processes)."""
 
 from __future__ import annotations
 
@@ -127,7 +127,7 @@ def rows_of_parquet(env, path):
 
 @pytest.mark.parametrize("read", [lines_of_file, rows_of_csv, rows_of_parquet])
 def test_a_file_keeps_its_order(env, tmp_path, read):
-    """Whatever the parallelism: keys see their records in order, and none is late."""
+    """At any parallelism, the records of each key arrive in order and no record is late."""
     rows = read(env, tmp_path / "in").map(lambda row: (row[0], int(row[1])))
     by_name = rows.key_by(lambda row: row[0])
     strategy = WatermarkStrategy.for_monotonous_timestamps().with_timestamp_assigner(
@@ -212,7 +212,7 @@ def lines_in(directory):
 
 
 def watch(env, directory):
-    """The lines of the files that `drop` puts into a directory, without an end."""
+    """Return an unbounded stream of the lines of the files that `drop` adds to `directory`."""
     directory.mkdir()
     builder = FileSource.for_record_stream_format(StreamFormat.text_line_format(), str(directory))
     source = builder.monitor_continuously(Duration.of_millis(20)).build()

@@ -45,7 +45,10 @@ def sink(
 
 
 def numbers(env: StreamExecutionEnvironment, calm: Path, failed: Path) -> DataStream:
-    """Documents, slowly until the file `calm` is there; near the end a function fails once."""
+    """Return a stream of documents that is throttled until the file `calm` exists.
+
+    The map function fails once, on the last number.
+    """
     paths = str(calm), str(failed)
 
     def document(number: int) -> dict[str, int]:
@@ -86,7 +89,7 @@ def test_each_document_is_there_once_though_server_and_function_fail(
 
 
 class Changes(ElasticsearchEmitter):
-    """Records are pairs: what to do, and the fields."""
+    """An emitter for `(action, fields)` records."""
 
     def __init__(self, index: str) -> None:
         self._index = index
@@ -104,18 +107,18 @@ class Changes(ElasticsearchEmitter):
 
 CHANGES = [
     ("index", {"id": 1, "a": 1}),
-    ("index", {"id": 1, "b": 2}),  # replaces it
+    ("index", {"id": 1, "b": 2}),  # replaces the document
     ("upsert", {"id": 2, "a": 1}),
-    ("upsert", {"id": 2, "b": 2}),  # adds to it
+    ("upsert", {"id": 2, "b": 2}),  # merges into the document
     ("update", {"id": 2, "a": 3}),
     ("index", {"id": 3}),
     ("delete", {"id": 3}),
-    ("delete", {"id": 4}),  # was never there
+    ("delete", {"id": 4}),  # the document never existed
 ]
 
 
 def change(server: SearchServer, kind: type[ElasticsearchSinkBuilderBase]) -> dict[str, Any]:
-    """What comes of `CHANGES`."""
+    """Apply `CHANGES` to a new index and return the resulting documents."""
     index = server.new_index(id="integer")
     env = StreamExecutionEnvironment.get_execution_environment()
     env.from_collection(CHANGES).sink_to(sink(server, Changes(index), kind).build())
@@ -162,7 +165,7 @@ def test_a_full_server_is_waited_for(elasticsearch: SearchServer) -> None:
     index = elasticsearch.new_index(n="integer")
 
     def set_full(full: bool | None) -> None:
-        """What Elasticsearch does by itself when its disk is full."""
+        """Set or clear the write block that Elasticsearch applies when its disk is full."""
         setting = {"index.blocks.read_only_allow_delete": full}
         elasticsearch.ask("PUT", f"{index}/_settings", setting)
 

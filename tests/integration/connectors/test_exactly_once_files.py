@@ -1,6 +1,4 @@
-"""Directories that are watched, files that are compacted, files and then a topic: each record
-once.
-"""
+"""Exactly-once delivery with monitored directories, compaction and a hybrid source."""
 
 from __future__ import annotations
 
@@ -59,13 +57,13 @@ def compacted(directory: Path) -> FileSink:
 
 
 def forked_by(process: Any) -> list[psutil.Process]:
-    """The slots, or coordinator processes, below a TaskManager or a JobManager."""
+    """Return the slots of a TaskManager, or the coordinator processes of a JobManager."""
     family = psutil.Process(process.pid).children(recursive=True)
     return [one for one in family if one.ppid() != process.pid]
 
 
 class Reader(threading.Thread):
-    """Lists a directory again and again, and reads what can be seen there."""
+    """A thread that polls the visible files in a directory and records duplicate lines."""
 
     def __init__(self, directory: Path) -> None:
         super().__init__(daemon=True)
@@ -116,7 +114,7 @@ def test_a_watched_directory_into_compacted_files(
 
     numbers = itertools.count()
     expected: list[str] = []
-    victims = [cluster.job_manager, *cluster.processes[1:3]]  # its coordinators, then slots
+    victims = [cluster.job_manager, *cluster.processes[1:3]]  # coordinators first, then slots
     for kills, victim in enumerate(victims, 1):
         seen = len(expected)
         for number in itertools.islice(numbers, 10):
@@ -178,7 +176,7 @@ def test_files_and_then_a_topic(
     def restarts() -> int:
         return int(client._rest.get(f"/jobs/{client.get_job_id()}")["restarts"])
 
-    # Killed while files are read, and again while the topic is.
+    # Kill one slot while the job reads the files, and another while it reads the topic.
     await_condition(lambda: reader.lines())
     forked_by(cluster.processes[1])[0].send_signal(signal.SIGKILL)
     await_condition(lambda: restarts() == 1)

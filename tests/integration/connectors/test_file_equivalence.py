@@ -1,4 +1,4 @@
-"""Sources give, and sinks write, the same everywhere: files of all kinds, sources of one's own."""
+"""File and user-defined sources and sinks produce the same results in every environment."""
 
 from __future__ import annotations
 
@@ -113,7 +113,7 @@ def numbers(env: Env, directory: Path) -> DataStream:
 
 
 class Counting(SourceFunction):
-    """One instance; with timestamps."""
+    """A non-parallel source that emits numbers with timestamps."""
 
     def run(self, ctx: Any) -> None:
         for number in range(500):
@@ -123,7 +123,7 @@ class Counting(SourceFunction):
 
 
 class Share(RichParallelSourceFunction):
-    """Each instance has its share of the numbers."""
+    """A parallel source in which each subtask emits its share of the numbers."""
 
     def open(self, runtime_context: Any) -> None:
         self.index = runtime_context.get_index_of_this_subtask()
@@ -137,7 +137,7 @@ class Share(RichParallelSourceFunction):
 
 
 class Everything(ParallelSourceFunction):
-    """Each instance has all of it: run with one."""
+    """A source in which every subtask emits all records. Run it at parallelism 1."""
 
     def run(self, ctx: Any) -> None:
         for number in range(100):
@@ -172,7 +172,7 @@ def test_aggregates_of_files(source: Any, directory: Path, everywhere: Any) -> N
 
 
 class Appending(RichSinkFunction):
-    """A sink of one's own: a file for each instance."""
+    """A user-defined sink that writes one file per subtask."""
 
     def __init__(self, path: str) -> None:
         self.path = path
@@ -210,7 +210,7 @@ def as_own(stream: DataStream, path: str) -> None:
 
 
 def written(path: Path) -> list[str]:
-    """The lines of all files that are there to be read."""
+    """Return the sorted lines of all files under `path`."""
     return sorted(_lines(path))
 
 

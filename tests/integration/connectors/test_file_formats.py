@@ -1,4 +1,4 @@
-"""Files of every format, on local disk and in an object store (moto, which speaks S3)."""
+"""All file formats, on local disk and in an object store (moto, an S3 emulator)."""
 
 from __future__ import annotations
 
@@ -32,7 +32,7 @@ def test_files_in_an_object_store_become_one(bucket: str) -> None:
 
 
 def test_what_others_write_to_an_object_store_is_seen(bucket: str) -> None:
-    """Tasks write, and the coordinator looks: nobody may rely on what he has seen before."""
+    """The coordinator lists files that tasks write, so listings must not be cached."""
     directory = f"{bucket}/shared"
     other, inside = fsspec.core.url_to_fs(directory, skip_instance_cache=True)
     other.pipe(f"{inside}/a", b"1")

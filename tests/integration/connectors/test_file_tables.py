@@ -1,4 +1,4 @@
-"""Tables of files: partitions, what CSV can look like, files that come later."""
+"""Filesystem tables: partitions, CSV options and directory monitoring."""
 
 from __future__ import annotations
 
@@ -43,7 +43,7 @@ def test_columns_are_in_the_names_of_directories(form: str, tmp_path: Path) -> N
         (CAST(NULL AS DATE), 3, '', TIMESTAMP '2026-12-21 08:00:03', TRUE),
         (DATE '2026-12-21', 4, 'a=b', TIMESTAMP '2026-12-21 08:00:04', TRUE)""").wait()
     directories = {str(one.parent.relative_to(tmp_path)) for one in tmp_path.rglob("part-*")}
-    assert directories == {  # as Flink and Hive write them
+    assert directories == {  # the same layout as in Flink and Hive
         "city=Köln%2FSüd/bought=2026-12-21",
         "city=a%3Db/bought=2026-12-21",
         "city=__DEFAULT_PARTITION__/bought=__DEFAULT_PARTITION__",
@@ -56,7 +56,7 @@ def test_columns_are_in_the_names_of_directories(form: str, tmp_path: Path) -> N
         (3, None, None, time + 3 * second, True),
         (4, "a=b", day, time + 4 * second, True),
     ]
-    # Few columns are read, and the places of the others are not theirs in the file.
+    # Read only some columns. Their positions in the table differ from those in the file.
     assert rows(tables, "SELECT id FROM sales WHERE city = 'a=b' AND paid") == [(4,)]
     tables.execute_sql("INSERT INTO sales PARTITION (city = 'Bonn') SELECT bought, id, at_, paid "
                        "FROM sales WHERE id = 1").wait()  # fmt: skip
@@ -123,14 +123,14 @@ def test_decimals_have_the_digits_of_their_type(form: str, tmp_path: Path) -> No
     tables.execute_sql(f"""
         CREATE TABLE numbers (n DECIMAL(5, 2))
         WITH ('connector' = 'filesystem', 'path' = '{tmp_path}', 'format' = '{form}')""")
-    numbers = [("1.00",), ("2.35",), (None,), (None,)]  # one is too large
+    numbers = [("1.00",), ("2.35",), (None,), (None,)]  # 123456 exceeds the precision
     assert rows(tables, "SELECT CAST(n AS STRING) FROM numbers") == numbers
     plain = sorted([str(one) for (one,) in rows(tables, "SELECT n FROM numbers")])
     assert plain == ["1.00", "2.35", "None", "None"]
 
 
 def test_times_within_rows(tmp_path: Path) -> None:
-    """They are as those of columns: in local time, and written in the format's way."""
+    """Like top-level columns, they are read in local time and written in the format's notation."""
     tables = environment()
     tables.get_config().set_local_timezone("Europe/Berlin")
     for name in ("given", "made"):
@@ -201,7 +201,7 @@ def test_small_files_become_one(tmp_path: Path) -> None:
 @pytest.mark.parametrize("more", ["", ", 'auto-compaction' = 'true'"])
 @pytest.mark.slow
 def test_a_partition_is_overwritten(more: str, tmp_path: Path) -> None:
-    """Those that are written, whose place is taken at the end only; and the one that is named."""
+    """The partitions that receive rows and a fully specified partition are replaced at job end."""
     tables = environment()
     tables.get_config().set("parallelism.default", "2")
     tables.execute_sql(f"""CREATE TABLE t (n INT, day_ DATE, kind INT) PARTITIONED BY (day_, kind)
@@ -211,7 +211,7 @@ def test_a_partition_is_overwritten(more: str, tmp_path: Path) -> None:
         f"INSERT INTO t VALUES (1, {first}, 1), (2, {first}, 2), (3, {second}, 1)"
     ).wait()
     kept = "SELECT n FROM t"
-    # It reads what it replaces.
+    # The query reads the partition that it overwrites.
     tables.execute_sql("INSERT OVERWRITE t SELECT n + 10, day_, kind FROM t WHERE kind = 2").wait()
     assert rows(tables, kept) == [(1,), (12,), (3,)]
     tables.execute_sql("INSERT OVERWRITE t PARTITION (day_ = '2026-12-21') "
@@ -256,7 +256,7 @@ def test_who_cannot_overwrite(tmp_path: Path) -> None:
 @pytest.mark.parametrize("compaction", ["false", "true"])
 @pytest.mark.slow
 def test_a_file_says_that_a_partition_is_complete(compaction: str, tmp_path: Path) -> None:
-    """Nothing is written behind it, also if the job fails meanwhile."""
+    """No data is written after the success file, even if the job fails and restarts."""
     out, failed = tmp_path / "out", tmp_path / "failed"
     tables = environment(batch=False)
     tables.get_config().set("execution.checkpointing.interval", "100 ms")
@@ -292,7 +292,7 @@ def test_a_file_says_that_a_partition_is_complete(compaction: str, tmp_path: Pat
 
 
 def test_a_file_is_complete_when_it_is_large_or_old(tmp_path: Path) -> None:
-    """Without checkpoints, of a stream that does not end."""
+    """Rolling also works for an unbounded stream without checkpoints."""
     for index, rule in enumerate(("file-size' = '10 b", "rollover-interval' = '100 ms")):
         directory = tmp_path / str(index)
         tables = environment(batch=False)

@@ -58,7 +58,7 @@ def test_each_record_is_there_once(
 
 
 def test_rows_that_are_there_are_changed_once(database: DatabaseServer) -> None:
-    """Though they are locked from one checkpoint to the next."""
+    """The updates succeed even though the rows stay locked between checkpoints."""
     table = database.new_table("digit VARCHAR(1) PRIMARY KEY, total BIGINT")
     add = (
         f"ON CONFLICT (digit) DO UPDATE SET total = {table}.total + excluded.total"
@@ -82,7 +82,7 @@ def test_a_record_does_not_wait_for_its_batch_for_ever(database: DatabaseServer)
     sql = database.upsert(table, "number", ["text"])
 
     def see(number: int) -> None:
-        if number == 1:  # the batch before this one is far from full
+        if number == 1:  # the previous record is in a batch that is far from full
             await_condition(lambda: written(database, table) == [0])
 
     env = StreamExecutionEnvironment.get_execution_environment()
@@ -151,14 +151,14 @@ def test_a_transaction_is_committed_once_however_often_one_tries(database: Datab
 
     first, second, third = prepare("a", 1), prepare("b", 2), prepare("c", 3)
     committer = JdbcCommitter(reached, 3)
-    while committer.commit([first, first]):  # its writer may not have gone yet
+    while committer.commit([first, first]):  # the writer's session may still be open
         pass
     assert committer.commit([first]) == []
     assert written(database, table) == [1]
-    # A job that was started from a checkpoint of sink b knows what that one has left.
+    # A job restored from a checkpoint of sink b also cleans up that sink's transactions.
     inserting(database, table).clean_up("c", ["flowyarn-b"], lambda _: False)
     assert database.prepared() == []
-    if database.kind == "postgresql":  # MariaDB cannot tell
+    if database.kind == "postgresql":  # MariaDB cannot detect a lost transaction
         with pytest.raises(LostTransactionError, match="1 records are lost"):
             committer.commit([third])
     assert second.number != third.number or database.kind == "mariadb"

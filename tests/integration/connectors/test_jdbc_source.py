@@ -1,4 +1,4 @@
-"""JdbcSource on a real MariaDB and a real PostgreSQL: it reads what JdbcSink has written."""
+"""JdbcSource on real MariaDB and PostgreSQL servers, reading data written by JdbcSink."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Kafka with Kerberos: a real KDC, and a broker that asks it."""
+"""Kafka with Kerberos authentication, using a real KDC and broker."""
 
 from __future__ import annotations
 
@@ -33,7 +33,7 @@ SASL = {"security.protocol": "SASL_PLAINTEXT", "sasl.mechanism": "GSSAPI"}
 
 
 def client_has_kerberos() -> bool:
-    """Those that pip has built do; the packages that it downloads do not."""
+    """Return whether the Kafka client supports Kerberos. Source builds do, but wheels do not."""
     try:
         Consumer({"group.id": "any", "sasl.kerberos.kinit.cmd": "true", **SASL}).close()
     except KafkaException:
@@ -43,7 +43,7 @@ def client_has_kerberos() -> bool:
 
 @pytest.fixture(autouse=True)
 def tickets(realm: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
-    """Where tickets are: none at first."""
+    """Configure an initially empty ticket cache and return its path."""
     monkeypatch.setenv("KRB5_CONFIG", str(realm / "krb5.conf"))
     monkeypatch.setenv("KRB5CCNAME", f"FILE:{tmp_path}/tickets")
     return tmp_path / "tickets"
@@ -68,7 +68,7 @@ def test_a_client_without_kerberos_says_what_to_do() -> None:
 
 @pytest.fixture(scope="module")
 def kafka_of_realm(realm: Path) -> Iterator[tuple[KafkaServer, dict[str, str]]]:
-    """A broker, and a user's properties."""
+    """Start a Kerberos-secured broker and yield it with a user's client properties."""
     assert client_has_kerberos(), "run these tests with scripts/test --suite kafka-gssapi"
     with service_directory() as directory:
         server = KafkaServer("kafka", directory)

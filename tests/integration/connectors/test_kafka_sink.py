@@ -1,4 +1,4 @@
-"""KafkaSink and FlinkKafkaProducer on a real broker."""
+"""Tests of KafkaSink and FlinkKafkaProducer against a real broker."""
 
 from __future__ import annotations
 
@@ -46,7 +46,7 @@ COUNT = 2_000
 def numbers(
     env: StreamExecutionEnvironment, see: Callable[[int], Any] = lambda number: None
 ) -> DataStream:
-    """Texts `<first digit>:<number>`."""
+    """Return a stream of strings of the form `<first digit>:<number>`."""
 
     def text(number: int) -> str:
         see(number)
@@ -104,7 +104,7 @@ def test_the_old_producer_writes_once_though_a_function_fails(
         pass
 
     env = StreamExecutionEnvironment.get_execution_environment()
-    env.enable_checkpointing(300)  # a busy machine takes that long for a transaction
+    env.enable_checkpointing(300)  # a transaction can take this long on a busy machine
     env.set_restart_strategy(RestartStrategies.fixed_delay_restart(3, 50))
     servers = {"bootstrap.servers": kafka.address}
     producer = FlinkKafkaProducer(topic, WithKey(), servers, semantic=Semantic.EXACTLY_ONCE)
@@ -186,7 +186,7 @@ def test_which_acls_are_needed(kafka: KafkaServer) -> None:
 
 
 class Writer:
-    """Writes transactions as the sink does, and leaves them to whoever ends them."""
+    """A helper that writes transactions like the sink but leaves them open."""
 
     def __init__(self, kafka: KafkaServer, topic: str) -> None:
         self._settings = {"bootstrap.servers": kafka.address}
@@ -229,7 +229,7 @@ def test_a_transaction_is_committed_by_its_identity(
     writer.client.commit(first)
     writer.client.commit(first)
     second = writer.write(name, "a:3", generation=1)
-    writer.client.commit(first)  # of a restored checkpoint: it must not commit the second
+    writer.client.commit(first)  # repeated after a restore; must not commit `second`
     assert read(kafka, writer._topic, keys=False) == {"a": [1, 2]}
     assert writer.client.clear(writer._topic, "0a", lambda _: False) == 1
     assert writer.client.clear(writer._topic, "0a", lambda _: False) == 0
@@ -252,7 +252,7 @@ def test_each_record_is_there_once_though_processes_are_killed(
 
 
 class LateSink(KafkaSink):
-    """Commits its transactions only when they have timed out."""
+    """A sink that commits its transactions only after they have timed out."""
 
     def create_committer(self) -> KafkaCommitter:
         return LateCommitter(self._client())

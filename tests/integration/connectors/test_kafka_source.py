@@ -1,4 +1,4 @@
-"""KafkaSource and FlinkKafkaConsumer on a real broker."""
+"""Tests of KafkaSource and FlinkKafkaConsumer against a real broker."""
 
 from __future__ import annotations
 
@@ -42,7 +42,7 @@ Offsets = KafkaOffsetsInitializer
 
 
 def source_of(kafka: KafkaServer, *topics: str) -> KafkaSourceBuilder:
-    """All that is there now."""
+    """Return a builder for a string source that is bounded by the latest offsets."""
     builder = KafkaSource.builder().set_bootstrap_servers(kafka.address)
     builder.set_value_only_deserializer(SimpleStringSchema()).set_bounded(Offsets.latest())
     return builder.set_topics(*topics) if topics else builder
@@ -118,7 +118,7 @@ def test_records_of_aborted_transactions_are_not_read(kafka: KafkaServer) -> Non
         producer.produce(topic, value)
         producer.flush()
         end(20)
-    # Behind the last record are marks of transactions: the end is found all the same.
+    # Transaction markers follow the last record. The source must still detect the end.
     assert records_of(source_of(kafka, topic).build()) == ["yes"]
     dirty = source_of(kafka, topic).set_property("isolation.level", "read_uncommitted")
     assert records_of(dirty.build()) == ["yes", "no"]
@@ -186,7 +186,7 @@ def test_the_old_consumer(kafka: KafkaServer) -> None:
 def test_tls_and_a_password(kafka: KafkaServer) -> None:
     topic = kafka.new_topic()
     kafka.write(topic, ["a"])
-    # As Java's programs write it.
+    # The properties of the Java client.
     java = {
         "bootstrap.servers": kafka.secure["bootstrap.servers"],
         "security.protocol": "SASL_SSL",
@@ -266,7 +266,7 @@ def test_each_record_counts_once_though_slots_are_killed(
         found = list(results)
     assert len(list(tmp_path.iterdir())) == 2
     assert sorted(found) == sorted(f"{number}:{i}" for number in range(3) for i in range(count))
-    # The group's offsets follow the checkpoints.
+    # The consumer group's offsets are committed on checkpoints.
     assert max(kafka.committed(topic, topic, 3)) > 0
 
 
@@ -339,7 +339,7 @@ def test_the_old_consumer_with_checkpoints(kafka: KafkaServer) -> None:
     env.set_parallelism(1)
     env.enable_checkpointing(10)
     with env.add_source(consumer).execute_and_collect() as results:
-        assert next(results) == "a"  # shown by a checkpoint
+        assert next(results) == "a"  # visible only after a checkpoint
     assert kafka.committed(topic, topic) == [-1001]
     consumer.set_commit_offsets_on_checkpoints(True)
     with env.add_source(consumer).execute_and_collect() as results:
@@ -366,7 +366,7 @@ def test_what_the_user_may_not_do_is_said(kafka: KafkaServer) -> None:
     kafka.write(topic, ["a"])
     builder = source_of(kafka, topic).set_properties(kafka.secure).set_group_id(group)
     allow_others(ResourceType.GROUP, group)
-    assert records_of(builder.build()) == ["a"]  # reading needs no group
+    assert records_of(builder.build()) == ["a"]  # reading does not require access to the group
     builder.set_starting_offsets(Offsets.committed_offsets(KafkaOffsetResetStrategy.EARLIEST))
     with pytest.raises(JobFailedError, match=f"to read group {group}(?s:.*)READ on the group"):
         records_of(builder.build())

@@ -1,4 +1,7 @@
-"""What only MySQL and MariaDB do, on real ones. (The rest: test_database_changes.py)"""
+"""Tests of CDC behavior specific to MySQL and MariaDB, against real servers.
+
+See test_database_changes.py for behavior that all databases share.
+"""
 
 from __future__ import annotations
 
@@ -35,12 +38,12 @@ def database(server: DatabaseServer, table: str, **more: Any) -> MySqlDatabase:
 
 
 def copied(reader: MySqlDatabase, start: Start) -> list[Values]:
-    """All rows of the first table."""
+    """Return all rows of the first table."""
     return [row for rows in reader.read_chunk(start.tables[0], None, None) for row in rows.rows]
 
 
 def logged(reader: MySqlDatabase, start: Start, count: int) -> tuple[list[Change], Position]:
-    """So many changes from the start on, and where the log stands then."""
+    """Read `count` changes from `start` and return them with the final log position."""
     changes: list[Change] = []
     end_s = time.monotonic() + DEADLINE_S
     with closing(reader.open_log(start.tables, start.position)) as log:
@@ -90,7 +93,7 @@ def test_columns_may_be_added(server: DatabaseServer) -> None:
 
 
 def test_a_log_that_was_removed(server: DatabaseServer) -> None:
-    """As after months of absence."""
+    """Simulate a job that resumes after months of downtime."""
     table = server.new_table("id INT PRIMARY KEY")
     reader = database(server, table)
     start = reader.prepare(Startup())
@@ -100,7 +103,7 @@ def test_a_log_that_was_removed(server: DatabaseServer) -> None:
 
 
 def test_another_server_goes_on_by_gtids(server: DatabaseServer) -> None:
-    """After a failover the file's name and place mean nothing."""
+    """After a failover, the binlog file name and offset are meaningless."""
     table = server.new_table("id INT PRIMARY KEY")
     reader = database(server, table)
     start = reader.prepare(Startup())
@@ -120,7 +123,7 @@ def test_where_reading_begins(server: DatabaseServer) -> None:
     reader = database(server, table)
     server.query(f"INSERT INTO {table} VALUES (1)")
     latest = reader.prepare(Startup(StartupMode.LATEST_OFFSET))
-    time.sleep(1.1 - time.time() % 1)  # the log counts seconds
+    time.sleep(1.1 - time.time() % 1)  # binlog timestamps have a resolution of one second
     since_ms = int(time.time()) * 1000
     server.query(f"INSERT INTO {table} VALUES (2)")
     place = {"file": latest.position.file, "offset": latest.position.offset}

@@ -1,4 +1,7 @@
-"""What only PostgreSQL does, on a real one. (The rest: test_database_changes.py)"""
+"""Tests of CDC behavior specific to PostgreSQL, against a real server.
+
+See test_database_changes.py for behavior that all databases share.
+"""
 
 from __future__ import annotations
 
@@ -28,7 +31,7 @@ from flowyarn.errors import ConfigurationError, InputError, InputLostError, JobF
 
 pytestmark = pytest.mark.integration
 
-#: Columns of all types that are read -> a value as SQL has it, and what it becomes.
+#: Maps each supported column type to a SQL literal and the expected Python value.
 TYPES: dict[str, tuple[str, Any]] = {
     "smallint": ("-7", -7),
     "bigint": ("9007199254740993", 9007199254740993),
@@ -64,7 +67,7 @@ TYPES: dict[str, tuple[str, Any]] = {
 
 
 class Reader:
-    """Reads tables of the server, with a slot of its own that is dropped in the end."""
+    """A helper that reads tables through its own replication slots and drops them at the end."""
 
     def __init__(self, server: DatabaseServer) -> None:
         self.server = server
@@ -103,7 +106,7 @@ def copied(database: Database, start: Start) -> list[Values]:
 def logged(
     database: Database, start: Start, count: int, confirmed: Any = None
 ) -> tuple[list[Change], Position]:
-    """So many changes from the start on, and where the log stands then."""
+    """Read `count` changes from `start` and return them with the final log position."""
     changes: list[Change] = []
     end_s = time.monotonic() + DEADLINE_S
     with closing(database.open_log(start.tables, start.position)) as log:
@@ -159,7 +162,7 @@ def test_changes_that_are_gone_are_told(reader: Reader) -> None:
     database = reader.of(table)
     start = database.prepare(Startup())
     reader.server.query(f"INSERT INTO {table} VALUES (1)")
-    # Whoever has confirmed changes cannot read them again.
+    # Changes cannot be read again after they have been confirmed.
     _, position = logged(database, start, 1, confirmed=lambda position: position)
     confirmed = (
         f"SELECT 1 FROM pg_replication_slots WHERE slot_name = 's_{table}' "
@@ -250,7 +253,7 @@ def test_rights_that_are_missing_are_named(reader: Reader) -> None:
 
 
 def objects_of(reader: Reader, database: PostgresDatabase) -> tuple[int, int]:
-    """Return the numbers of slots and of publications with the names that a source uses."""
+    """Return the number of slots and of publications that have the source's names."""
     slot, query = database.slot, reader.server.query
     return (
         len(query(f"SELECT 1 FROM pg_replication_slots WHERE slot_name = '{slot.name}'")),

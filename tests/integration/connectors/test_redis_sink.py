@@ -1,4 +1,4 @@
-"""The Redis sink on a real server."""
+"""Tests of the Redis sink against a real server."""
 
 from __future__ import annotations
 
@@ -33,7 +33,7 @@ COUNT = 20_000
 
 
 class Pairs(RedisMapper):
-    """Records are keys and values."""
+    """A mapper for records that are (key, value) pairs."""
 
     def __init__(self, command: RedisCommand, *more: Any, **options: Any) -> None:
         self._description = RedisCommandDescription(command, *more, **options)
@@ -68,7 +68,7 @@ def client(redis: Service) -> Iterator[Redis]:
 
 def test_every_command(redis: Service, client: Redis) -> None:
     def after(command: RedisCommand, *more: Any, **options: Any) -> Redis:
-        """The server, after a was given 1 and 2, and b 3."""
+        """Write 1 and 2 to key `a` and 3.5 to key `b` with `command`, and return the client."""
         client.delete("a", "b", "h")
         records = ("a", 1), ("a", "2"), ("b", 3.5)
         write(Pairs(command, *more, **options), config(redis), *records)

@@ -1,4 +1,4 @@
-"""Avro and Protocol Buffers through Kafka, their schemas in a real registry."""
+"""Tests of Avro and Protocol Buffers over Kafka with a real schema registry."""
 
 from __future__ import annotations
 
@@ -42,7 +42,7 @@ COUNT = 100
 
 
 def schema_of(**fields: Any) -> AvroSchema:
-    """A schema of those fields; one that is a tuple has a default."""
+    """Return a record schema. Each field is specified as a type or a (type, default) tuple."""
     described = [
         {"name": name, "type": kind[0], "default": kind[1]}
         if isinstance(kind, tuple)

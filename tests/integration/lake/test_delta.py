@@ -1,4 +1,4 @@
-"""Delta tables: written exactly once whatever fails, and read by us and by DataFusion alike."""
+"""Tests of Delta tables: exactly-once writes under failures, verified with DataFusion."""
 
 from __future__ import annotations
 
@@ -60,7 +60,7 @@ def random_rows(rng: Random, count: int = 100) -> list[Row]:
 
 
 def read_by_others(path: Path | str) -> Iterator[Row]:
-    """All rows, by another engine."""
+    """Read all rows with an independent engine (DataFusion)."""
     query = QueryBuilder().register("given", DeltaTable(str(path)))
     batches = query.execute(f"SELECT {', '.join(NAMES)} FROM given")
     for row in pa.table(batches).to_pylist():
@@ -68,7 +68,7 @@ def read_by_others(path: Path | str) -> Iterator[Row]:
 
 
 def unknown_files(path: Path) -> set[str]:
-    """Data files that are not in the table."""
+    """Return the data files on disk that the table does not reference."""
     known = set(DeltaTable(str(path)).file_uris())
     return {str(one) for one in path.rglob("*.parquet") if "_delta_log" not in str(one)} - known
 
@@ -97,7 +97,7 @@ def table_of(rows: list[Row]) -> pa.Table:
 
 @pytest.mark.parametrize("seed", range(8))
 def test_each_row_is_read_once(seed: int, tmp_path: Path) -> None:
-    """Though the table has deletes, new columns and several versions."""
+    """The table has deletes, added columns and several versions."""
     rng, path = Random(seed), str(tmp_path)
     rows = random_rows(rng)
     versions = rng.randint(2, 4)
@@ -125,7 +125,7 @@ def test_each_row_is_read_once(seed: int, tmp_path: Path) -> None:
 def test_a_growing_table_is_copied_once_though_processes_die(
     start_cluster: Callable[..., Any], tmp_path: Path
 ) -> None:
-    """Numbers go to one table, and from that to another, while slots are killed."""
+    """One job writes a table and a second job copies it while slots are killed."""
     cluster = start_cluster(task_managers=2, slots=4)
     first, second, go = tmp_path / "first", tmp_path / "second", tmp_path / "go"
     numbers = 1_000
@@ -178,7 +178,7 @@ def test_a_growing_table_is_copied_once_though_processes_die(
 
 
 def test_two_committers_write_files_once(tmp_path: Path) -> None:
-    """The one of a JobManager that has lost its job goes on for a second."""
+    """A JobManager's committer keeps running briefly after the JobManager loses the job."""
     path = str(tmp_path)
     write_deltalake(path, pa.table({"id": [1]}), name="given")
     committers = [DeltaCommitter(path, DeltaTable(path)) for _ in range(2)]
@@ -188,7 +188,7 @@ def test_two_committers_write_files_once(tmp_path: Path) -> None:
     assert not committers[1].commit(files)
     assert not committers[0].commit(files)
     assert len(DeltaTable(path).file_uris()) == 3
-    # Between the look at the table and the commit another one came:
+    # Another committer commits between the check of the table and the commit.
     late = DeltaCommitter(path, DeltaTable(path))
     late._without_known = late_commit = lambda files: committers[0].commit(files) or files  # type: ignore
     others = [DataFile("other", 1, f"{path}/other.parquet", 1)]
@@ -272,9 +272,9 @@ def test_changes_end_a_stream_unless_it_may_ignore_them(tmp_path: Path) -> None:
     path = str(tmp_path)
     write_deltalake(path, pa.table({"id": [1, 2]}))
     write_deltalake(path, pa.table({"id": [3]}), mode="append")
-    DeltaTable(path).delete("id = 3")  # a whole file
-    DeltaTable(path).optimize.compact()  # the same rows again
-    DeltaTable(path).delete("id = 1")  # a part of one
+    DeltaTable(path).delete("id = 3")  # removes a whole file
+    DeltaTable(path).optimize.compact()  # does not change any rows
+    DeltaTable(path).delete("id = 1")  # removes part of a file
     write_deltalake(path, pa.table({"id": [4]}), mode="append")
 
     def read(change: Callable[[Any], Any], *expected: int) -> None:
@@ -360,7 +360,7 @@ def test_rules_that_a_writer_would_have_to_follow(tmp_path: Path) -> None:
 
 
 def test_forgotten_checkpoints_double_nothing(tmp_path: Path) -> None:
-    """Delta may be told to forget which checkpoints a table has."""
+    """Delta can be configured to expire the transaction IDs that track committed checkpoints."""
     path = str(tmp_path)
     retention = {"delta.setTransactionRetentionDuration": "interval 0 days"}
     old = CommitProperties(app_transactions=[Transaction("sink", 1, 1)])
@@ -373,7 +373,7 @@ def test_forgotten_checkpoints_double_nothing(tmp_path: Path) -> None:
 
 
 def test_the_log_is_summed_up_and_cleaned(tmp_path: Path) -> None:
-    """All versions that may go are gone, and then a commit comes again."""
+    """A commit is repeated after all expired versions have been removed."""
     path = str(tmp_path)
     short = {"delta.checkpointInterval": "3", "delta.logRetentionDuration": "interval 0 seconds"}
     write_deltalake(path, pa.table({"id": [0]}), configuration=short)
@@ -384,12 +384,12 @@ def test_the_log_is_summed_up_and_cleaned(tmp_path: Path) -> None:
         assert not busy.commit([DataFile("busy", number, f"{path}/{number}.parquet", 1)])
     assert not (tmp_path / "_delta_log" / f"{3:020}.json").exists()
     assert not DeltaCommitter(path, DeltaTable(path)).commit(files[:1])
-    assert not quiet.commit(files)  # the version that it saw last is gone, too
+    assert not quiet.commit(files)  # the last version that it read was also removed
     assert len(DeltaTable(path).file_uris()) == 1 + 8 + 2
 
 
 def inline_vector(rows: list[int]) -> dict[str, Any]:
-    """Deleted rows as Delta's protocol has them: a Roaring bitmap, in Z85."""
+    """Return an inline Delta deletion vector, which is a Z85-encoded Roaring bitmap."""
     head = struct.pack("<iqiIIHHI", 1681511377, 1, 0, 12346, 1, 0, len(rows) - 1, 16)
     data = head + struct.pack(f"<{len(rows)}H", *rows)
     digits = string.digits + string.ascii_letters + ".-:+=^!/*?&<>()[]{}@%$#"
@@ -405,7 +405,7 @@ def inline_vector(rows: list[int]) -> dict[str, Any]:
 
 
 def test_a_table_with_deleted_rows_and_renamed_columns(tmp_path: Path) -> None:
-    """As Databricks writes them by default. (test_spark.py has Spark write one.)"""
+    """Databricks writes such tables by default. test_spark.py uses one written by Spark."""
 
     def field(number: int, name: str, kind: str) -> dict[str, Any]:
         names = {"delta.columnMapping.id": number, "delta.columnMapping.physicalName": f"c{number}"}

@@ -1,4 +1,4 @@
-"""Tables of a real Hive Metastore in SQL, beside what pyarrow has written into their files."""
+"""Tests of SQL on tables in a real Hive Metastore, using data files written by pyarrow."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ _DEFAULT = "__HIVE_DEFAULT_PARTITION__"
 
 @pytest.fixture
 def directory() -> Iterator[Path]:
-    """A directory for tables, in which the server may make others."""
+    """Yield a directory for tables in which the server can create subdirectories."""
     with service_directory() as path:
         path.chmod(0o777)
         yield path
@@ -33,7 +33,7 @@ def directory() -> Iterator[Path]:
 
 @pytest.fixture
 def tables(metastore: MetastoreServer) -> TableEnvironment:
-    """A session with the catalog `hive`."""
+    """Return a table environment with the catalog `hive`."""
     session = TableEnvironment.create(EnvironmentSettings.in_batch_mode())
     session.execute_sql(
         f"CREATE CATALOG hive WITH ('type' = 'hive', 'hive-conf-dir' = '{metastore.conf_dir}')"
@@ -42,7 +42,7 @@ def tables(metastore: MetastoreServer) -> TableEnvironment:
 
 
 def rows(tables: TableEnvironment, query: str) -> list[tuple[Any, ...]]:
-    """The rows of a query, in some order that is always the same."""
+    """Return the rows of a query in a deterministic order."""
     with tables.execute_sql(query).collect() as result:
         return sorted([tuple(row) for row in result], key=repr)
 
@@ -61,7 +61,7 @@ def test_partitions_lie_where_the_metastore_says(
     )
     places = {("2026-12-21", "7"): "elsewhere/a", ("2026-12-22", "23"): "b", (_DEFAULT, "1"): "c"}
     for number, (values, place) in enumerate(places.items()):
-        # The second has files of another format, and all lack a column that the table has now.
+        # The second partition has a different format, and all files lack a column of the table.
         form = "orc" if number == 1 else "parquet"
         write(form, directory / place / "part-0", pa.table({"ID": [number, number + 10]}))
         files = storage(form, f"file:{directory}/{place}", columns)
@@ -79,7 +79,7 @@ def test_partitions_lie_where_the_metastore_says(
         (12, None, None, 1),
         (2, None, None, 1),
     ]
-    # Partitions that are not asked for are not looked at: the others' files are gone.
+    # Corrupt the files of two partitions to verify that pruned partitions are not read.
     for place in ("elsewhere/a", "c"):
         (directory / place / "part-0").write_text("no Parquet")
     late = f"SELECT id FROM {name} WHERE day >= '2026-12-22' AND hour > 22"
@@ -175,7 +175,11 @@ _KEYS = {"string": "k{}", "int": "{}", "date": "2026-01-0{}"}
 def _random_table(
     metastore: MetastoreServer, database: str, directory: Path, seed: int
 ) -> tuple[str, list[tuple[Any, ...]], list[str]]:
-    """A table of random columns and partitions: its name, its rows, and its columns."""
+    """Create a table with random columns and partitions.
+
+    Returns:
+        The table's name, rows and column names.
+    """
     dice, name = random.Random(seed), f"t{seed}"
     types = {f"c{i}": dice.choice(list(_MAKERS)) for i in range(dice.randint(1, 6))}
     key = dice.choice(list(_KEYS))
@@ -232,7 +236,7 @@ def test_random_tables(
 
 
 def _session(metastore: MetastoreServer) -> TableEnvironment:
-    """Another session, which finds the Metastore as PyFlink's programs do."""
+    """Return a new table environment that registers the catalog through PyFlink's API."""
     session = TableEnvironment.create(EnvironmentSettings.in_batch_mode())
     session.register_catalog("hive", HiveCatalog("hive", None, metastore.conf_dir))
     session.use_catalog("hive")
@@ -267,7 +271,7 @@ def test_tables_are_made_and_filled_for_all(
     partitions = metastore.client.partitions(database, "t")
     assert sorted([partition.values for partition in partitions]) == [["1"], [_DEFAULT]]
     assert (directory / "t" / "k=1" / "_SUCCESS").exists()
-    # What is changed here is so for the first session, too.
+    # Changes made in this session are also visible in the first session.
     other.execute_sql("ALTER TABLE t ADD more DOUBLE")
     other.execute_sql("ALTER TABLE t RENAME TO u")
     other.execute_sql(
@@ -332,7 +336,7 @@ def test_delta_tables_are_found_by_their_names(
 
     deltalake.write_deltalake(str(directory / "t"), pa.table({"id": [1, 2], "k": ["a", "b"]}))
     database = metastore.new_database(directory)
-    # As Spark describes them: the columns are in the table's own log.
+    # Register the table as Spark does. The real columns are stored in the Delta log.
     files = storage("parquet", f"file:{directory}/t-__PLACEHOLDER__", [("col", "array<string>")])
     assert files.serde is not None
     files.serde.parameters = {"path": f"file:{directory}/t"}

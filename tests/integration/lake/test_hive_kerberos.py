@@ -1,4 +1,4 @@
-"""A Hive Metastore that believes nobody without a ticket or a token."""
+"""Tests of a Hive Metastore that requires a Kerberos ticket or a delegation token."""
 
 from __future__ import annotations
 
@@ -37,14 +37,15 @@ def test_by_ticket_and_by_token(
 
     subprocess.run(["kinit", "-kt", str(realm / "flow.keytab"), "flow"], check=True)
     by_ticket = Metastore(settings)
-    # Longer than one protected message may be.
+    # The request exceeds the maximum size of one SASL-protected message.
     parameters = {f"key{number}": "x" * 1000 for number in range(150)}
     place = (
-        f"file:{server.directory}/data/warehouse/large"  # the server enters no directory of root's
+        # the server cannot access root's directories
+        f"file:{server.directory}/data/warehouse/large"
     )
     by_ticket.create_database(Database("large", "", place, parameters))
     assert by_ticket.databases() == ["default", "large"]
-    # What an application on YARN gets.
+    # Fetch the token that a YARN application would receive.
     monkeypatch.setenv("HIVE_CONF_DIR", server.conf_dir)
     (token,) = metastore_tokens("flow")
 
@@ -52,7 +53,7 @@ def test_by_ticket_and_by_token(
     (tmp_path / "tokens").write_bytes(Credentials((token,)).to_bytes())
     monkeypatch.setenv(FILE_VARIABLE, str(tmp_path / "tokens"))
     assert Metastore(settings).databases() == ["default", "large"]
-    # The JobManager renews it by itself, or gets new ones by a keytab.
+    # The JobManager renews the token itself or obtains a new token with a keytab.
     ends_ms = [renew_token(Metastore(settings), token) for _ in range(2)]
     assert ends_ms[0] < ends_ms[1]
     keytab = Keytab(str(realm / "flow.keytab"), "flow", str(tmp_path / "of-keytab"))

@@ -1,4 +1,4 @@
-"""What differs between the Metastores of Hive 2.3, 3.1 and 4.0, with Kerberos and without."""
+"""Tests of differences between Hive Metastore 2.3, 3.1 and 4.0, with and without Kerberos."""
 
 from __future__ import annotations
 
@@ -39,9 +39,9 @@ pytestmark = [
 ]
 
 VERSIONS = ("2.3.9", "3.1.3", "4.0.1")
-#: How long a token lasts that nobody renews.
+#: Lifetime of a token that is not renewed, in seconds.
 TOKEN_S = 8
-#: Other files have 3.1.3. Each of the two others is in CI once.
+#: Other test modules cover 3.1.3. CI runs each of the other two versions once.
 IN_CI = (("2.3.9", False), ("4.0.1", True))
 SERVERS = [
     pytest.param(
@@ -60,7 +60,7 @@ Metastore(MetastoreSettings.of()).databases()
 
 @pytest.fixture(scope="module", params=SERVERS)
 def server(request: pytest.FixtureRequest) -> Iterator[MetastoreServer]:
-    """Where it wants a ticket, this process has one."""
+    """Yield a running Metastore. If it uses Kerberos, obtain a ticket for this process."""
     version, has_kerberos = request.param
     settings = {"HIVE_VERSION": version, "HIVE_TOKEN_SECONDS": str(TOKEN_S)}
     with running_metastore(has_kerberos, **settings) as made, pytest.MonkeyPatch.context() as patch:
@@ -73,14 +73,14 @@ def server(request: pytest.FixtureRequest) -> Iterator[MetastoreServer]:
 
 @pytest.fixture
 def directory() -> Iterator[Path]:
-    """A directory for tables, in which the server may make others."""
+    """Yield a directory for tables in which the server can create subdirectories."""
     with service_directory() as path:
         path.chmod(0o777)
         yield path
 
 
 def session(server: MetastoreServer) -> TableEnvironment:
-    """One in the catalog `hive`, which has the catalog `lake` of Iceberg tables, too."""
+    """Return a table environment with the current catalog `hive` and Iceberg catalog `lake`."""
     tables = TableEnvironment.create(EnvironmentSettings.in_batch_mode())
     for name, kind in (("lake", "iceberg"), ("hive", "hive")):
         place = f"'hive-conf-dir' = '{server.conf_dir}'"
@@ -109,12 +109,12 @@ def test_partitions_are_written_and_found_by_a_filter(
     )
     values = [f"({n}, 'k{n}', {n}, DATE '2026-01-{n:02}')" for n in (2, 9, 10)]
     values += ["(0, NULL, NULL, NULL)", "(1, '10:00 ü/%', 1, DATE '2026-01-01')"]
-    for _ in range(2):  # the second time all partitions are known
+    for _ in range(2):  # all partitions already exist in the second iteration
         tables.execute_sql(f"INSERT INTO t VALUES {', '.join(values)}").wait()
     assert len(server.client.partitions(database, "t")) == 5
     assert rows(tables, "SELECT k FROM t WHERE n = 1") == [("10:00 ü/%",)] * 2
     assert rows(tables, "SELECT id FROM t WHERE n IS NULL") == [(0,), (0,)]
-    # A query that looks at this partition fails.
+    # Corrupt this partition so that any query that reads it fails.
     for file in (directory / "t" / "k=k2").rglob("part-*"):
         file.write_text("no Parquet")
     with pytest.raises(FlowyarnError, match="cannot be read as Parquet"):
@@ -182,7 +182,7 @@ def test_iceberg_tables_are_made_changed_and_dropped(
     run("CREATE TABLE t (id BIGINT, old STRING, k INT) PARTITIONED BY (k)")
     run("INSERT INTO t VALUES (1, 'x', 1)").wait()
     run("ALTER TABLE t ADD more DOUBLE")
-    # Hive's own tables could not bear this: it knows columns by their positions.
+    # Native Hive tables do not support this because Hive identifies columns by position.
     run("ALTER TABLE t DROP old")
     known = server.client.table(database, "t")
     assert known is not None and known.storage is not None
@@ -217,14 +217,14 @@ def test_only_locks_of_the_dead_are_taken_away(
     with first:
         with pytest.raises(TableLockedError, match=r"is locked by .* \(flowyarn\)"):
             second.__enter__()
-        first._released.set()  # no heartbeat any more: it was killed
+        first._released.set()  # stop the heartbeat to simulate a killed process
         monkeypatch.setattr(locks, "_WAIT_MAX_S", 20.0)
         with third, pytest.raises(TableLockedError, match="was taken away"):
             first.check()
 
 
 def test_dead_servers_are_passed_over(server: MetastoreServer) -> None:
-    """The first has no port open. The second hangs up, as a proxy before a dead server does."""
+    """The first port is closed. The second disconnects, like a proxy for a dead server."""
     with socket.create_server(("127.0.0.1", 0)) as proxy, ThreadPoolExecutor() as threads:
         proxy.settimeout(DEADLINE_S)
         ports = free_port(), proxy.getsockname()[1], server.port
@@ -258,7 +258,7 @@ def test_a_token_ends_unless_the_job_manager_keeps_it_good(
         (tmp_path / "new").rename(tmp_path / "tokens")
 
     def is_believed(token: Token) -> bool:
-        """Asked by another process: the tokens of this one are the JobManager's."""
+        """Test the token in a subprocess, because this process uses the JobManager's tokens."""
         (tmp_path / "asking").write_bytes(Credentials((token,)).to_bytes())
         environ = {**os.environ, FILE_VARIABLE: str(tmp_path / "asking")}
         done = subprocess.run([sys.executable, "-c", ASKING], env=environ, capture_output=True)
@@ -268,7 +268,7 @@ def test_a_token_ends_unless_the_job_manager_keeps_it_good(
     async def outlive_a_younger_token() -> None:
         given = (keytab, hand_out) if has_keytab else (None, None)
         keeping = asyncio.ensure_future(keep_metastore_token("flow", *given))
-        # Twice: one renewal at the start must not be enough.
+        # Repeat so that a single renewal at startup cannot pass the test.
         for _ in range(2):
             left_alone = new_token(server.client, "flow")
             assert await asyncio.to_thread(is_believed, left_alone)
@@ -278,7 +278,7 @@ def test_a_token_ends_unless_the_job_manager_keeps_it_good(
         assert "default" in Metastore(settings).databases()
         keeping.cancel()
 
-    # As in a container: a token, and no ticket.
+    # Simulate a container, which has a token but no ticket.
     hand_out([kept])
     monkeypatch.setenv(FILE_VARIABLE, str(tmp_path / "tokens"))
     monkeypatch.setenv("KRB5CCNAME", f"FILE:{tmp_path}/none")

@@ -1,4 +1,4 @@
-"""Iceberg tables: written exactly once whatever fails, and read by us and by pyiceberg alike."""
+"""Tests of Iceberg tables: exactly-once writes under failures, verified with pyiceberg."""
 
 from __future__ import annotations
 
@@ -49,7 +49,10 @@ def catalog(tmp_path: Path) -> CatalogLoader:
 
 
 def random_rows(rng: Random, count: int = 100) -> list[Row]:
-    """Their values are few: each combination is a file in some tables, at each checkpoint."""
+    """Return random rows with few distinct values.
+
+    In partitioned tables, each combination of values produces one file per checkpoint.
+    """
     names = [None, "a b/c%=", "ü", "x" * 100, ""]
     made = []
     for number in range(count):
@@ -104,7 +107,7 @@ def test_each_row_is_written_and_read_once(seed: int, catalog: CatalogLoader) ->
 @pytest.mark.parametrize("seed", range(4))
 @pytest.mark.slow
 def test_the_latest_row_of_each_key_is_left(seed: int, catalog: CatalogLoader) -> None:
-    """Rows come, change and go, in any division into checkpoints; jobs are killed."""
+    """Write an updating stream with arbitrary checkpoint boundaries while jobs are killed."""
     rng = Random(seed)
     loader = new_table(catalog, **{"commit.manifest.min-count-to-merge": "2"})
     if seed % 2:
@@ -140,24 +143,24 @@ def test_the_latest_row_of_each_key_is_left(seed: int, catalog: CatalogLoader) -
     )
 
 
-# ------------------------------------------------------------------------------------------ traps
+# -------------------------------------------------------------------------------------- edge cases
 
 
 def test_two_committers_write_files_once(catalog: CatalogLoader) -> None:
-    """Both have looked at the table: nothing is committed yet. pyiceberg repeats the later one."""
+    """Both load the table before either commits, and pyiceberg retries the later commit."""
     loader = new_table(catalog)
     file = data_file(loader, "sink", 1)
     tables = [loader.load() for _ in range(2)]
     append.append(tables[0], "sink", [file])
     with pytest.raises(append.CommittedElsewhereError):
         append.append(tables[1], "sink", [file])
-    # Another sink's files are no reason to give up.
+    # Files from another sink do not prevent the commit.
     append.append(tables[1].refresh() and loader.load(), "other", [data_file(loader, "other", 2)])
     assert ids(loader) == [1, 2]
 
 
 def test_what_expires_doubles_nothing(catalog: CatalogLoader) -> None:
-    """All snapshots that may go are gone, and then a commit comes again."""
+    """A commit is repeated after all eligible snapshots have expired."""
     loader = new_table(catalog)
     committer = IcebergCommitter(loader)
     files = [data_file(loader, "quiet", 1)]
@@ -201,7 +204,7 @@ def test_files_of_an_older_division_are_committed(catalog: CatalogLoader) -> Non
 
 
 def test_lists_of_files_are_merged(catalog: CatalogLoader) -> None:
-    """Else a reader of a table with ten thousand checkpoints would open as many."""
+    """Without merging, a reader would have to open one manifest per checkpoint."""
     loader = new_table(catalog, **{"commit.manifest.min-count-to-merge": "3"})
     committer = IcebergCommitter(loader)
     for number in range(1, 9):
@@ -229,7 +232,7 @@ def test_what_a_conflict_prevents_is_tried_again(
 
 
 def test_times_are_of_64_bits(catalog: CatalogLoader) -> None:
-    """INT96, as Hive wants them, is nothing that Iceberg knows."""
+    """Iceberg does not support the INT96 timestamps that Hive expects."""
     from pyarrow import parquet
 
     loader = new_table(catalog)
@@ -239,7 +242,7 @@ def test_times_are_of_64_bits(catalog: CatalogLoader) -> None:
 
 
 def test_threads_may_begin_at_once(tmp_path: Path) -> None:
-    """pyiceberg's modules import each other in a circle."""
+    """pyiceberg has circular imports."""
     program = """
 import threading
 from flowyarn.connectors.iceberg.catalog import import_pyiceberg
@@ -330,7 +333,7 @@ def test_a_table_is_read_as_it_was(catalog: CatalogLoader) -> None:
         ),
         4,
     )
-    check(lambda source: source.filters("id = 3"), 3)  # no other file may have it
+    check(lambda source: source.filters("id = 3"), 3)  # the other files are pruned
     with pytest.raises(FlowyarnError, match="has no snapshot 7"):
         check(lambda source: source.use_snapshot_id(7))
     with pytest.raises(FlowyarnError, match="has no branch or tag 'none'"):
@@ -338,7 +341,7 @@ def test_a_table_is_read_as_it_was(catalog: CatalogLoader) -> None:
 
 
 def test_a_growing_table_is_followed(catalog: CatalogLoader) -> None:
-    """While others write to it, rename a column and add one."""
+    """Another thread commits to the table while the source reads it."""
     loader = new_table(catalog)
     source = IcebergSource.for_row_data().table_loader(loader).project("id", "name")
     source.streaming(True).monitor_interval(Duration.of_millis(5))
@@ -406,7 +409,7 @@ def test_tables_of_a_catalog_are_there_for_others(catalog: CatalogLoader) -> Non
 
 
 def test_a_query_that_changes_rows(catalog: CatalogLoader) -> None:
-    """Its result is replaced in the table, and so is that of an older query."""
+    """The query replaces both its own earlier results and rows from a previous query."""
     tables = TableEnvironment.create(EnvironmentSettings.in_streaming_mode())
     given = ", ".join([f"'{key}' = '{value}'" for key, value in catalog.options.items()])
     tables.execute_sql(f"CREATE CATALOG lake WITH ('type' = 'iceberg', {given})")

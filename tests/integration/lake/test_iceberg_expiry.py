@@ -1,4 +1,4 @@
-"""Snapshots of Iceberg tables expire by themselves, and nobody loses a row or gets one twice."""
+"""Tests that automatic Iceberg snapshot expiration neither loses nor duplicates rows."""
 
 from __future__ import annotations
 
@@ -37,7 +37,7 @@ def catalog(tmp_path: Path) -> CatalogLoader:
 
 
 def grow(loader: TableLoader, *numbers: int) -> list[int]:
-    """Add a snapshot for each number, each at a time of its own; returns their ids."""
+    """Add one snapshot per number, each with a distinct timestamp, and return their IDs."""
     table, made = loader.load(), []
     for number in numbers:
         await_condition(lambda: SystemClock().now_ms() > table.metadata.last_updated_ms)
@@ -47,7 +47,7 @@ def grow(loader: TableLoader, *numbers: int) -> list[int]:
 
 
 def expire_at(table: Table, now_ms: int) -> list[int]:
-    """The snapshots that are left at a time."""
+    """Expire snapshots as of `now_ms` and return the IDs of the remaining snapshots."""
     properties = {"flowyarn.expire-snapshots": "true", **table.properties}
     expire(table, Retention.of(properties, "the table"), now_ms)
     return [one.snapshot_id for one in table.refresh().snapshots()]
@@ -58,7 +58,7 @@ def later(days: int) -> int:
 
 
 def referred_to(table: Table) -> set[str]:
-    """The files of all snapshots, found the slow way."""
+    """Return the files that any snapshot references, by reading every manifest."""
     manifests = {one for snapshot in table.snapshots() for one in snapshot.manifests(table.io)}
     entries = [entry for one in manifests for entry in one.fetch_manifest_entry(table.io)]
     paths = [one.manifest_list for one in table.snapshots()]
@@ -94,7 +94,7 @@ def test_a_sink_expires_all_it_may_and_a_commit_comes_again(
 
 @pytest.mark.parametrize("seed", range(4))
 def test_files_go_when_nothing_refers_to_them(seed: int, catalog: CatalogLoader) -> None:
-    """Others delete rows, add files again, tag, write to branches and roll back meanwhile."""
+    """Interleave expiration with deletes, re-added files, tags, branch writes and rollbacks."""
     rng = Random(seed)
     loader = new_table(catalog, **NO_HISTORY, **{"commit.manifest.min-count-to-merge": "3"})
     grow(loader, 1)

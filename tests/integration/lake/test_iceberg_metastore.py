@@ -1,4 +1,4 @@
-"""Iceberg tables of a Hive Metastore: several write at once, and processes die."""
+"""Tests of Iceberg tables in a Hive Metastore with concurrent writers and killed processes."""
 
 from __future__ import annotations
 
@@ -45,7 +45,7 @@ pytestmark = [
 
 @pytest.fixture
 def directory() -> Iterator[Path]:
-    """A directory for tables, in which the server may make others."""
+    """Yield a directory for tables in which the server can create subdirectories."""
     with service_directory() as path:
         path.chmod(0o777)
         yield path
@@ -67,7 +67,7 @@ def cluster(start_cluster_of_module: Callable[..., Any]) -> Any:
 
 
 def row_count(loader: TableLoader) -> int:
-    """What the last snapshot says: to read all rows again and again takes much longer."""
+    """Return the row count from the current snapshot's summary, which is faster than a scan."""
     snapshot = loader.load().current_snapshot()
     if snapshot is None or snapshot.summary is None:
         return 0
@@ -82,7 +82,7 @@ def test_a_growing_table_is_copied_once_though_processes_die(
     database: str,
     directory: Path,
 ) -> None:
-    """Numbers go to one table, and from that to another, while slots are killed."""
+    """One job writes a table and a second job copies it while slots are killed."""
     go, count = directory / "go", 500
     tables = [TableLoader(catalog, database, name) for name in ("first", "second")]
     for one in tables:
@@ -133,7 +133,7 @@ def test_a_growing_table_is_copied_once_though_processes_die(
 
 
 def test_writers_wait_for_each_other(catalog: CatalogLoader, database: str) -> None:
-    """A Metastore of this version overwrites what another has just changed."""
+    """Without locking, this Metastore version lets writers overwrite each other's changes."""
     loader = TableLoader(catalog, database, "orders")
     catalog.load().create_table((database, "orders"), SCHEMA)
     errors: list[BaseException] = []
@@ -169,7 +169,7 @@ def test_locks_of_the_dead_are_taken_away(
         with pytest.raises(TableLockedError, match=r"is locked by .* \(flowyarn\)"):
             TableLock(Metastore(settings), database, "t").__enter__()
         living.check()
-        living._released.set()  # no heartbeat any more: it was killed
+        living._released.set()  # stop the heartbeat to simulate a killed process
         monkeypatch.setattr(locks, "_WAIT_MAX_S", 20.0)
         with TableLock(Metastore(settings), database, "t") as lock:
             lock.check()
@@ -180,7 +180,7 @@ def test_locks_of_the_dead_are_taken_away(
 def test_tables_have_one_name_for_all(
     metastore: MetastoreServer, catalog: CatalogLoader, database: str
 ) -> None:
-    """Hive's catalog shows them beside its own, Iceberg's shows only them."""
+    """The Hive catalog exposes both kinds of table, the Iceberg catalog only Iceberg tables."""
     session = TableEnvironment.create(EnvironmentSettings.in_batch_mode())
     run = session.execute_sql
     place = f"'hive-conf-dir' = '{metastore.conf_dir}'"

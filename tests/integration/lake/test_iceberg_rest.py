@@ -1,4 +1,4 @@
-"""Iceberg tables of a REST catalog, where Iceberg's Java checks and applies each commit."""
+"""Tests of an Iceberg REST catalog, where Iceberg's Java library validates and applies commits."""
 
 from __future__ import annotations
 
@@ -32,7 +32,7 @@ def catalog(iceberg_rest: Service) -> CatalogLoader:
 
 
 def new_table(catalog: CatalogLoader, **properties: str) -> TableLoader:
-    """An empty table `t` with the columns of `SCHEMA`, in a database of its own."""
+    """Create an empty table `t` with the columns of `SCHEMA` in a new database."""
     loader = TableLoader(catalog, f"d{uuid4().hex}", "t")
     catalog.load().create_namespace(loader.database)
     catalog.load().create_table((loader.database, loader.table), SCHEMA, properties=properties)
@@ -142,7 +142,7 @@ def test_snapshots_expire_and_a_commit_comes_again(catalog: CatalogLoader) -> No
     table = loader.load()
     tagged = table.snapshots()[1].snapshot_id
     table.manage_snapshots().create_tag(tagged, "kept").commit()
-    # A new committer lets snapshots expire at once: three of them.
+    # A new committer expires snapshots on its first commit. Three snapshots expire here.
     assert not IcebergCommitter(loader).commit(files[-1:])
     left = table.refresh().snapshots()
     assert [one.snapshot_id for one in left] == [tagged, table.metadata.current_snapshot_id]

@@ -1,4 +1,4 @@
-"""Event time of Iceberg and Delta tables: no row is late because files overlap."""
+"""Tests of event time for Iceberg and Delta tables: overlapping files must not make rows late."""
 
 from __future__ import annotations
 
@@ -42,13 +42,13 @@ GROWING = {
     "'starting-strategy' = 'TABLE_SCAN_THEN_INCREMENTAL'",
     "delta": "'mode' = 'streaming', 'updateCheckIntervalMillis' = '50'",
 }
-#: Rows of a commit are at most so much older than the newest one before it.
+#: Maximum time by which a commit's rows lag behind the newest previously committed row.
 DELAY_MS = 2_000
 WINDOW_MS = 10_000
 
 
 class Table:
-    """One that another program writes, with a file for each partition and commit."""
+    """An externally written table with one file per partition and commit."""
 
     def __init__(self, kind: str, directory: Path) -> None:
         self.kind = kind
@@ -63,7 +63,7 @@ class Table:
         self.loader = TableLoader.from_catalog(lake, "sales.orders")
 
     def append(self, rows: list[tuple[str, int]]) -> None:
-        """Commit partitions and times in ms."""
+        """Commit rows of the form (partition, timestamp in milliseconds)."""
         begin = datetime.datetime(1970, 1, 1)
         values = [
             {"part": part, "ms": ms, "ts": begin + datetime.timedelta(milliseconds=ms)}
@@ -104,7 +104,7 @@ def test_windows_of_a_growing_table_have_all_rows_though_slots_die(
     rng, rows, out = Random(parallelism), [("a", 10_000)], tmp_path / "windows"
 
     def grow() -> None:
-        """Each partition gets rows of the whole next minute."""
+        """Append rows whose timestamps span the whole next minute in each partition."""
         begin = max([ms for _, ms in rows]) - DELAY_MS + 1
         parts = "abcd"[: rng.randint(1, 4)]
         new = [(rng.choice(parts), begin + rng.randrange(60_000)) for _ in range(200)]
@@ -156,7 +156,7 @@ def test_windows_of_a_growing_table_have_all_rows_though_slots_die(
 
 
 def test_a_query_goes_by_the_times_of_files(table: Table) -> None:
-    """SOURCE_WATERMARK(): the table is read in the order of its times, not of its commits."""
+    """With SOURCE_WATERMARK(), the table is read in event-time order, not in commit order."""
     for ms in (30_000, 10_000, 20_000):
         table.append([("a", ms), ("a", ms + 15_000)])
     tables = StreamTableEnvironment.create(StreamExecutionEnvironment.create_local_environment(1))
@@ -200,7 +200,7 @@ def test_nothing_is_late_of_the_commits_that_are_there_at_the_start(table: Table
 
 
 def test_a_time_of_six_digits_meets_one_of_three(table: Table) -> None:
-    """Lake tables have microseconds, and most others milliseconds: both stay event time."""
+    """Lake tables use microsecond precision, whereas most other tables use milliseconds."""
     table.append([("a", 1_000), ("b", 5_000)])
     tables = StreamTableEnvironment.create(StreamExecutionEnvironment.create_local_environment(1))
     for digits in (3, 6):
@@ -244,7 +244,7 @@ def test_a_stream_goes_by_the_times_of_files(table: Table) -> None:
 
 
 def test_later_commits_tell_their_times(table: Table) -> None:
-    """Delta's are read from the log's own lines, the table as it is by the library."""
+    """For Delta, later commits are parsed from the log, and the library reads the initial table."""
     if table.kind == "delta":
         history = (
             DeltaSource.for_continuous_row_data(table.path).watermark_column("ts").build().history()

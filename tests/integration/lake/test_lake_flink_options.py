@@ -1,4 +1,4 @@
-"""The options that people bring from Flink's connectors: each does what it says, or is refused."""
+"""Tests that each option of Flink's lake connectors either takes effect or is rejected."""
 
 from __future__ import annotations
 
@@ -33,12 +33,15 @@ pytestmark = [
 
 @pytest.fixture
 def orders(tmp_path: Path) -> TableLoader:
-    """With a property that no engine knows, as Spark and Trino leave them."""
+    """Return a table with an unknown property, like the properties that Spark and Trino add."""
     return new_table(new_catalog(tmp_path), owner="somebody")
 
 
 def session(orders: TableLoader, **more: str) -> TableEnvironment:
-    """One that has the table as `lake.sales.orders`; `_` in the names of options stands for `-`."""
+    """Return a table environment in which the table is `lake.sales.orders`.
+
+    Underscores in the option names of `more` are replaced with hyphens.
+    """
     options = {"type": "iceberg", **orders.catalog.options}
     options |= {key.replace("_", "-"): one for key, one in more.items()}
     if "catalog-impl" in options:
@@ -60,7 +63,7 @@ def found(
 
 
 def append(orders: TableLoader, *numbers: int, **more: Any) -> int:
-    """Commit rows; gives the snapshot."""
+    """Commit rows and return the snapshot ID."""
     table = orders.load()
     table.append(
         pa.Table.from_pylist(

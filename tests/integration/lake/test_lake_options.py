@@ -1,4 +1,4 @@
-"""What Iceberg and Delta tables do when asked: new columns, files left out, upserts."""
+"""Tests of Iceberg and Delta schema evolution, file pruning, upserts and overwrites."""
 
 from __future__ import annotations
 
@@ -55,7 +55,7 @@ def test_columns_are_added_when_asked_for(
     run("INSERT INTO narrow VALUES (1)").wait()
     with pytest.raises(FlowyarnError, match="has no column 'price'"):
         run("INSERT INTO wide VALUES (2, 1.5, ARRAY[3])").wait()
-    tables.get_config().set("parallelism.default", "2")  # both subtasks want to add them
+    tables.get_config().set("parallelism.default", "2")  # both subtasks try to add the columns
     run(f"INSERT INTO wide /*+ OPTIONS('{option}' = 'true') */ VALUES (2, 1.5, ARRAY[3])").wait()
     tables.get_config().set("parallelism.default", "1")
     run(f"CREATE TABLE whole (id BIGINT, price DECIMAL(5, 2), l ARRAY<INT>) WITH ({place})")
@@ -90,7 +90,7 @@ def test_files_of_delta_without_such_rows_are_not_read(
         assert next(rows)[0] == 2
 
 
-# ------------------------------------------------------------------------------- upserts of Delta
+# ----------------------------------------------------------------------------------- Delta upserts
 
 FIELDS = DataTypes.ROW(
     [
@@ -103,7 +103,7 @@ FIELDS = DataTypes.ROW(
 
 @pytest.mark.parametrize("seed", range(3))
 def test_the_latest_row_of_each_key_is_left_in_delta(seed: int, tmp_path: Path) -> None:
-    """Rows come, change and go, in any division into checkpoints; jobs are killed."""
+    """Write an updating stream with arbitrary checkpoint boundaries while jobs are killed."""
     rng, changes, left = Random(seed), [], {}
     for number in range(100):
         values = {"the Key": rng.randrange(15), "part": rng.choice(["a", "b", None]), "n": number}
@@ -197,7 +197,7 @@ def test_overwriting_replaces_the_partitions_that_get_rows_or_are_named(
             expected = [row for row in expected if is_divided and row[1:] not in written]
         expected += rows
         assert found_by_the_library(kind, tmp_path) == sorted(expected)
-    # The query reads what it replaces.
+    # The query reads the table that it overwrites.
     tables.execute_sql("INSERT OVERWRITE t SELECT id + 100, k, `day` FROM t").wait()
     expected = [(one + 100, k, day) for one, k, day in expected]
     assert found_by_the_library(kind, tmp_path) == sorted(expected)
@@ -215,7 +215,7 @@ def test_overwriting_replaces_the_partitions_that_get_rows_or_are_named(
 
 @pytest.mark.parametrize("kind", ["iceberg", "delta"])
 def test_an_overwrite_that_is_committed_again_removes_nothing(kind: str, tmp_path: Path) -> None:
-    """The JobManager dies behind the commit, and others write before the next one repeats it."""
+    """The JobManager fails after the commit, and other jobs write before the commit is repeated."""
     tables = TableEnvironment.create(EnvironmentSettings.in_batch_mode())
     place = place_of(kind, tmp_path)
     tables.execute_sql(f"CREATE TABLE t (id INT, k STRING, `day` DATE) WITH ({place})")

@@ -1,4 +1,4 @@
-"""Spark and flowyarn share Iceberg and Delta tables, also at the same time."""
+"""Iceberg and Delta tables shared between Spark and flowyarn, including concurrent access."""
 
 from __future__ import annotations
 
@@ -45,11 +45,11 @@ pytestmark = [
 FIELDS = DataTypes.ROW(
     [DataTypes.FIELD("id", DataTypes.BIGINT()), DataTypes.FIELD("k", DataTypes.STRING())]
 )
-#: Values of the partition column; paths have to escape the second.
+#: Values of the partition column. The second value must be escaped in paths.
 KEYS = ("plain", "a b/c%=ü", None)
-#: More than a job writes until it is told to hurry.
+#: More rows than the job can write while it is throttled.
 COUNT = 60_000
-#: Older than what Spark's cleaning spares by default: 3 days in Iceberg, 7 in Delta.
+#: A file age beyond Spark's default retention (3 days for Iceberg, 7 for Delta).
 OLD_S = 8 * 24 * 60 * 60
 
 
@@ -68,7 +68,7 @@ def spark(metastore: MetastoreServer, tmp_path_factory: pytest.TempPathFactory) 
 
 @pytest.fixture
 def directory() -> Iterator[Path]:
-    """A directory for tables, in which the Metastore may make others."""
+    """A directory for tables in which the Metastore can create subdirectories."""
     with service_directory() as path:
         path.chmod(0o777)
         yield path
@@ -81,7 +81,7 @@ def database(metastore: MetastoreServer, directory: Path) -> str:
 
 @pytest.fixture
 def tables(metastore: MetastoreServer) -> TableEnvironment:
-    """A session of ours, with the same catalog `lake` as Spark's."""
+    """A flowyarn table environment that shares the catalog `lake` with Spark."""
     session = TableEnvironment.create(EnvironmentSettings.in_streaming_mode())
     place = f"'hive-conf-dir' = '{metastore.conf_dir}'"
     session.execute_sql(f"CREATE CATALOG lake WITH ('type' = 'iceberg', {place})")
@@ -93,11 +93,11 @@ def rows(tables: TableEnvironment, query: str) -> list[tuple[Any, ...]]:
         return sorted([tuple(row) for row in result])
 
 
-# ------------------------------------------------------------------------------- at the same time
+# ------------------------------------------------------------------------------- concurrent access
 
 
 class Iceberg:
-    """An Iceberg table that Spark has made."""
+    """An Iceberg table created by Spark."""
 
     def __init__(self, spark: Spark, metastore: MetastoreServer, database: str, name: str) -> None:
         self._spark, self._short = spark, f"{database}.{name}"
@@ -124,23 +124,23 @@ class Iceberg:
         return self._spark.sql(f"CALL lake.system.{procedure}(table => '{self._short}'{arguments})")
 
     def compact(self) -> int:
-        """Returns how many files were replaced."""
+        """Compact the table and return the number of replaced files."""
         options = ", options => map('min-input-files', '2')"
         return int(self._call("rewrite_data_files", options)[0][0])
 
     def forget(self, before: datetime.datetime) -> None:
-        """Let the history up to a time go, with the files that only it had."""
+        """Expire the snapshots older than `before` and delete the files that only they use."""
         removed = self._call("expire_snapshots", f", older_than => TIMESTAMP '{before}'")
         assert removed[0][0], "files that were compacted are gone"
 
     def clean(self) -> None:
-        """Remove what is old and belongs to no snapshot."""
+        """Expire old snapshots and remove old orphan files."""
         self._call("expire_snapshots")
         self._call("remove_orphan_files")
 
 
 class Delta:
-    """A Delta table that Spark has made: see `Iceberg`."""
+    """A Delta table created by Spark, with the same interface as `Iceberg`."""
 
     def __init__(self, spark: Spark, directory: Path) -> None:
         self._spark, self.directory, self.name = spark, directory, f"delta.`{directory}`"
@@ -165,14 +165,14 @@ class Delta:
         return int(self._spark.sql(f"OPTIMIZE {self.name}")[0][1]["numFilesRemoved"])
 
     def forget(self, before: datetime.datetime) -> None:
-        """Nothing: a VACUUM of such young files would take those that wait for their commit."""
+        """Do nothing, because a VACUUM of such recent files would delete uncommitted files."""
 
     def clean(self) -> None:
         self._spark.sql(f"VACUUM {self.name}")
 
 
 def kill_slots(cluster: StandaloneCluster) -> None:
-    """One process of each TaskManager's slots, as a crash would."""
+    """Simulate a crash by killing one slot process of each TaskManager."""
     killed = 0
     for manager in cluster.task_managers():
         family = psutil.Process(manager.pid).children(recursive=True)
@@ -197,7 +197,7 @@ def test_spark_compacts_and_cleans_a_table_that_is_written_and_followed(
     directory: Path,
     start_cluster: Callable[..., StandaloneCluster],
 ) -> None:
-    """One job fills it, another copies it as it grows, and their slots are killed."""
+    """One job writes the table and another continuously copies it, while slots are killed."""
     first, copy = [
         Iceberg(spark, metastore, database, name)
         if kind == "iceberg"
@@ -247,7 +247,8 @@ def test_spark_compacts_and_cleans_a_table_that_is_written_and_followed(
     await_condition(lambda: len(copy.ids()) == COUNT, 90, 0.5)
     copying.cancel().result(DEADLINE_S)
 
-    # A week later Spark knows each of our files as the table's, and removes only a stranger.
+    # Simulate a cleanup a week later. Spark must keep all files that flowyarn wrote and remove only
+    # the orphan file.
     stranger = first.directory / "stranger.parquet"
     stranger.write_text("nobody's")
     make_old(*first.directory.rglob("*.parquet"), *first.directory.rglob("*.avro"))
@@ -259,7 +260,7 @@ def test_spark_compacts_and_cleans_a_table_that_is_written_and_followed(
         assert set(spark.sql(counts)) == {(k, share, share, at) for at, k in enumerate(KEYS)}
 
 
-# ---------------------------------------------------------------------------- one after the other
+# ------------------------------------------------------------------------------- sequential access
 
 
 @pytest.mark.parametrize("kind", ["iceberg", "delta"])
@@ -282,7 +283,7 @@ def test_spark_reads_and_compacts_upserts(
         f"PARTITIONED BY (k) WITH ({options})"
     )
     run(f"INSERT INTO {ours} VALUES ('a', 1, 7), ('a', 2, 8), ('b', 1, 9), ('b', 2, 6)").wait()
-    # The row of ('b', 2) comes and is taken back, which deletes the older one.
+    # The row for ('b', 2) is inserted and then retracted, which deletes the existing row.
     given = "(VALUES ('a', 1), ('b', 2), ('c', 1), ('b', 2)) AS v (k, id)"
     counts = f"SELECT k, id, COUNT(*) FROM {given} GROUP BY k, id HAVING COUNT(*) < 2"
     run(f"INSERT INTO {ours} {counts}").wait()
@@ -295,7 +296,7 @@ def test_spark_reads_and_compacts_upserts(
     assert rows(tables, f"SELECT * FROM {ours}") == expected
 
 
-#: A hundred rows in Spark's SQL, and as `sparks_row` has them.
+#: A Spark SQL query for 100 rows. `sparks_row` returns the expected values.
 SPARKS_ROWS = """SELECT id, CASE id % 3 WHEN 0 THEN 'plain' WHEN 1 THEN 'a b/c%=ü' END AS k,
     DATE_ADD(DATE '1969-12-31', INT(id % 2)) AS d, CAST(id / 4 AS DECIMAL(10, 2)) AS price,
     TIMESTAMP_MICROS(id * 3600000001) AS ts, ARRAY(STRING(id)) AS tags FROM RANGE(100)"""
@@ -328,7 +329,7 @@ def test_sparks_iceberg_table_is_read_with_its_position_deletes(
     assert rows(tables, all_columns(name)) == expected
     some = rows(tables, f"{all_columns(name)} WHERE k = '{KEYS[1]}' AND id > 50")
     assert some == [one for one in expected if one[1] == KEYS[1] and one[0] > 50]
-    # Spark looks for a row only in the partition where it would have put it.
+    # Spark prunes partitions, so it finds a row only if flowyarn chose the same partition.
     tables.execute_sql(
         f"INSERT INTO {name} SELECT id + 100, k, d, price, ts, tags FROM {name}"
     ).wait()
@@ -338,7 +339,7 @@ def test_sparks_iceberg_table_is_read_with_its_position_deletes(
 
 
 def delta_table(tables: TableEnvironment, directory: Path) -> None:
-    """Let a session know the table of `SPARKS_ROWS` as `t`."""
+    """Register the Delta table that contains `SPARKS_ROWS` as `t`."""
     tables.execute_sql(
         "CREATE TABLE t (id BIGINT, k STRING, d DATE, price DECIMAL(10, 2), ts TIMESTAMP_LTZ(6), "
         "tags ARRAY<STRING>) PARTITIONED BY (k, d) "
@@ -360,7 +361,7 @@ def test_sparks_partitioned_delta_table_is_read(
     assert rows(tables, all_columns("t")) == expected
     some = rows(tables, f"{all_columns('t')} WHERE k = '{KEYS[1]}' AND id > 50")
     assert some == [one for one in expected if one[1] == KEYS[1] and one[0] > 50]
-    # Spark leaves out files by the statistics that we have written.
+    # Spark skips files based on the statistics that flowyarn wrote.
     tables.execute_sql("INSERT INTO t SELECT id + 100, k, d, price, ts, tags FROM t").wait()
     for number, key, day, price, _, _ in expected[::20]:
         condition = f"id = {number + 100} AND d = '{day}' AND price = {price}"

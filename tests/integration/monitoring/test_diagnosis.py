@@ -1,6 +1,6 @@
-"""Jobs that are ill say what is wrong with them, wherever one looks; healthy ones say nothing.
+"""Job diagnosis: the REST API and the CLI report findings for unhealthy jobs only.
 
-They run embedded, where what the diagnosis takes for long can be made short.
+The jobs run embedded so that the tests can lower the time thresholds of the diagnosis.
 """
 
 from __future__ import annotations
@@ -50,12 +50,12 @@ from flowyarn_engine.rest.server import create_app
 pytestmark = [pytest.mark.integration, pytest.mark.slow]
 
 EXAMPLES = Path(__file__).parents[3] / "examples"
-#: What is long here; tasks report twice a second.
+#: The lowered time threshold of the diagnosis. Tasks report twice a second.
 LONG_MS = 2500
 
 
 class Readings(SourceFunction):
-    """Gives (plant, now) until it is cancelled, at first; after `count` of them it is silent."""
+    """Emits up to `count` (plant, current time) records, then idles until it is canceled."""
 
     def __init__(self, plant: str, count: float = float("inf")) -> None:
         self.plant, self.count, self.runs = plant, count, True
@@ -73,7 +73,7 @@ class Readings(SourceFunction):
 
 
 class Clicks(SourceFunction):
-    """Gives more (page, 1) than anybody can take, nearly all of one page."""
+    """Emits (page, 1) records as fast as possible, nearly all for the same page."""
 
     def __init__(self) -> None:
         self.runs = True
@@ -97,17 +97,19 @@ IN_TIME = WatermarkStrategy.for_monotonous_timestamps().with_timestamp_assigner(
 
 @dataclass(frozen=True)
 class Job:
-    """A job that runs, at the REST server that knows it."""
+    """A running job and the port of its REST server."""
 
     id: str
     port: int
 
     def __call__(self) -> dict[str, Any]:
-        """Its details."""
+        """Return the job details."""
         return self._get(f"/jobs/{self.id}")
 
     def reports(self) -> tuple[str, ...]:
-        """What the overview, `flow list` and `flow info` say of it."""
+        """Return the job's diagnosis in the overview and the output of `flow list` and `flow
+        info`.
+        """
         [summary] = self._get("/jobs/overview")["jobs"]
         overview = [f"{one['sentence']} {one['advice']}" for one in summary["diagnosis"]]
         return " ".join(overview), self._flow("list"), self._flow("info", self.id)
@@ -124,7 +126,7 @@ class Job:
 
 @pytest.fixture
 def start(monkeypatch: pytest.MonkeyPatch) -> Iterator[Callable[[StreamExecutionEnvironment], Job]]:
-    """Starts jobs."""
+    """A function that starts a job with a REST server and lowered diagnosis thresholds."""
     monkeypatch.setattr(diagnosis, "STANDS_STILL_MS", LONG_MS)
     monkeypatch.setattr(diagnosis, "WAITS_MS", LONG_MS)
     ends: list[Callable[[], object]] = []
@@ -158,7 +160,7 @@ def environment(parallelism: int = 1) -> StreamExecutionEnvironment:
 
 
 def latest(readings: DataStream) -> DataStream:
-    """The last reading of each plant in a window."""
+    """Return a stream of each plant's last reading per window."""
     windows = readings.key_by(lambda reading: reading[0]).window(
         TumblingEventTimeWindows.of(Time.milliseconds(200))
     )
@@ -187,7 +189,7 @@ def finding_everywhere(job: Job, pattern: str = "") -> dict[str, Any]:
 
 
 def stay_healthy(*jobs: Job) -> None:
-    """Let jobs work for so long that what is wrong with them would be told; nothing is."""
+    """Run the jobs well beyond the diagnosis threshold and assert that they have no findings."""
 
     def works(job: Job) -> bool:
         return any(vertex["metrics"]["write-records"] for vertex in job()["vertices"])
@@ -350,14 +352,14 @@ def test_healthy_jobs_have_nothing_wrong(start: Any) -> None:
     north = env.add_source(Readings("north"), "north").assign_timestamps_and_watermarks(IN_TIME)
     south = env.add_source(Readings("south", 50), "south").assign_timestamps_and_watermarks(idle)
     discard(latest(north.union(south)))
-    # Nobody waits for event time here.
+    # No operator in this branch depends on event time.
     east = env.add_source(Readings("east", 50), "east").assign_timestamps_and_watermarks(IN_TIME)
     discard(north.union(east).key_by(lambda reading: reading[0]).reduce(lambda a, b: max(a, b)))
     stay_healthy(start(env))
 
 
 def test_the_examples_have_nothing_wrong(start: Any, monkeypatch: pytest.MonkeyPatch) -> None:
-    """Those that run on by themselves: one works slowly, the other hears nothing for long."""
+    """Covers the unbounded examples. One processes slowly, and the other has idle input."""
     jobs: list[Job] = []
 
     def execute(env: StreamExecutionEnvironment, name: str = "") -> None:

@@ -1,4 +1,4 @@
-"""What is known of jobs whose cluster is gone."""
+"""Access to archived jobs after their cluster has shut down."""
 
 from __future__ import annotations
 
@@ -33,7 +33,7 @@ pytestmark = pytest.mark.integration
 
 @pytest.fixture
 def archived(start_cluster: Callable[..., Any], tmp_path: Path) -> tuple[Path, str, str]:
-    """The directory of archives that a cluster has left, and its two jobs: one failed."""
+    """A cluster's archive directory, and the IDs of a finished job and a failed job in it."""
     directory = tmp_path / "ended"
     cluster = start_cluster(
         task_managers=1, slots=1, options=f"jobmanager.archive.fs.dir: {directory}"
@@ -55,7 +55,7 @@ def archived(start_cluster: Callable[..., Any], tmp_path: Path) -> tuple[Path, s
 
 @pytest.fixture
 def history_server(archived: tuple[Path, str, str], tmp_path: Path) -> Iterator[int]:
-    """The port at which one shows them."""
+    """The port of a history server that serves the archived jobs."""
     port, ready = free_port(), tmp_path / "ready"
     command = [sys.executable, "-m", "flowyarn.cli.main", "history-server"]
     command += ["-D", f"historyserver.archive.fs.dir={archived[0]}"]
@@ -110,7 +110,10 @@ def test_flow_list_finds_them_without_any_cluster(
 
 
 class Pods:
-    """Kubernetes, as a JobManager sees it that ends with its job: `end` deletes the cluster."""
+    """A fake Kubernetes deployment for a JobManager that exits with its job.
+
+    `end` simulates the deletion of the cluster and records which archives exist at that time.
+    """
 
     election = None
 
@@ -133,7 +136,7 @@ class Pods:
 
 
 class NoWorkers:
-    """Brings no TaskManager."""
+    """A worker provider that never starts a TaskManager."""
 
     def start(self, listener: Any) -> None: ...
     def request(self, worker_id: str) -> None: ...
@@ -148,12 +151,12 @@ def test_a_cluster_is_not_deleted_before_its_job_is_archived(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     def files_of(directory: str) -> Any:
-        time.sleep(0.5)  # a store that takes its time
+        time.sleep(0.5)  # simulate slow storage
         return open_files(directory)
 
     open_files = archivist.files_of
     monkeypatch.setattr(archivist, "files_of", files_of)
-    # A JobManager that ends sets a deadline for its process, which here is pytest's.
+    # On shutdown, the JobManager sets an exit deadline for its process, which here is pytest.
     monkeypatch.setattr(entry, "end_within", lambda seconds: None)
     directory = tmp_path / "ended"
     values = {

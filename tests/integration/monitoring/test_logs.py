@@ -1,4 +1,4 @@
-"""What user code logs on a cluster, and `flow logs` over REST."""
+"""Logging from user code on a cluster, and `flow logs` over REST."""
 
 from __future__ import annotations
 
@@ -28,7 +28,7 @@ MARK = re.compile(r"\[count [0-9a-f]{8} [^\]]*\((\d)/2\)#0\] logged (\d+) (é*)$
 
 
 class Count(MapFunction):
-    """Logs, fast, in short and long lines."""
+    """Logs one line of varying length per record."""
 
     def map(self, value: int) -> int:
         logging.getLogger("counter").info("logged %d %s", value, "é" * (value % 300))
@@ -65,7 +65,7 @@ def cluster(start_cluster: Callable[..., Any], tmp_path: Path) -> Cluster:
 
 
 def logged(lines: list[str]) -> list[int]:
-    """The numbers, each of which is in a whole line."""
+    """Return the logged numbers, asserting that none of their lines is truncated."""
     found = []
     for line in lines:
         if match := MARK.search(line):
@@ -79,7 +79,7 @@ def test_tasks_log_to_their_task_manager_and_flow_logs_shows_it(cluster: Cluster
     (file,) = cluster.directory.glob("*-taskmanager-*.log")
     written: list[str] = []
     deadline = time.monotonic() + DEADLINE_S
-    while sum(" has ended: slot process " in line for line in written) < 2:  # its last words
+    while sum(" has ended: slot process " in line for line in written) < 2:  # the last lines
         assert time.monotonic() < deadline, written[-5:]
         time.sleep(0.05)
         written = file.read_text().splitlines()
@@ -113,7 +113,7 @@ def hostile(number: int) -> int:
 
 
 def test_text_of_a_job_is_only_text(cluster: Cluster) -> None:
-    """It can forge no line of a log, and tell a terminal nothing."""
+    """A job cannot forge log lines or send escape sequences to a terminal."""
     env = cluster.started.environment(1)
     env.from_collection([7]).map(hostile).print()
     with pytest.raises(JobFailedError):

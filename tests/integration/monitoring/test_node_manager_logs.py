@@ -1,6 +1,7 @@
-"""Log files read from a NodeManager that answers as Hadoop's does, while they grow, or not at all.
+"""Reading log files from a fake Hadoop NodeManager, including growing files and errors.
 
-(The real one: tests/e2e/test_logs.py. Here is what cannot be had there on purpose.)
+tests/e2e/test_logs.py uses a real NodeManager. This module covers the cases that cannot be
+triggered there.
 """
 
 from __future__ import annotations
@@ -24,11 +25,11 @@ LOGS = f"/ws/v1/node/containers/{CONTAINER}/logs"
 
 
 class Node:
-    """A web server with one file of one container."""
+    """A fake NodeManager web server that serves one log file of one container."""
 
     def __init__(self) -> None:
         self.data = b""
-        #: Called before each answer.
+        #: Called before each response.
         self.before: Callable[[], None] = lambda: None
         self.status, self.text = 200, ""
         self.break_off = False
@@ -106,7 +107,7 @@ def test_a_file_that_grows_meanwhile_has_no_gap(node: Node, growth: int) -> None
     node.data = b"0123456789" * 100
 
     def grow() -> None:
-        if len(node.queries) == 1:  # between the look and the read
+        if len(node.queries) == 1:  # between the file listing and the read
             node.data += b"abc" * growth
 
     node.before = grow

@@ -1,4 +1,4 @@
-"""A cluster's `/metrics`: what its processes report of a job that runs, and one that has failed."""
+"""The `/metrics` endpoint of a cluster with a running job and a failed job."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ OPERATOR = "flink_taskmanager_job_task_operator"
 
 
 class Priced(MapFunction):
-    """Counts what it is given, by currency."""
+    """Counts its input records in a metric group for the currency."""
 
     def open(self, runtime_context: RuntimeContext) -> None:
         group = runtime_context.get_metrics_group()

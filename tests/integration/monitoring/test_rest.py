@@ -1,6 +1,6 @@
-"""Answers about a running, a finished and a failed job have the keys and types of Flink's.
+"""REST responses for running, finished and failed jobs have Flink's keys and types.
 
-The shapes below were written down from what Flink 1.20.1 answered to the same questions.
+The expected shapes were recorded from the responses of Flink 1.20.1 to the same requests.
 """
 
 from __future__ import annotations
@@ -19,7 +19,8 @@ from processes import await_condition
 
 pytestmark = pytest.mark.integration
 
-#: A shape: a type, a dict of shapes by key, [the shape of each element], or (either, or).
+#: Below, a shape is a type, a dict of shapes by key, a list that contains the shape of all
+#: elements, or a tuple of alternative shapes.
 JSON = "application/json; charset=UTF-8"
 NONE = type(None)
 SPREAD = dict.fromkeys(("min", "max", "avg", "sum", "median", "p25", "p75", "p95"), int)
@@ -113,7 +114,7 @@ CLUSTER = {
                     "checkpoint": NONE,
                     "diagnosis": [],
                     "applied": NONE,
-                },  # ours
+                },  # flowyarn extensions
             }
         ]
     },
@@ -124,7 +125,7 @@ CLUSTER = {
     "/taskmanagers/metrics?get=Status.JVM.Memory.Heap.Used": [COMBINED],
     "/taskmanagers/{manager}": {
         **MANAGER,
-        "allocatedSlots": [{"jobId": str, "resource": RESOURCE, "pid": int}],  # the pid is ours
+        "allocatedSlots": [{"jobId": str, "resource": RESOURCE, "pid": int}],  # pid: not in Flink
         "metrics": {**dict.fromkeys(MEMORY, int), "garbageCollectors": []},
     },
     "/taskmanagers/{manager}/metrics": [{"id": str}],
@@ -149,12 +150,12 @@ JOB = {
         **{"maxParallelism": int, "now": int, "timestamps": dict.fromkeys(JOB_STATES, int)},
         "vertices": [
             {**VERTEX, "slotSharingGroupId": str, "status": str, **LIFE, "tasks": COUNTS}
-            | {"metrics": IO, "busy-max": float, "back-pressured-max": float}  # the maxima are ours
-            | {"read-rate": float, "write-rate": float}  # and so are the rates
+            | {"metrics": IO, "busy-max": float, "back-pressured-max": float}  # not in Flink
+            | {"read-rate": float, "write-rate": float}  # not in Flink
         ],
         "status-counts": COUNTS,
         "plan": PLAN,
-        **{"waiting": str, "restarts": int, "diagnosis": []},  # ours
+        **{"waiting": str, "restarts": int, "diagnosis": []},  # flowyarn extensions
     },
     "/jobs/{job}/plan": {"plan": PLAN},
     "/jobs/{job}/status": {"status": str},
@@ -226,7 +227,7 @@ JOB = {
     f"{_V}/subtasks/0/metrics": [{"id": str}],
 }
 
-RESTARTS = {"restarts": {"count": int, "last": []}}  # ours
+RESTARTS = {"restarts": {"count": int, "last": []}}  # flowyarn extension
 NO_FAILURE = {
     **RESTARTS,
     **{"root-exception": NONE, "timestamp": NONE, "all-exceptions": [], "truncated": bool},
@@ -241,7 +242,7 @@ OF_STATE: dict[str, dict[str, Any]] = {
         "/jobs/{job}/execution-result": {"status": {"id": str}},
         f"{_V}/backpressure": (
             {"status": str, "end-timestamp": int, "subtasks": [RATIOS | PRESSURE], **PRESSURE},
-            {"status": str},  # of the source, which has ended
+            {"status": str},  # for the source, which has finished
         ),
     },
     "FINISHED": {
@@ -266,7 +267,7 @@ OF_STATE: dict[str, dict[str, Any]] = {
             "status": {"id": str},
             "job-execution-result": {
                 **ENDED,
-                # Flink has "serialized-throwable", a Java object, where we have the parts.
+                # These separate fields replace Flink's "serialized-throwable", a Java object.
                 "failure-cause": {"class": str, "stack-trace": str, "message": str}
                 | {"traceback": str, "task": str, "detail": str, "hint": str},
             },
@@ -277,7 +278,7 @@ OF_STATE: dict[str, dict[str, Any]] = {
 
 
 def differences(value: Any, shape: Any, at: str = "") -> list[str]:
-    """Where a value has not that shape."""
+    """Return a description of each mismatch between `value` and `shape`."""
     if isinstance(shape, tuple):
         found = [differences(value, one, at) for one in shape]
         return min(found, key=len)
@@ -298,7 +299,7 @@ def differences(value: Any, shape: Any, at: str = "") -> list[str]:
 
 
 Get = Callable[[str], Any]
-#: What the job does with its 50th record.
+#: Target job state -> the action that the job performs on record 50.
 ACTS: dict[str, Callable[[], None]] = {
     "RUNNING": lambda: time.sleep(3600),
     "FINISHED": lambda: None,
@@ -309,7 +310,7 @@ ACTS: dict[str, Callable[[], None]] = {
 @pytest.fixture(scope="module")
 def cluster(start_cluster_of_module: Any, tmp_path_factory: pytest.TempPathFactory) -> Any:
     logs = tmp_path_factory.mktemp("log")
-    # Checkpoints come fast here, and are asked for one by one.
+    # Checkpoints are frequent here and are requested by ID, so keep a long history.
     options = f"env.log.dir: {logs}\nweb.checkpoints.history: 1000"
     return start_cluster_of_module(task_managers=1, slots=6, options=options)
 
@@ -326,7 +327,7 @@ def get(cluster: Any) -> Get:
 
 @pytest.fixture(scope="module", params=list(ACTS))
 def job(request: pytest.FixtureRequest, cluster: Any, get: Get) -> Iterator[dict[str, Any]]:
-    """The details of a job in that state."""
+    """The details of a job that has reached the parametrized state."""
     act = ACTS[request.param]
     env = cluster.environment()
 

@@ -1,4 +1,4 @@
-"""The REST server among strangers: half requests, bodies that stand still, too many connections."""
+"""The REST server with hostile clients: partial requests, stalled bodies, connection floods."""
 
 from __future__ import annotations
 
@@ -28,7 +28,7 @@ LARGE = b"x" * (32 << 20)
 
 
 async def echo(scope: Scope, receive: Receive, send: Send) -> None:
-    """Answers /read with the body's length, /large with 32 MiB, all else at once."""
+    """Serve the body length at /read, 12 KiB at /page, 32 MiB at /large, and "hello" elsewhere."""
     answer: Response = PlainTextResponse("hello")
     if scope["path"] == "/read":
         answer = PlainTextResponse(str(len(await Request(scope, receive).body())))
@@ -41,7 +41,7 @@ async def echo(scope: Scope, receive: Receive, send: Send) -> None:
 
 @pytest.fixture
 def port(monkeypatch: pytest.MonkeyPatch) -> Iterator[int]:
-    """Of a server with small limits."""
+    """The port of a server with short timeouts and a low connection limit."""
     with running(monkeypatch) as port:
         yield port
 
@@ -76,7 +76,7 @@ def connect(port: int, sent: bytes = b"") -> socket.socket:
 
 
 def rest_of(connection: socket.socket) -> bytes:
-    """All that comes until the other side closes."""
+    """Read and return all data until the peer closes the connection."""
     received = b""
     try:
         while data := connection.recv(1 << 20):
@@ -133,7 +133,7 @@ def test_a_body_that_comes_slowly_is_read(port: int) -> None:
     head = b"POST /read HTTP/1.1\r\nHost: x\r\nConnection: close\r\nContent-Length: 10\r\n\r\n"
     with connect(port, head) as connection:
         for _ in range(10):
-            time.sleep(0.1)  # for longer than the limit in all, never for as long at once
+            time.sleep(0.1)  # the total exceeds the timeout, but no single pause does
             connection.sendall(b"x")
         assert rest_of(connection).endswith(b"\r\n\r\n10")
 
@@ -158,7 +158,7 @@ def test_who_does_not_read_the_answer_is_hung_up_on(port: int) -> None:
 
 
 def test_who_asks_again_and_again_and_reads_nothing_keeps_nobody_out(port: int) -> None:
-    """Each answer is small: it waits until the ones before it are read."""
+    """Each response is small, but is queued until the previous responses are read."""
     many = b"GET /page HTTP/1.1\r\nHost: x\r\n\r\n" * 400
     held = []
     for _ in range(8):
@@ -176,7 +176,7 @@ def test_who_asks_again_and_again_and_reads_nothing_keeps_nobody_out(port: int) 
 
 
 def _is_open(connection: socket.socket) -> bool:
-    """Whether the other side has not hung up, however much of what it said is unread."""
+    """Return whether the server's end of the connection is open, regardless of unread data."""
     with Path("/proc/net/tcp").open() as table:
         port = f":{connection.getsockname()[1]:04X}"
         return any(line.split()[2].endswith(port) and line.split()[3] == "01" for line in table)
@@ -207,7 +207,7 @@ def test_garbage_harms_nobody(port: int, sent: bytes) -> None:
 
 
 def test_who_never_begins_with_tls_keeps_nobody_out(monkeypatch: pytest.MonkeyPatch) -> None:
-    """There is a descriptor and a buffer for each: the one that has taken longest goes."""
+    """Each handshake uses a file descriptor and a buffer, so the oldest handshake is evicted."""
     monkeypatch.setattr(listener, "HANDSHAKES_MAX", 4)
     secret = b"s" * 32
     with running(monkeypatch, certificates_of(secret).server_context()) as port:

@@ -84,7 +84,7 @@ def windows(convert: Callable[[int, int], int]) -> Callable[[DataStream], DataSt
 
 
 class SlowTimers(KeyedProcessFunction):
-    """Fires timers for minutes in one turn, but every call returns."""
+    """Fires a batch of timers that takes minutes, although each callback returns quickly."""
 
     def process_element(self, value: int, ctx: Any) -> None:
         for offset in range(5000 if value == 0 else 0):

@@ -1,4 +1,4 @@
-"""The web page, in a real browser, over a standalone cluster and over both kinds of application."""
+"""The web UI in a real browser, served by a standalone cluster and by direct and proxied apps."""
 
 from __future__ import annotations
 
@@ -33,7 +33,7 @@ from tests.unit.engine.jobmanager.graphs import graph, vertex_id
 
 pytestmark = [pytest.mark.integration, pytest.mark.external]
 
-#: What would run if a page took it for HTML.
+#: A job name that runs a script if the web UI renders it as HTML.
 EVIL = "clicks <img src=x onerror='window.hacked=1'> & <script>window.hacked=1</script>"
 
 
@@ -45,22 +45,24 @@ def browser() -> Iterator[Browser]:
 
 @pytest.fixture(autouse=True)
 def quiet_console(browser: Browser) -> Iterator[None]:
-    """The page made no mistake, and tried nothing that its security policy refuses."""
+    """Assert that the test caused no script injection, console error or security policy
+    violation.
+    """
     browser.resize(1280)
     yield
     assert browser.run("return window.hacked === undefined")
     browser.open("about:blank")
-    # The page keeps polling between the end of a test's own server and this point.
+    # The web UI keeps polling after a test has stopped its own server.
     assert [text for text in browser.complaints() if "ERR_CONNECTION_REFUSED" not in text] == []
 
 
 class Site:
-    """A cluster with its page, and the directory it logs to."""
+    """A cluster, the URL of its web UI, and its log directory."""
 
     def __init__(self, cluster: Any, logs: Path) -> None:
         self.cluster = cluster
         self.logs = logs
-        #: As `flow web` prints it.
+        #: The URL that `flow web` prints.
         self.url: str = json.loads(page_file(cluster.rest_port).read_text())["page"]
 
 
@@ -73,7 +75,7 @@ def site(start_cluster_of_module: Any, tmp_path_factory: pytest.TempPathFactory)
 
 @pytest.fixture(scope="module")
 def endless(site: Site) -> Iterator[str]:
-    """The id of a job that runs on."""
+    """The ID of a long-running job."""
     env = site.cluster.environment(2)
 
     def work(number: int) -> tuple[int, int]:
@@ -199,7 +201,7 @@ def test_a_job_gets_a_savepoint_another_parallelism_and_is_stopped(
     browser.click("dialog button", "Take it")
     browser.find(".notice", f"Savepoint stored in {tmp_path}/savepoint-")
     browser.click("button:enabled", "Rescale")
-    browser.type("dialog input", "\ue009a\ue0002")  # Ctrl-A: in place of what stands there
+    browser.type("dialog input", "\ue009a\ue0002")  # Ctrl-A, to replace the current value
     browser.click("dialog button", "Rescale")
     browser.find(".notice", "The job runs with parallelism 2.")
     browser.click("button:enabled", "Stop")
@@ -233,7 +235,7 @@ def test_an_address_that_is_broken_leads_somewhere(
 ) -> None:
     browser.open(f"{site.url}/#/{address}")
     browser.find("h1", "Not here") if "jobs" in address else browser.find(".tile", "TaskManagers")
-    browser.open("about:blank")  # ends requests whose 400 would come after the test
+    browser.open("about:blank")  # abort requests whose 400 would arrive after the test
     assert all("400" in one for one in browser.complaints()), "chromium tells of each 400"
 
 
@@ -284,7 +286,7 @@ def test_secrets_are_hidden(browser: Browser, site: Site) -> None:
 def test_what_does_not_exist_is_said_to(browser: Browser, site: Site) -> None:
     browser.open(f"{site.url}/#/jobs/{'0' * 32}")
     browser.see(f"Job {'0' * 32} not found")
-    browser.open("about:blank")  # ends requests whose 404 would come after the test
+    browser.open("about:blank")  # abort requests whose 404 would arrive after the test
     complaints = browser.complaints()
     assert complaints and all("404" in one for one in complaints), "chromium tells of each 404"
 
@@ -303,12 +305,12 @@ def test_nothing_is_wider_than_the_window(
     )
 
 
-# ------------------------------------------------------------------------ of applications alone
+# --------------------------------------------------------------------- ASGI apps without a cluster
 
 
 @contextlib.contextmanager
 def served(make: Callable[[JobManager], Any], port: int = 0) -> Iterator[int]:
-    """The port at which an application answers, in a thread of its own."""
+    """Serve the app that `make` creates in a separate thread, and yield its port."""
     loop = asyncio.new_event_loop()
     listener = socket.create_server(("127.0.0.1", port))
     manager = JobManager(Configuration(), SystemClock(), epoch="e1")
@@ -335,7 +337,7 @@ def served(make: Callable[[JobManager], Any], port: int = 0) -> Iterator[int]:
 
 
 def with_checkpoints(manager: JobManager) -> Any:
-    """An application with a job that was restarted, and whose third checkpoint waits for a map."""
+    """Create an app with a restarted job whose third checkpoint is waiting for a map subtask."""
     plane, since_ms = manager._plane, manager.now_ms() - 50_500 * 3600  # 2 days and 2.5 hours ago
     job = graph("source*1 -HASH-> map*2")
     job.configuration["execution.checkpointing.interval"] = "1 s"
@@ -371,7 +373,7 @@ def test_checkpoints_and_restarts_are_told(browser: Browser) -> None:
 
 
 def with_an_error_that_comes_again(manager: JobManager) -> Any:
-    """An application with a job that was restarted three times for one error."""
+    """Create an app with a job that restarted three times because of the same error."""
     plane, now_ms = manager._plane, manager.now_ms()
     plane.handle(SubmitJob(graph("source*1"), now_ms))
     master: Any = plane.dispatcher.job("1" * 32)
@@ -392,7 +394,7 @@ def test_what_is_wrong_with_a_job_is_told_on_both_pages(browser: Browser) -> Non
 
 
 def with_a_past(manager: JobManager) -> Any:
-    """An application with a job that has run for some time, and has failed now and then."""
+    """Create an app with a job that has 30 minutes of metrics and several past failures."""
     plane, now_ms = manager._plane, manager.now_ms()
     job = graph("source*1")
     job.plan_json = json.dumps({"nodes": [{"id": vertex_id("source")}]})
@@ -460,7 +462,8 @@ def test_behind_a_prefix_all_addresses_are_relative(browser: Browser) -> None:
         assert all(one.startswith(f"http://127.0.0.1:{port}/{prefix}/") for one in asked)
 
 
-#: Stays in the browser, and answers in the server's place; then it asks what only the owner may.
+#: A service worker that persists in the browser and intercepts navigation. It responds with a page
+#: that requests an endpoint restricted to the cluster's owner.
 SERVICE_WORKER = """
 self.addEventListener("install", () => self.skipWaiting());
 self.addEventListener("activate", (event) => event.waitUntil(clients.claim()));
@@ -490,7 +493,7 @@ class _Squatter(http.server.BaseHTTPRequestHandler):
 
 
 def test_what_a_stranger_left_in_the_browser_is_not_the_owner(browser: Browser) -> None:
-    """He had the port while no cluster ran, and the owner's browser looked."""
+    """An attacker listened on the port while no cluster ran, and the owner's browser visited it."""
     squatter = http.server.ThreadingHTTPServer(("127.0.0.1", 0), _Squatter)
     thread = threading.Thread(target=squatter.serve_forever, args=(0.01,))
     thread.start()
@@ -510,10 +513,10 @@ def test_what_a_stranger_left_in_the_browser_is_not_the_owner(browser: Browser) 
         browser.open(f"http://localhost:{port}/")
         browser.wait(lambda: browser.driver.title.startswith("heard"), "answer")
         assert browser.driver.title == "heard 401"
-        browser.complaints()  # of the stranger's pages
+        browser.complaints()  # discard the errors from the attacker's pages
         browser.open(f"http://c0ffee.localhost:{port}/#/configuration")
         browser.find("h1", "Configuration")
-        # Elsewhere the page shows what it may, and says where more is to be had.
+        # On other hosts, the web UI shows only unrestricted data and refers to `flow web`.
         browser.open(f"http://127.0.0.1:{port}/#/configuration")
         browser.see("flow web")
         browser.click("#nav a", "Overview")

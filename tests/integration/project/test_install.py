@@ -1,4 +1,4 @@
-"""`scripts/install` on a terminal, with a Python that only pretends to install."""
+"""`scripts/install` on a terminal, with a fake Python that installs nothing."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ pytestmark = pytest.mark.integration
 
 HOME = Path(__file__).parents[3]
 
-#: What the script asks of `.venv/bin/python`. Its pip says something, and ends when it may.
+#: A fake `.venv/bin/python`. Its `pip install` prints a line and waits for the file `finish`.
 PYTHON = """#!/bin/bash
 case "$*" in
     *"pip install"*)
@@ -48,7 +48,7 @@ def checkout(tmp_path: Path) -> Path:
 
 
 def install(directory: Path) -> tuple[subprocess.Popen[bytes], int]:
-    """The script as it runs, and the terminal that it writes to."""
+    """Start the script, and return its process and the terminal that it writes to."""
     terminal, its_end = pty.openpty()
     script = subprocess.Popen(
         ["scripts/install"], cwd=directory, stderr=its_end, start_new_session=True

@@ -1,4 +1,4 @@
-"""What is released: built as by `scripts/build`, and installed where nothing of ours is."""
+"""Release artifacts, built as in `scripts/build` and installed in a clean environment."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ HOME = Path(__file__).parents[3]
 
 
 def run(*command: object, directory: Path, **variables: str) -> str:
-    """What a command prints; it has no variable of ours, and none of Python's."""
+    """Run a command without inherited `FLOW_*` variables or `PYTHONPATH`, and return its stdout."""
     kept = {key: value for key, value in os.environ.items() if not key.startswith("FLOW_")}
     kept.pop("PYTHONPATH", None)
     done = subprocess.run(
@@ -37,7 +37,7 @@ def run(*command: object, directory: Path, **variables: str) -> str:
 
 @pytest.fixture(scope="module")
 def released(tmp_path_factory: pytest.TempPathFactory) -> Path:
-    """A directory with the sources, and the wheel that is made of them."""
+    """A directory with the source distribution and the wheel built from it."""
     directory = tmp_path_factory.mktemp("dist")
     run(sys.executable, "-m", "build", "--outdir", directory, HOME, directory=directory)
     return directory
@@ -49,7 +49,7 @@ def test_sources_and_wheel_are_whole(released: Path) -> None:
         in_sources = {name.partition("/")[2] for name in archive.getnames()}
         told = archive.extractfile(f"{sources.name.removesuffix('.tar.gz')}/PKG-INFO")
         assert told is not None
-        description = Metadata.from_email(told.read(), validate=True)  # as an index checks it
+        description = Metadata.from_email(told.read(), validate=True)  # as a package index does
     assert description.description_content_type == "text/markdown"
     assert {"flowyarn/native/kernel.pyx", "conf/flow-conf.yaml", "LICENSE"} <= in_sources
     with zipfile.ZipFile(wheel) as archive:
@@ -65,7 +65,7 @@ def test_sources_and_wheel_are_whole(released: Path) -> None:
 def test_installed_by_pip_it_runs_examples_and_a_cluster(released: Path, tmp_path: Path) -> None:
     run(sys.executable, "-m", "venv", "new", directory=tmp_path)
     python, flow = tmp_path / "new/bin/python", tmp_path / "new/bin/flow"
-    # The releases that CI knows: what was published since is not tested here.
+    # Pin the dependencies to the versions that CI uses. Newer releases are not tested here.
     known = re.findall(r"^(\w.*?) \\$", (HOME / ".ci/requirements.txt").read_text(), re.M)
     (tmp_path / "known").write_text("\n".join(re.sub(r"\[.*?\]", "", one) for one in known))
     install = (python, "-m", "pip", "install", "--quiet", "--disable-pip-version-check")

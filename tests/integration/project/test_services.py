@@ -1,4 +1,4 @@
-"""The servers of scripts/services, as another user of this machine finds them."""
+"""The servers that scripts/services starts, including their isolation from other local users."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ pytestmark = [pytest.mark.integration, pytest.mark.external]
 
 
 def _logs_in(port: int, user: str) -> str:
-    """What PostgreSQL says to somebody without a password."""
+    """Try to log in to PostgreSQL without a password, and return the error message, if any."""
     import psycopg
 
     try:
@@ -33,7 +33,7 @@ def _logs_in(port: int, user: str) -> str:
 def test_nobody_runs_commands_by_the_database(postgresql: DatabaseServer) -> None:
     for user in ("flow", "postgres"):
         assert "password" in as_stranger(_logs_in, postgresql.port, user)
-    # Who knows the password is no superuser either.
+    # A client that has the password is not a superuser either.
     postgresql.query("CREATE TABLE IF NOT EXISTS said (line TEXT)")
     with pytest.raises(Exception, match="must be superuser|pg_execute_server_program"):
         postgresql.query("COPY said FROM PROGRAM 'id'")
@@ -46,7 +46,7 @@ def test_no_server_has_rights_of_roots(postgresql: DatabaseServer, redis: Servic
         assert 0 not in process.uids()
         status = Path(f"/proc/{process.pid}/status").read_text()
         assert "CapEff:\t0000000000000000" in status and "CapPrm:\t0000000000000000" in status
-        with pytest.raises(AssertionError):  # its data and the password are not for others
+        with pytest.raises(AssertionError):  # other users cannot read the data or the password
             as_stranger(os.listdir, str(server.directory / "data"))
         with pytest.raises(AssertionError):
             as_stranger(Path.read_text, server.directory / "password")
@@ -67,7 +67,7 @@ def _services(directory: Path, *words: str, **settings: str) -> subprocess.Compl
 
 
 def _databases_as_told(told: str, directory: Path) -> str:
-    """The Metastore's databases, for a user who types the commands that `start` has printed."""
+    """Run the commands that `start` printed, then return the Metastore's databases."""
     commands = [line for line in told.splitlines() if line.startswith("    ")]
     (conf_dir,) = re.findall(r"'hive-conf-dir' = '(.*)'", told)
     program = (
@@ -80,7 +80,7 @@ def _databases_as_told(told: str, directory: Path) -> str:
 
 
 def test_one_command_starts_a_metastore_with_kerberos(tmp_path: Path) -> None:
-    """Later commands know that without being told."""
+    """Later commands use Kerberos without the `--kerberos` option."""
     name = "hive-metastore"
     with service_directory() as directory:
         try:

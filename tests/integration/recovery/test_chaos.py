@@ -1,4 +1,4 @@
-"""Trials of scripts/chaos: jobs with checkpoints, in clusters that are broken all the time."""
+"""Short runs of scripts/chaos: checkpointed jobs in clusters with continuous fault injection."""
 
 from __future__ import annotations
 
@@ -27,7 +27,7 @@ pytestmark = pytest.mark.integration
 
 @pytest.fixture(autouse=True)
 def _short_trials(monkeypatch: pytest.MonkeyPatch) -> None:
-    """`scripts/chaos` breaks things for longer; no job needs to outlast these by much."""
+    """Shorten the fault injection phase of `scripts/chaos`, and shrink the jobs to match."""
     monkeypatch.setattr(Trial, "count", 20_000)
     monkeypatch.setattr(Trial, "faults_s", (15.0, 20.0))
     monkeypatch.setattr(MasterTrial, "faults_s", (30.0, 40.0))
@@ -67,7 +67,7 @@ def test_a_single_wrong_copy_is_found() -> None:
 
 
 def without_one_and_with_one_twice(file: Path) -> Iterator[bytes]:
-    """What a file must not be."""
+    """Yield the file's content with one record missing, then with one record duplicated."""
     if file.read_bytes()[:4] == b"PAR1":
         table = pq.ParquetFile(file).read()
         for wrong in (table[1:], pa.concat_tables([table, table[:1]])):

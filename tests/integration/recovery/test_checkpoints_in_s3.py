@@ -1,6 +1,6 @@
-"""Checkpoints in an object store: moto, which speaks S3.
+"""Checkpoints in an S3 object store, emulated by moto.
 
-That each call may fail is tried with the same class in memory, see test_store.py.
+test_store.py tests the failure of each call, using the same class with in-memory storage.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""A barrier does not wait for the records that would fit into memory."""
+"""Under backpressure, the backlog of records ahead of a checkpoint barrier stays small."""
 
 from __future__ import annotations
 
@@ -55,7 +55,7 @@ def test_a_checkpoint_passes_a_slow_sink(
     rest_s: float,
     rows_of_one: int,
 ) -> None:
-    """Four producers that never rest, and one sink that takes them all."""
+    """Four unthrottled producers feed a single slow sink."""
     cluster = start_cluster(task_managers=1, slots=PRODUCERS)
     taken = tmp_path / "taken"
 

@@ -1,4 +1,4 @@
-"""With checkpoints each result comes once, whatever fails."""
+"""Exactly-once results with checkpointing, under function and process failures."""
 
 from __future__ import annotations
 
@@ -33,7 +33,7 @@ NUMBERS = 1_000
 
 
 def numbers(env: StreamExecutionEnvironment, see: Callable[[int], int]) -> DataStream:
-    """So many that some checkpoints are taken on the way, by functions that see each number."""
+    """Return a stream of numbers mapped by `see`, long enough to span several checkpoints."""
     env.enable_checkpointing(50)
     env.set_restart_strategy(RestartStrategies.fixed_delay_restart(20, 50))
     source = NumberSequenceSource(0, NUMBERS - 1)
@@ -48,7 +48,7 @@ def to_files(stream: DataStream, out: str) -> None:
 
 
 def written(directory: Path) -> list[int]:
-    """What is in files, sorted; nothing hidden may be left."""
+    """Return the sorted numbers in the output files, asserting that no hidden file remains."""
     files = [path for path in directory.rglob("*") if path.is_file()]
     assert files and not [path for path in files if path.name.startswith(".")]
     return sorted(int(line) for path in files for line in path.read_text().split())
@@ -81,7 +81,7 @@ def test_functions_fail(sink: str, parallelism: int, tmp_path: Path) -> None:
 
 
 def forked_by(process: subprocess.Popen[bytes]) -> list[psutil.Process]:
-    """The slots, or coordinator processes, below a TaskManager or a JobManager."""
+    """Return the slot processes of a TaskManager or the coordinator processes of a JobManager."""
     family = psutil.Process(process.pid).children(recursive=True)
     return [one for one in family if one.ppid() != process.pid]
 
@@ -149,7 +149,7 @@ def test_a_job_that_loses_a_slot_disturbs_no_other(
 
     await_condition(lambda: all(checkpoints(name) for name in clients))
     pid = ""
-    while not pid:  # it may just be written again
+    while not pid:  # the file is briefly empty while it is rewritten
         pid = (tmp_path / "unlucky.pid").read_text()
     os.kill(int(pid), signal.SIGKILL)
     await_condition(lambda: job("unlucky")["restarts"] == 1)
@@ -182,7 +182,7 @@ def test_at_least_once_loses_nothing(tmp_path: Path) -> None:
 
 
 def test_a_savepoint_keeps_what_a_cancelled_job_has_written(tmp_path: Path) -> None:
-    """The hidden part of its file goes with the job; unless a savepoint has it."""
+    """Cancellation deletes the hidden in-progress file unless a savepoint references it."""
     go, out = tmp_path / "go", tmp_path / "out"
 
     def slowly(value: int) -> int:

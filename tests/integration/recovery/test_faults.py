@@ -1,4 +1,4 @@
-"""What dies, hangs or is interrupted while a job runs, as the user at the client meets it."""
+"""Client-visible behavior when processes crash, hang or are interrupted during a job."""
 
 from __future__ import annotations
 
@@ -34,8 +34,9 @@ from flowyarn.common import Types
 from flowyarn.datastream import *
 env = StreamExecutionEnvironment.get_execution_environment()
 """
-#: Says in a file that user code runs, which nothing else tells. (Closed in so many words: Python
-#: drops a KeyboardInterrupt that comes while it closes a forgotten file.)
+#: Writes to a file to signal that user code is running, which is not otherwise observable. The file
+#: is closed explicitly because Python discards a KeyboardInterrupt that arrives while it finalizes
+#: an unclosed file.
 RUNS = "with open(os.environ['FLOWYARN_TEST_FILE'], 'a') as file: file.write('x')"
 SLEEPS = f"""
 def work(value):
@@ -47,7 +48,7 @@ env.execute("sleeper")
 
 
 class Place:
-    """A directory with a configuration, in which commands run that leave nothing behind."""
+    """A configured directory for running commands and checking for leaked processes and files."""
 
     def __init__(self, directory: Path, heartbeat_timeout: str = "1 h") -> None:
         # By default, a killed process must be detected without the heartbeat timeout.
@@ -55,7 +56,7 @@ class Place:
         self.run = uuid.uuid4().hex
         for name in ("conf", "pids", "log"):
             (directory / name).mkdir(parents=True)
-        # Short, because the paths of sockets below it must be.
+        # A short path, because the length of the socket paths under it is limited.
         self.temporary = scratch_directory()
         self.rest = f"http://127.0.0.1:{free_port()}"
         (directory / "conf" / "flow-conf.yaml").write_text(
@@ -77,7 +78,7 @@ class Place:
         }
 
     def start(self, text: str, *command: str) -> subprocess.Popen[str]:
-        """Start `command job.py`, once its user code runs."""
+        """Start `command job.py` and wait until its user code is running."""
         self.runs.unlink(missing_ok=True)
         (self.directory / "job.py").write_text(BEGIN + textwrap.dedent(text))
         process = subprocess.Popen(
@@ -112,7 +113,7 @@ class Place:
         return int(path.read_text().split()[-1])
 
     def left(self) -> list[Any]:
-        """Processes and temporary files of everything that was started here."""
+        """Return the remaining processes and temporary files of all commands started here."""
         found: list[Any] = list(self.temporary.iterdir())
         for process in psutil.process_iter():
             try:
@@ -128,7 +129,7 @@ class Place:
         while (left := self.left()) and time.monotonic() < deadline:
             time.sleep(0.01)
         for one in left:
-            if isinstance(one, psutil.Process):  # or later tests would find it
+            if isinstance(one, psutil.Process):  # kill it so that it cannot affect later tests
                 with contextlib.suppress(psutil.Error):
                     one.kill()
                     one.wait(DEADLINE_S)
@@ -136,7 +137,7 @@ class Place:
         self.temporary.rmdir()
 
     def results(self) -> list[Path]:
-        """Files that look as if a job had ended well."""
+        """Return the committed output files, which would suggest that a job had succeeded."""
         out = self.directory / "out"
         return [out] if out.is_file() else [one for one in out.glob("*") if one.name[0] != "."]
 
@@ -187,7 +188,7 @@ def module_cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster
 
 @pytest.fixture
 def cluster(module_cluster: Cluster) -> Iterator[Cluster]:
-    """The cluster of this module, whole before and after each test."""
+    """The module's shared cluster. After each test, checks that all slots are free again."""
     yield module_cluster
     await_condition(lambda: module_cluster.get("/overview")["slots-available"] == 2)
     assert module_cluster.results() == []
@@ -230,7 +231,7 @@ def test_a_job_with_sae_does_not_outlive_a_client_that_is_killed(cluster: Cluste
     job_id = cluster.only_job()
     await_condition(
         lambda: cluster.get(f"/jobs/{job_id}")["duration"] > 3_000
-    )  # it lives by its client
+    )  # client heartbeats keep the job alive
     assert cluster.get(f"/jobs/{job_id}")["state"] == "RUNNING"
     os.killpg(process.pid, signal.SIGKILL)
     process.communicate(timeout=DEADLINE_S)
@@ -308,7 +309,7 @@ def test_a_job_with_full_outputs_is_cancelled(cluster: Cluster) -> None:
     assert ended(process)[0] == 1
 
 
-# --------------------------------------------------------------------------- what is killed
+# -------------------------------------------------------------------------------- killed processes
 
 
 def test_a_killed_slot_fails_the_job(cluster: Cluster) -> None:
@@ -392,7 +393,7 @@ def test_a_killed_job_manager_is_told_and_nothing_leaks(place: Place) -> None:
 
 
 def test_a_cluster_starts_on_this_machine_where_no_hosts_are_named(place: Place) -> None:
-    cluster = Cluster(place.directory / "own")  # its conf has neither masters nor workers
+    cluster = Cluster(place.directory / "own")  # conf has no masters or workers file
     cluster.script("start-cluster")
     try:
         await_condition(lambda: cluster.get("/overview")["taskmanagers"] == 1)
@@ -404,7 +405,7 @@ def test_a_cluster_starts_on_this_machine_where_no_hosts_are_named(place: Place)
     cluster.check_nothing_is_left()
 
 
-# ------------------------------------------------------------------------- jobs that hung once
+# ---------------------------------------------------------------------- regression tests for hangs
 
 
 @pytest.mark.parametrize(

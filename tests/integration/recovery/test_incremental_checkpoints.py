@@ -1,4 +1,4 @@
-"""RocksDB's files in several checkpoints: none is missed, none is left."""
+"""Incremental RocksDB checkpoints neither lose nor leak shared files."""
 
 from __future__ import annotations
 
@@ -31,7 +31,7 @@ END = 1 << 40
 
 
 class Collect(KeyedProcessFunction):
-    """Counts the numbers of each key, remembers them, and tells all when time ends."""
+    """Counts and stores the numbers per key, and emits the count and sum at the end of input."""
 
     def open(self, runtime_context: Any) -> None:
         self.count = runtime_context.get_state(ValueStateDescriptor("count", Types.LONG()))
@@ -52,7 +52,7 @@ EXPECTED = Counter(
 
 
 class Job:
-    """Collects numbers by key, slowly until it is told to go on."""
+    """A job that collects numbers by key and is throttled until the file `go` exists."""
 
     def __init__(self, directory: Path) -> None:
         self.out, self.go, self.checkpoints = (
@@ -89,7 +89,7 @@ class Job:
         return env.execute_async("collect")
 
     def newest(self, client: Any) -> tuple[int, set[str], set[str]] | None:
-        """The newest complete checkpoint, the shared files that it needs, and those there are."""
+        """Return the latest completed checkpoint's ID, its shared files, and all shared files."""
         directory = self.checkpoints / str(client.get_job_id())
         for path in sorted(
             directory.glob("chk-*"), key=lambda one: int(one.name[4:]), reverse=True
@@ -103,7 +103,7 @@ class Job:
         return None
 
     def await_incremental(self, client: Any) -> None:
-        """Wait for a checkpoint that refers to files of earlier ones."""
+        """Wait for a new checkpoint that references files from earlier checkpoints."""
         before = (self.newest(client) or (0,))[0]
 
         def is_there() -> bool:
@@ -116,7 +116,7 @@ class Job:
         await_condition(is_there)
 
     def check(self) -> None:
-        """It has written what a run without interruption does."""
+        """Assert that the output equals the output of an uninterrupted run."""
         parts = [path for path in self.out.rglob("part-*") if path.is_file()]
         assert Counter(line for part in parts for line in part.read_text().split("\n") if line) == (
             EXPECTED

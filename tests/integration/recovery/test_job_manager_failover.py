@@ -1,4 +1,4 @@
-"""Jobs outlive their JobManager where `high-availability.storageDir` says so."""
+"""Jobs survive the loss of their JobManager if `high-availability.storageDir` is set."""
 
 from __future__ import annotations
 
@@ -33,7 +33,10 @@ NUMBERS = 3_000
 
 
 def kill(cluster: StandaloneCluster, number: int = signal.SIGKILL) -> None:
-    """As the system does when memory is short; SIGTERM is how it is stopped."""
+    """Signal the JobManager and wait for it to exit.
+
+    SIGKILL simulates an out-of-memory kill, and SIGTERM is a regular shutdown.
+    """
     cluster.job_manager.send_signal(number)
     cluster.job_manager.wait(DEADLINE_S)
 
@@ -58,7 +61,7 @@ def counted(env: StreamExecutionEnvironment, out: Path) -> Any:
 
 
 def completed(client: Any) -> int:
-    """The newest checkpoint that is complete."""
+    """Return the ID of the latest completed checkpoint, or 0 if there is none."""
     latest = client._rest.get(f"/jobs/{client.get_job_id()}/checkpoints")["latest"]["completed"]
     return latest["id"] if latest else 0
 
@@ -94,7 +97,7 @@ def test_a_job_goes_on_after_its_job_manager_was_killed_or_stopped(
 
 
 class HaltingSink(FileSink):
-    """Shows one file, and the others when `go` exists."""
+    """Commits one file, then waits until `go` exists before it commits the rest."""
 
     go: Path
 
@@ -115,7 +118,7 @@ class HaltingSink(FileSink):
 def test_a_job_in_batch_mode_shows_its_results_once(
     start_cluster: Callable[..., Any], tmp_path: Path
 ) -> None:
-    """Its TaskManager is killed, then its JobManager, and that again while results are shown."""
+    """Kills the TaskManager, then the JobManager, then the next JobManager during the commit."""
     options = f"high-availability.storageDir: {tmp_path}/ha\nrestart-strategy.type: fixed-delay"
     cluster = start_cluster(task_managers=2, slots=1, options=options)
     out = tmp_path / "out"
@@ -154,7 +157,7 @@ def test_a_job_in_batch_mode_shows_its_results_once(
     files = [path for path in out.rglob("*") if path.is_file()]
     expected = [sum(range(key, NUMBERS, 10)) for key in range(10)]
     assert sorted(int(n) for file in files for n in file.read_text().split()) == expected
-    assert client.progress().restarts >= 2  # the last one may find that all tasks had ended
+    assert client.progress().restarts >= 2  # the last failover may find all tasks finished
 
 
 PROGRAM = f"""
@@ -242,7 +245,7 @@ def zookeeper() -> Iterator[Service]:
 def test_two_clusters_do_not_take_turns_with_the_jobs(
     zookeeper: Service, start_cluster: Callable[..., Any], tmp_path: Path
 ) -> None:
-    """Each has its own election, and both name one directory for the jobs."""
+    """The clusters have separate leader elections but the same storage directory."""
 
     def options(root: str) -> str:
         return (
@@ -257,7 +260,7 @@ def test_two_clusters_do_not_take_turns_with_the_jobs(
     await_condition(lambda: (kept / "leader-2").exists())
     env = first.environment()
     with pytest.raises(ClusterError):
-        counted(env, tmp_path / "out")  # it asks whether it leads before it keeps a job
+        counted(env, tmp_path / "out")  # the JobManager checks its leadership before storing a job
     assert first.job_manager.wait(DEADLINE_S) != 0
     assert "each need a high-availability.cluster-id" in first.output("job_manager")
     assert second.job_manager.poll() is None
@@ -267,7 +270,7 @@ def test_two_clusters_do_not_take_turns_with_the_jobs(
 def test_one_that_stands_by_takes_over(
     zookeeper: Service, start_cluster: Callable[..., Any], tmp_path: Path
 ) -> None:
-    """The leader is killed; the next one sleeps until it is not the leader any more."""
+    """The first leader is killed, and the second is paused until it loses leadership."""
     options = {
         "high-availability.type": "zookeeper",
         "high-availability.zookeeper.quorum": f"127.0.0.1:{zookeeper.port}",
@@ -294,7 +297,7 @@ def test_one_that_stands_by_takes_over(
         try:
             return client.progress().restarts == restarts and completed(client) > 0
         except ClusterUnreachableError:
-            return False  # until the client knows where the next one is
+            return False  # the client has not discovered the new leader yet
 
     await_condition(partial(runs_after, 0))
     first.kill()

@@ -1,4 +1,4 @@
-"""Ends that nobody wanted: of what a job runs in, and of a machine that wakes up again."""
+"""Unplanned termination: a killed `flow run`, and a suspended TaskManager that resumes."""
 
 from __future__ import annotations
 
@@ -57,7 +57,7 @@ def test_a_job_whose_command_is_killed_goes_on_with_the_one_that_is_printed(tmp_
     with subprocess.Popen(command, cwd=tmp_path, stderr=subprocess.PIPE, text=True) as run:
         await_condition(lambda: list(tmp_path.glob("checkpoints/*/chk-*/_metadata")))
         run.kill()
-        said = run.communicate(timeout=DEADLINE_S)[1]  # its program tells, and then ends too
+        said = run.communicate(timeout=DEADLINE_S)[1]  # the program prints the command, then exits
     (tmp_path / "release").touch()
     [line] = re.findall(r"^    flow (run -s .*)$", said, re.MULTILINE)
     subprocess.run([*flow, *shlex.split(line)], cwd=tmp_path, check=True, timeout=DEADLINE_S)
@@ -68,7 +68,7 @@ def test_a_job_whose_command_is_killed_goes_on_with_the_one_that_is_printed(tmp_
 def test_a_machine_that_wakes_up_replaces_no_newer_rows(
     start_cluster: Callable[..., Any], tmp_path: Path
 ) -> None:
-    """Its job has ended elsewhere by then."""
+    """The job finishes on another TaskManager while the first TaskManager is suspended."""
     release = tmp_path / "release"
 
     def slowly(value: int) -> tuple[int, int]:

@@ -1,6 +1,6 @@
-"""State larger than memory, on the backend rocksdb: values, and a timer for each key.
+"""State larger than memory on the RocksDB backend, with a value and a timer per key.
 
-By hand the same was run with 4 GB of state and 500 MB of memory: it never had more than 220 MB.
+A manual run with 4 GB of state and a 500 MB memory limit never used more than 220 MB.
 """
 
 from __future__ import annotations

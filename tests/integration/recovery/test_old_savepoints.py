@@ -1,7 +1,7 @@
-"""Savepoints of every format that was released can be read: they lie in tests/savepoints.
+"""Compatibility with every released savepoint format, using the files in tests/savepoints.
 
-`python tests/integration/recovery/test_old_savepoints.py NAME` makes one, with the flowyarn that is
-there.
+To create a savepoint with the installed flowyarn version, run `python
+tests/integration/recovery/test_old_savepoints.py NAME`.
 """
 
 from __future__ import annotations
@@ -37,7 +37,7 @@ pytestmark = pytest.mark.integration
 
 
 class Seen(KeyedProcessFunction):
-    """Keeps each number of a key in states of all kinds, and tells of them when time is over."""
+    """Updates value, list and map state per key, and emits a summary when the timer fires."""
 
     def open(self, runtime_context: Any) -> None:
         number = Types.LONG()
@@ -58,7 +58,7 @@ class Seen(KeyedProcessFunction):
 
 
 def build(env: StreamExecutionEnvironment, pause_s: float) -> Any:
-    """What is in all those savepoints; so it must not be changed."""
+    """Build the job that the stored savepoints were taken from. Do not change this job."""
     times = WatermarkStrategy.for_monotonous_timestamps().with_timestamp_assigner(
         lambda value, _: value
     )
@@ -72,7 +72,7 @@ def build(env: StreamExecutionEnvironment, pause_s: float) -> Any:
 
 
 def right() -> tuple[set[str], set[str]]:
-    """What comes of each key, and of each window."""
+    """Return the expected output lines for the keys and for the windows."""
     keys = [range(key, NUMBERS, KEYS) for key in range(KEYS)]
     windows = [range(start, start + WINDOW) for start in range(0, NUMBERS, WINDOW)]
     return (
@@ -117,7 +117,7 @@ def test_its_state_is_read_as_tables(path: Path) -> None:
 
 
 def make(name: str) -> None:
-    """Stop the job in its midst, and keep its savepoint."""
+    """Stop the job mid-run and store its savepoint under `name`."""
     options = Configuration().set_string("execution.checkpointing.data-inline-threshold", "0")
     env = StreamExecutionEnvironment.get_execution_environment(options)
     env.set_parallelism(2)

@@ -1,10 +1,10 @@
-"""SQL jobs go on from savepoints of every release: they lie in tests/sql_savepoints.
+"""Restoring SQL jobs from the savepoints of every release, stored in tests/sql_savepoints.
 
-An operator of a query is found again by a digest of what it computes, so a planner that names
-things differently loses state without a word.
+A query's operator is identified by a digest of its computation. A planner change that alters the
+naming therefore loses state silently.
 
-`python tests/integration/recovery/test_old_sql_savepoints.py NAME` makes one, with the flowyarn
-there is.
+To create a savepoint with the installed flowyarn version, run `python
+tests/integration/recovery/test_old_sql_savepoints.py NAME`.
 """
 
 from __future__ import annotations
@@ -31,7 +31,7 @@ ROWS, KEYS, MINUTE = 600, 5, 60
 
 pytestmark = pytest.mark.integration
 
-#: What is in those savepoints, and the result that a finished job has; so it must not be changed.
+#: The queries that the stored savepoints were taken from. Do not change them.
 QUERIES = {
     "totals": "SELECT k, COUNT(*) AS n, SUM(id) AS total FROM t GROUP BY k",
     "total of totals": "SELECT 0 AS one, SUM(n) AS n FROM "
@@ -51,12 +51,12 @@ QUERIES = {
 
 
 def value(number: int) -> int:
-    """The column v of a row."""
+    """Return the value of column `v` for the row whose ID is `number`."""
     return number * 37 % 1009
 
 
 def right() -> dict[str, set[tuple[Any, ...]]]:
-    """The rows that each query has in the end, without times."""
+    """Return the expected final rows of each query, with timestamps as seconds."""
     of_key = [range(key, ROWS, KEYS) for key in range(KEYS)]
     minutes = [range(first, first + MINUTE) for first in range(0, ROWS, MINUTE)]
     return {
@@ -72,7 +72,7 @@ def right() -> dict[str, set[tuple[Any, ...]]]:
 
 
 def build(env: StreamExecutionEnvironment, rows_per_second: int) -> DataStream:
-    """The changes of all queries: name, whether the row comes, and the row."""
+    """Return the changelogs of all queries as (query name, is addition, row) tuples."""
     t_env = StreamTableEnvironment.create(env)
     t_env.execute_sql(f"""CREATE TABLE t (id BIGINT, k AS MOD(id, {KEYS}), v AS MOD(id * 37, 1009),
         ts AS TO_TIMESTAMP_LTZ(id * 1000, 3), WATERMARK FOR ts AS ts - INTERVAL '1' SECOND)
@@ -86,7 +86,7 @@ def build(env: StreamExecutionEnvironment, rows_per_second: int) -> DataStream:
 
 
 class Change:
-    """A change of a query's result as plain values, times as seconds."""
+    """Converts a changelog row to plain values, with timestamps as seconds."""
 
     def __init__(self, name: str) -> None:
         self._name = name
@@ -107,7 +107,7 @@ def test_a_query_goes_on_from_it(path: Path, parallelism: int) -> None:
         for name, comes, row in changes:
             counts[name][row] += 1 if comes else -1
     for name, wanted in right().items():
-        # Rows that came before the savepoint may go, and are not told again if they stay.
+        # Rows emitted before the savepoint may be retracted, but are not emitted again.
         rows = set(+counts[name])
         assert rows and rows <= wanted, name
         if name in ("totals", "total of totals", "latest", "joined"):
@@ -115,7 +115,7 @@ def test_a_query_goes_on_from_it(path: Path, parallelism: int) -> None:
 
 
 def make(name: str) -> None:
-    """Stop the job in its midst, and keep its savepoint."""
+    """Stop the job mid-run and store its savepoint under `name`."""
     env = StreamExecutionEnvironment.get_execution_environment()
     env.set_parallelism(2)
     env.enable_checkpointing(100)
@@ -134,7 +134,7 @@ def make(name: str) -> None:
 
 
 def attempts() -> Iterator[None]:
-    """Let the job run for some seconds, and again while its tasks do not all run."""
+    """Yield every 4 seconds, so that the caller can retry until all tasks are running."""
     while True:
         time.sleep(4)
         yield

@@ -1,4 +1,4 @@
-"""Jobs with a restart strategy survive what is killed, and what their functions raise."""
+"""Restart strategies: recovery from killed processes and from exceptions in user functions."""
 
 from __future__ import annotations
 
@@ -27,13 +27,13 @@ pytestmark = pytest.mark.integration
 
 
 def lines_of(directory: Path) -> list[int]:
-    """What a job wrote, sorted; nothing hidden may be left."""
+    """Return the job's sorted output, and check that no hidden files remain."""
     assert sorted(os.listdir(directory)) == ["1", "2"]
     return sorted(int(line) for path in directory.iterdir() for line in path.read_text().split())
 
 
 def forked_by(process: subprocess.Popen[bytes]) -> list[psutil.Process]:
-    """The slots, or coordinator processes, below a TaskManager or a JobManager."""
+    """Return the slot processes of a TaskManager or the coordinator processes of a JobManager."""
     family = psutil.Process(process.pid).children(recursive=True)
     return [one for one in family if one.ppid() != process.pid]
 
@@ -88,7 +88,7 @@ def test_a_job_survives_a_slot_a_task_manager_and_its_coordinators(
 
 
 class Tally(MapFunction, CheckpointedFunction):
-    """Knows how many numbers came, and their sum; slow until somebody says go."""
+    """Counts and sums its input. Runs slowly until the file `go` exists."""
 
     def __init__(self, directory: Path) -> None:
         self.directory = directory
@@ -139,7 +139,7 @@ def test_a_line_of_many_restarts_alone(start_cluster: Callable[..., Any], tmp_pa
     os.kill(min(before), signal.SIGKILL)
     await_condition(lambda: client._rest.get(path)["restarts"] == 1)
     then = completed()
-    await_condition(lambda: completed() > then)  # all run again
+    await_condition(lambda: completed() > then)  # all subtasks are running again
     assert len(before & {one.pid for one in forked_by(slots)}) == 2
     (tmp_path / "go").touch()
     client.get_job_execution_result().result(DEADLINE_S)
@@ -270,9 +270,9 @@ env.execute()
 
 
 def test_a_function_that_cannot_snapshot_is_shown_with_each_cause(tmp_path: Path) -> None:
-    """As in Flink the task fails, whatever `tolerable-failed-checkpoints` says."""
+    """As in Flink, the task fails regardless of `tolerable-failed-checkpoints`."""
     (tmp_path / "job.py").write_text(ALWAYS_FAILS)
-    (tmp_path / "flowyarn").mkdir()  # a checkout beside the program: Python takes it for a package
+    (tmp_path / "flowyarn").mkdir()  # a checkout that Python mistakes for a package
     command = [sys.executable, "job.py"]
     done = subprocess.run(command, cwd=tmp_path, capture_output=True, text=True, timeout=DEADLINE_S)
     shown = done.stderr.partition("restarted from the beginning (1st time): ")[2]

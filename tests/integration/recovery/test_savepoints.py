@@ -1,4 +1,4 @@
-"""Jobs that are stopped, changed, moved to another parallelism: as if nothing had happened."""
+"""Jobs that are stopped, modified or rescaled produce the same output as uninterrupted jobs."""
 
 from __future__ import annotations
 
@@ -48,7 +48,7 @@ class Count(KeyedProcessFunction):
         yield f"key {value % KEYS}: {count}"
 
 
-#: What a run without interruption writes.
+#: The output of an uninterrupted run.
 EXPECTED = Counter(
     [f"key {key}: {n + 1}" for key in range(KEYS) for n in range(len(range(key, NUMBERS, KEYS)))]
     + [f"window: {sum(range(start, start + WINDOW))}" for start in range(0, NUMBERS, WINDOW)]
@@ -56,19 +56,19 @@ EXPECTED = Counter(
 
 
 class EndlessNumbers(NumberSequenceSource):
-    """Who reads them is not told that they have an end."""
+    """A number sequence that declares itself unbounded."""
 
     boundedness = Boundedness.CONTINUOUS_UNBOUNDED
 
 
 class Job:
-    """Counts by key, and sums in windows, slowly until it is told to go on.
+    """A job that counts by key and sums in windows. Runs slowly until the file `go` exists.
 
     Args:
-        directory: for what it writes.
-        compacted: at how many checkpoints its files are put together; 0: they are not.
-        interval_ms: how often it takes a checkpoint; 0: never by itself.
-        source: makes its numbers.
+        directory: The directory for the job's output and savepoints.
+        compacted: The number of checkpoints between file compactions. 0 disables compaction.
+        interval_ms: The checkpoint interval. 0 disables periodic checkpoints.
+        source: The source class that generates the numbers.
     """
 
     def __init__(
@@ -87,7 +87,7 @@ class Job:
         self.compacted = compacted
 
     def start(self, env: StreamExecutionEnvironment, savepoint: str = "", new: bool = False) -> Any:
-        """Start it, from a savepoint if there is one; `new` puts a step into the program."""
+        """Start the job, optionally from a savepoint. `new` adds an operator to the job."""
         go = self.go
 
         def slowly(value: int) -> int:
@@ -124,20 +124,20 @@ class Job:
         return env.execute_async("counts")
 
     def parts(self) -> list[Path]:
-        """What can be seen of its output."""
+        """Return the committed part files."""
         return [path for path in self.out.rglob("[!.]*") if path.is_file()]
 
     def lines(self) -> Counter[str]:
-        """How often each line can be seen."""
+        """Count the occurrences of each line in the committed files."""
         return Counter(line for path in self.parts() for line in path.read_text().splitlines())
 
     def await_more(self) -> None:
-        """Wait until more can be seen: a checkpoint is complete."""
+        """Wait until a completed checkpoint commits more part files."""
         before = len(self.parts())
         await_condition(lambda: len(self.parts()) > before)
 
     def check(self) -> None:
-        """It has written what a run without interruption does, and left nothing half done."""
+        """Check that the output matches an uninterrupted run and no uncommitted files remain."""
         assert self.lines() == EXPECTED
         assert not [path for path in self.out.rglob(".*") if path.is_file()]
 
@@ -164,7 +164,7 @@ def test_a_job_is_stopped_changed_and_started_with_another_parallelism(
 def test_files_that_wait_for_others_outlive_their_job(
     start_cluster: Callable[..., Any], tmp_path: Path
 ) -> None:
-    """Only the savepoint knows of them when the whole cluster is gone."""
+    """After the whole cluster is killed, only the savepoint references these files."""
     job = Job(tmp_path, compacted=1_000_000)
     cluster = start_cluster(task_managers=1, slots=1)
     client = job.start(cluster.environment(1))
@@ -212,7 +212,7 @@ def test_a_running_job_gets_another_parallelism(
 def test_a_job_without_an_interval_moves_too(
     start_cluster: Callable[..., Any], tmp_path: Path, source: type[NumberSequenceSource]
 ) -> None:
-    """Its files can be seen at the end, or from time to time if there is none; and each once."""
+    """Files are committed exactly once: at the end, or periodically for an unbounded source."""
     cluster, job = start_cluster(task_managers=1, slots=3), Job(tmp_path, 0, 0, source)
     client = job.start(cluster.environment(1))
     address = f"localhost:{cluster.rest_port}"

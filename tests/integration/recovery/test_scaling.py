@@ -1,4 +1,4 @@
-"""Jobs whose parallelism is the cluster's business: by the slots there are, or by their load."""
+"""Automatic scaling: reactive mode follows the available slots, the autoscaler the load."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ NUMBERS, KEYS = 60_000, 16
 
 
 class Count(KeyedProcessFunction):
-    """Counts the numbers of each key, slowly until it is told to go on."""
+    """Counts the numbers of each key. Runs slowly until the file `go` exists."""
 
     def __init__(self, go: Path) -> None:
         self.go = go
@@ -45,7 +45,7 @@ class Count(KeyedProcessFunction):
 
 
 class Job:
-    """A job that has more to do than it can, until it is told to end."""
+    """A job that is overloaded until `check_end` is called."""
 
     def __init__(
         self,
@@ -64,14 +64,14 @@ class Job:
         self.client = env.execute_async("counts")
 
     def runs_with(self, parallelism: int) -> bool:
-        """Whether all its tasks run, with that parallelism."""
+        """Return whether all tasks are running with the given parallelism."""
         assert flow(["list", "-m", self.address, "--json"]) == 0
         [job] = json.loads(self.capsys.readouterr().out)
         tasks = job["tasks"]
         return bool(tasks["running"] == tasks["total"] == 2 * parallelism)
 
     def check_end(self) -> None:
-        """It ends, and has counted as if nothing had happened."""
+        """Let the job finish, and check that its counts match an uninterrupted run."""
         self.go.touch()
         self.client.get_job_execution_result().result(DEADLINE_S)
         files = [self.out] if self.out.is_file() else list(self.out.iterdir())

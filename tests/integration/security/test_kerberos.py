@@ -1,4 +1,4 @@
-"""Tickets of a real KDC: who one is, what is said without them, and how web servers are told."""
+"""Kerberos against a real KDC: principals, errors for missing tickets, and SPNEGO."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ from flowyarn.deployment.yarn.skein_client import SkeinDriver
 from flowyarn.errors import AuthenticationError, ClusterError, ConfigurationError
 from flowyarn.hadoop.security import gssapi, kerberos
 
-# skein leaves a file open where its JVM does not start.
+# skein leaks an open file if its JVM fails to start.
 pytestmark = [
     pytest.mark.filterwarnings("ignore::pytest.PytestUnraisableExceptionWarning"),
     pytest.mark.external,
@@ -41,10 +41,10 @@ def kdc(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Kdc]:
 def _no_ticket(kdc: Kdc, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[None]:
     monkeypatch.setenv("KRB5_CONFIG", str(kdc.realm.configuration))
     monkeypatch.setenv("KRB5CCNAME", f"FILE:{tmp_path}/ticket")
-    # Set, so that it is taken back: logging in by a keytab changes it.
+    # A keytab login changes this variable. Set it here so that monkeypatch restores it.
     monkeypatch.setenv("KRB5_CLIENT_KTNAME", "FILE:/none")
     yield
-    gc.collect()  # so that skein's warnings come here
+    gc.collect()  # trigger skein's warnings within this test
 
 
 @pytest.mark.parametrize("kind", ["FILE", "DIR"])
@@ -64,7 +64,7 @@ def test_any_type_of_cache_serves_java_too(
 def test_the_jvm_that_submits_finds_the_ticket(
     kdc: Kdc, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Here one that only tells how it was started."""
+    """A stub `java` script records its arguments and its ticket cache."""
     java = tmp_path / "java"
     java.write_text(f'#!/bin/sh\necho "$@" > {tmp_path}/said; klist >> {tmp_path}/said; exit 1\n')
     (tmp_path / "yarn").write_text("#!/bin/sh\n")
@@ -113,7 +113,7 @@ def test_the_user_of_a_cluster_is_the_principal(kdc: Kdc, tmp_path: Path) -> Non
 def test_a_keytab_logs_in_without_a_ticket(kdc: Kdc) -> None:
     services = str(kdc.realm.services)
     kerberos.log_in(services, f"HTTP/localhost@{REALM}", None)
-    assert kerberos.principal() == f"HTTP/localhost@{REALM}"  # not the first of the file
+    assert kerberos.principal() == f"HTTP/localhost@{REALM}"  # not the keytab's first entry
     with pytest.raises(AuthenticationError, match="does not take the key of carol in"):
         kerberos.log_in(services, "carol", None)
     with pytest.raises(ConfigurationError, match="/none cannot be read"):
@@ -121,7 +121,7 @@ def test_a_keytab_logs_in_without_a_ticket(kdc: Kdc) -> None:
 
 
 class Guarded(BaseHTTPRequestHandler):
-    """Wants Kerberos, as Hadoop's pages do."""
+    """Requires SPNEGO authentication, like Hadoop's web endpoints."""
 
     def do_PUT(self) -> None:
         proof = self.headers.get("Authorization", "")

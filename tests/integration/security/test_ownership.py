@@ -47,7 +47,7 @@ def ids(tables: TableEnvironment, table: str) -> list[int]:
 
 
 class Lake:
-    """An Iceberg table that plain pyiceberg has created, and a session that can write to it."""
+    """An Iceberg table created directly with pyiceberg, and a session that can write to it."""
 
     def __init__(self, directory: Path) -> None:
         loader = new_catalog(directory)
@@ -214,7 +214,7 @@ def test_delta_log_is_cleaned_only_on_request(asks: bool, tmp_path: Path) -> Non
 
 @pytest.fixture
 def hive(metastore: MetastoreServer) -> TableEnvironment:
-    """A session with the same Metastore as the catalogs `hive` and `ice`."""
+    """A session whose catalogs `hive` and `ice` share one Metastore."""
     options = {"hive-conf-dir": metastore.conf_dir}
     return execute(
         f"CREATE CATALOG hive {with_clause({'type': 'hive', **options})}",

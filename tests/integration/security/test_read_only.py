@@ -1,4 +1,4 @@
-"""Inspecting commands leave external systems unchanged."""
+"""Read-only commands leave external systems unchanged."""
 
 from __future__ import annotations
 
@@ -56,7 +56,7 @@ def cluster(start_cluster_of_module: Callable[..., StandaloneCluster]) -> Standa
 
 
 class Inspector:
-    """Writes a program, and runs the inspecting commands on it."""
+    """Writes a program and runs the read-only commands on it."""
 
     def __init__(self, directory: Path, request: pytest.FixtureRequest) -> None:
         self.directory = directory
@@ -109,7 +109,7 @@ def system_cases() -> Iterator[Any]:
         for command in (*COMMANDS, "explain"):
             is_slow = server is None and (name, command) != ("iceberg-jdbc", "apply")
             marks = [pytest.mark.slow] if is_slow else []
-            # A plain string could be taken for the name of a server's fixture.
+            # The name is wrapped in a list so that it is not mistaken for a server fixture.
             yield pytest.param([name], server, command, id=f"{name}-{command}", marks=marks)
 
 
@@ -171,7 +171,7 @@ def test_apply_executes_ddl_only_for_changed_jobs(inspector: Inspector, tmp_path
 
 
 class WebServer(http.server.ThreadingHTTPServer):
-    """Counts the requests that arrive."""
+    """An HTTP server that counts incoming requests."""
 
     requests = 0
 

@@ -1,7 +1,7 @@
-"""Another user of this machine, who knows every port and has read the sources, attacks a cluster.
+"""Attacks on a cluster by another local user who knows every port and has read the source code.
 
-Each test does what somebody who wants code run, results stolen or jobs ended would do; the job that
-runs meanwhile must go on. What can be reached on YARN's nodes is tried in tests/e2e.
+Each test tries to execute code, steal results or terminate jobs. The running job must be
+unaffected. Attacks on YARN nodes are tested in tests/e2e.
 """
 
 from __future__ import annotations
@@ -41,7 +41,7 @@ from flowyarn.system.run_directory import socket_path
 
 SCRIPTS = Path(__file__).parents[3] / "scripts"
 MARK = "only-for-its-owner"
-#: A job that collects, whose client does not come for the results at once.
+#: A job that collects its results, with a client that does not fetch them.
 JOB = f"""
 import time
 from flowyarn.datastream import StreamExecutionEnvironment
@@ -56,7 +56,7 @@ time.sleep(1000)
 
 
 class Cluster:
-    """A cluster as `start-cluster.sh` starts it, and a job of its owner's."""
+    """A cluster as started by `start-cluster.sh`, running a job submitted by its owner."""
 
     def __init__(self, start: Callable[..., Any], directory: Path) -> None:
         self.cluster = start(task_managers=1, slots=2)
@@ -92,7 +92,7 @@ class Cluster:
         return {one.pid for root in roots for one in (root, *root.children(recursive=True))}
 
     def ask(self, requests: list[bytes], wait_s: float = stranger.RETRY_TIMEOUT_S) -> list[bytes]:
-        """What a stranger is answered."""
+        """Send the requests as another user and return the responses."""
         return as_stranger(stranger.say_each, self.rest, requests, wait_s)
 
 
@@ -108,7 +108,7 @@ def cluster(
 
 @pytest.fixture
 def unharmed(cluster: Cluster) -> Iterator[None]:
-    """Every process lives on."""
+    """Check that the job and all cluster processes survive the test."""
     before = cluster.processes()
     yield
     cluster.records()
@@ -187,7 +187,7 @@ def test_results_and_logs_are_their_owners(cluster: Cluster) -> None:
     assert not any(MARK.encode() in one for one in answers)
 
 
-#: Passes on what comes to a port of its own, as `ssh -L` and `kubectl port-forward` do.
+#: Forwards connections from a local port, like `ssh -L` and `kubectl port-forward`.
 TUNNEL = """
 import asyncio, sys
 
@@ -215,7 +215,7 @@ asyncio.run(main())
 def test_who_reaches_the_near_end_of_a_tunnel_can_look_and_no_more(
     cluster: Cluster, kind: str
 ) -> None:
-    """The process that connects is the owner's, and so is the socket."""
+    """The cluster's owner owns both the connecting process and the socket."""
     end = cluster.port if kind == "port" else socket_path("rest", cluster.port)
     tunnel = subprocess.Popen(
         [sys.executable, "-c", TUNNEL, str(end)], stdout=subprocess.PIPE, text=True
@@ -277,7 +277,7 @@ def test_proxy_is_detected_after_its_client_has_hung_up(
 
 
 def _own_status(host: str, port: int, **headers: str) -> int:
-    """What the owner's own program is answered to a question that only he may ask."""
+    """Return the status of an owner-only request sent from the owner's process."""
     connection = http.client.HTTPConnection(host, port, timeout=DEADLINE_S)
     connection.request("GET", "/jobmanager/config", headers=headers)
     status = connection.getresponse().status
@@ -288,8 +288,8 @@ def _own_status(host: str, port: int, **headers: str) -> int:
 def test_the_owners_programs_need_no_token_and_his_browser_an_address_of_its_own(
     cluster: Cluster,
 ) -> None:
-    """What a stranger has left at localhost:8081, as a service worker, acts in that browser."""
-    for host in ("127.0.0.1", "::1", "::ffff:127.0.0.1"):  # the last one is how Java connects
+    """A service worker planted at localhost:8081 by another user runs in the owner's browser."""
+    for host in ("127.0.0.1", "::1", "::ffff:127.0.0.1"):  # Java connects with the last form
         assert _own_status(host, cluster.port, Host="localhost") == 200
     flow = [sys.executable, "-m", "flowyarn.cli.main", "web", "-m", f"localhost:{cluster.port}"]
     page = subprocess.run(flow, capture_output=True, text=True, check=True).stdout.strip()
@@ -305,14 +305,14 @@ def test_the_owners_programs_need_no_token_and_his_browser_an_address_of_its_own
     assert statuses(cluster.ask([seen])) == [401], "the name is no secret"
     proof = {"Authorization": f"Bearer {token}"}
     requests = [
-        stranger.http("GET", "/jobmanager/config", proof),  # as through a tunnel
+        stranger.http("GET", "/jobmanager/config", proof),  # as if sent through a tunnel
         stranger.http("POST", "/jobs", proof, b"x"),
     ]
     assert statuses(cluster.ask(requests)) == [200, 401], "it submits no job"
 
 
 def test_long_names_end_no_process(cluster: Cluster) -> None:
-    """Asked by the owner himself, whom the kernel vouches for."""
+    """The requests are sent by the owner, who is authenticated through the kernel."""
     (manager,) = cluster.get("/taskmanagers")["taskmanagers"]
     for name in ("a" * 300, "%00", "..%2f..%2fsecret", "a%0ab"):
         with pytest.raises(urllib.error.HTTPError) as caught:
@@ -338,7 +338,7 @@ def test_idle_connections_keep_nobody_out(cluster: Cluster) -> None:
 
 
 class _Careless(http.client.HTTPConnection):
-    """Sends paths that are no ASCII."""
+    """An HTTP connection that can send non-ASCII paths."""
 
     def _encode_request(self, request: str) -> bytes:
         return request.encode("latin-1")
@@ -346,7 +346,7 @@ class _Careless(http.client.HTTPConnection):
 
 @pytest.mark.slow
 def test_ten_thousand_strange_requests_are_no_failure_of_the_server(cluster: Cluster) -> None:
-    """No answer is a 500, whoever asks: these come from the owner, who is let further in."""
+    """The requests are sent as the owner, so that they get past authentication."""
     templates = [
         re.sub(r"\{(\w+)(?::\w+)?\}", "{}", one) for one in _paths(cluster) if "yarn-" not in one
     ]
@@ -373,7 +373,7 @@ def test_ten_thousand_strange_requests_are_no_failure_of_the_server(cluster: Clu
     ]
 
     def ask(seed: int) -> Counter[int]:
-        """The statuses of 625 requests."""
+        """Send up to 625 random requests and count the response statuses."""
         rng, seen = random.Random(seed), Counter[int]()
         connection = _Careless("127.0.0.1", cluster.port, timeout=DEADLINE_S)
         for _ in range(625):
@@ -384,7 +384,7 @@ def test_ten_thousand_strange_requests_are_no_failure_of_the_server(cluster: Clu
             body = rng.choice([b"", b"{", b"null", b'{"position": 1e999}', rng.randbytes(50)])
             method = rng.choice(["GET", "HEAD", "POST", "PUT", "OPTIONS", "TRACE"])
             if method == "PUT" and path.endswith(f"/jobs/{cluster.job_id}"):
-                continue  # so the owner cancels the job
+                continue  # this request would cancel the job
             connection.putrequest(method, "/" + target.lstrip("/"), skip_accept_encoding=True)
             for name, value in {**rng.choice(headers), "Content-Length": str(len(body))}.items():
                 connection.putheader(name, value)
@@ -393,7 +393,7 @@ def test_ten_thousand_strange_requests_are_no_failure_of_the_server(cluster: Clu
                 answer = connection.getresponse()
                 answer.read()
                 seen[answer.status] += 1
-            except ConnectionError:  # refused before it had been heard out
+            except ConnectionError:  # rejected before the whole request was sent
                 connection.close()
         connection.close()
         return seen
@@ -420,11 +420,11 @@ def _paths(cluster: Cluster) -> list[str]:
     return [one.path for one in routes(jobs, cluster_handlers, OperationHandlers(manager))]
 
 
-# ------------------------------------------------------------------- who pretends to be the cluster
+# --------------------------------------------------------------------------- cluster impersonation
 
 
 class Pretender:
-    """A server that takes whatever it is sent, and answers as a JobManager would."""
+    """A server that accepts any request and responds like a JobManager."""
 
     def __init__(self, host: str) -> None:
         self.heard: list[tuple[str, str | None, int]] = []
@@ -488,7 +488,7 @@ def _leave(path: str, text: str) -> None:
 
 @pytest.fixture
 def shared(monkeypatch: pytest.MonkeyPatch) -> Iterator[Path]:
-    """The working directory, to which all may write, as to /tmp; a stranger's modules lie there."""
+    """A world-writable working directory, like /tmp, with modules planted by another user."""
     directory = scratch_directory()
     directory.chmod(0o1777)
     for name in ("flowyarn", "flowyarn_engine", "grpc", "pip", "yaml"):
@@ -511,7 +511,7 @@ def test_modules_that_a_stranger_leaves_are_not_run(shared: Path, tmp_path: Path
 def test_files_that_a_stranger_leaves_are_neither_believed_nor_written(
     shared: Path, tmp_path: Path
 ) -> None:
-    """In a directory that all may write to, as /tmp was the default once."""
+    """The PID directory is world-writable, like the former default /tmp."""
     victim = tmp_path / "victim"
     victim.write_text("precious")
     address = {"rest": "http://127.0.0.1:1", "rpc": "127.0.0.1:2", "pid": os.getpid()}

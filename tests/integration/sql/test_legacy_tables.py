@@ -1,4 +1,4 @@
-"""Tables as programs described them until PyFlink 1.13: descriptors, and CSV tables as objects."""
+"""Legacy table definitions of PyFlink 1.13 and earlier: descriptors and CSV sources and sinks."""
 
 from __future__ import annotations
 
@@ -162,7 +162,7 @@ def test_topics(kafka: KafkaServer) -> None:
     ).create_temporary_table("again")
     with tables.from_path("again").execute().collect() as found:
         since = datetime.timedelta(milliseconds=message.timestamp()[1])
-        sent = datetime.datetime(1970, 1, 1, 9) + since  # as clocks of the session show it
+        sent = datetime.datetime(1970, 1, 1, 9) + since  # in the session time zone
         assert tuple(next(found)) == ("a", sent)
 
 

@@ -1,4 +1,4 @@
-"""Conditions of thousands of parts, as tools write them; and what is nested too deeply."""
+"""Generated conditions with over a thousand terms, and expressions that are nested too deeply."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ from flowyarn.table.expressions import and_, col
 
 pytestmark = pytest.mark.slow
 
-#: More than Python's limit of recursion.
+#: Exceeds Python's recursion limit.
 MANY = range(1100)
 NONE_OF = " AND ".join(f"t.x <> {number}" for number in MANY)
 

@@ -1,4 +1,4 @@
-"""Queries on a running engine: against SQLite, on files and streams, stopped and restored."""
+"""SQL on a running engine: comparison with SQLite, files, streams and savepoints."""
 
 from __future__ import annotations
 
@@ -41,7 +41,7 @@ pytestmark = pytest.mark.integration
 
 
 def some_rows(seed: int, count: int = 40) -> list[tuple[Any, ...]]:
-    """Rows with NULLs and repetitions."""
+    """Return random rows that include NULLs and duplicates."""
     rng = random.Random(seed)
     return [
         (rng.choice([None, *range(6)]), rng.choice([None, *range(4)]), rng.choice(["a", "b", None]))
@@ -63,7 +63,7 @@ def database() -> sqlite3.Connection:
 
 
 def session(batch: bool) -> TableEnvironment:
-    """Tables with those rows."""
+    """Create a table environment with a view for each entry of `TABLES`."""
     mode = EnvironmentSettings.in_batch_mode() if batch else EnvironmentSettings.in_streaming_mode()
     tables = TableEnvironment.create(mode)
     types = [DataTypes.INT(), DataTypes.INT(), DataTypes.STRING()]
@@ -74,7 +74,7 @@ def session(batch: bool) -> TableEnvironment:
 
 
 def result(tables: TableEnvironment, query: str) -> Counter[tuple[Any, ...]]:
-    """The rows that are there when all changes are known."""
+    """Run a query and return the rows that remain after applying its changelog."""
     found: Counter[tuple[Any, ...]] = Counter()
     with tables.execute_sql(query).collect() as rows:
         for row in rows:
@@ -173,7 +173,7 @@ def test_order_and_limit(database: sqlite3.Connection) -> None:
 # --------------------------------------------------------------------------------- event time
 
 
-#: Windows in minutes: what a query says, and from when to when they go.
+#: For each window function, its SQL arguments and the expected (start, end) pairs in minutes.
 WINDOWS = {
     "TUMBLE": ("INTERVAL '5' MINUTES", [(0, 5), (5, 10)]),
     "HOP": (
@@ -236,7 +236,7 @@ def test_windows_of_a_file(kind: str, batch: bool, tmp_path: Path) -> None:
 )
 @pytest.mark.slow
 def test_windows_in_local_time(query: str, tmp_path: Path) -> None:
-    """An hour of this night is missing in New York; a watermark follows each row."""
+    """New York skips an hour on this night. A watermark is emitted after each row."""
     times = [f"2026-03-08 {4 + n // 6:02}:{n % 6}0:00Z" for n in range(36)]
     rows = [{"n": n, "k": n % 2, "ts": time} for n, time in enumerate(times)]
     (tmp_path / "rows").write_text("\n".join(map(json.dumps, rows)))
@@ -256,7 +256,7 @@ def test_windows_in_local_time(query: str, tmp_path: Path) -> None:
 
 
 def test_windows_of_a_batch_need_no_watermark() -> None:
-    """Rows come in any order."""
+    """The input rows are out of order."""
     tables = session(batch=True)
     tables.execute_sql("""CREATE VIEW t (n, ts) AS VALUES
         (1, TIMESTAMP '2026-12-21 10:59:00'), (2, TIMESTAMP '2026-12-21 08:10:00'),
@@ -418,7 +418,7 @@ def test_lookups_in_a_database(tmp_path: Path) -> None:
 
 
 def test_a_row_moves_from_one_subtask_to_another(tmp_path: Path) -> None:
-    """An order's customer changes: the subtasks of both tell the table of it, in any order."""
+    """When an order's customer changes, two subtasks send changes to the sink in any order."""
     rng = random.Random(1)
     changes = [(rng.randrange(200), rng.randrange(20), n) for n in range(6_000)]
     (tmp_path / "orders").write_text("\n".join(f"{o},{c},{n}" for o, c, n in changes))
@@ -474,7 +474,7 @@ def test_versions_of_a_view(tmp_path: Path) -> None:
 
 
 class Tax(ScalarFunction):
-    """Knows its rate when it is opened."""
+    """Multiplies a price by a rate that `open` reads from the job parameters."""
 
     def open(self, function_context: Any) -> None:
         self.rate = float(function_context.get_job_parameter("rate", "0.5"))
@@ -484,7 +484,7 @@ class Tax(ScalarFunction):
 
 
 class Longest(AggregateFunction):
-    """The longest text."""
+    """Returns the longest string."""
 
     def create_accumulator(self) -> list[str]:
         return [""]
@@ -527,7 +527,7 @@ def test_functions_of_the_users() -> None:
 
 
 class Top2(TableAggregateFunction):
-    """The two greatest values of a column."""
+    """Emits the two largest values of a column with their ranks."""
 
     def create_accumulator(self) -> list[int]:
         return []
@@ -597,7 +597,7 @@ def test_tables_and_streams_in_one_job() -> None:
 def counted(
     directory: Path, restored: str | None = None, parallelism: int = 2
 ) -> tuple[TableEnvironment, str]:
-    """A session in which numbers are counted into a database: slowly, until it is restored."""
+    """Return a session and an INSERT that writes counts to SQLite, slowly unless restored."""
     rate = 200 if restored is None else 10_000
     configuration = Configuration()
     configuration.set_string("execution.checkpointing.interval", "100 ms")
@@ -645,7 +645,7 @@ def test_a_query_goes_on_from_its_savepoint(tmp_path: Path) -> None:
     ]
 
 
-# --------------------------------------------------------------------------------- the command
+# ---------------------------------------------------------------------------------------- flow sql
 
 
 def test_flow_sql_on_a_cluster(
@@ -681,7 +681,7 @@ def test_flow_sql_on_a_cluster(
 
 @pytest.mark.slow
 def test_rows_follow_patterns_as_in_flink(tmp_path: Path) -> None:
-    """Flink 1.20.5 gave these answers."""
+    """The expected results were recorded with Flink 1.20.5."""
     known = json.loads((Path(__file__).parent / "flinks_matches.json").read_text())
     (tmp_path / "rows.csv").write_text("\n".join(known["rows"]))
     tables = TableEnvironment.create(EnvironmentSettings.in_streaming_mode())

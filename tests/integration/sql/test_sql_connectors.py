@@ -1,4 +1,4 @@
-"""Tables in Kafka, databases and search engines, by Flink's options."""
+"""SQL connectors for Kafka, databases and search engines, configured with Flink's options."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ from flowyarn.table import EnvironmentSettings, TableEnvironment
 
 pytestmark = pytest.mark.integration
 
-#: A stream whose groups change, and of which one goes again: those with more than 2 rows are none.
+#: An updating query. HAVING retracts the group that grows beyond 2 rows.
 CHANGES = """
     SELECT k, COUNT(*) AS n, MAX(v) AS last_v FROM
     (VALUES (1, 10), (2, 20), (2, 21), (3, 30), (3, 31), (3, 32)) AS t(k, v)
@@ -26,14 +26,14 @@ CHANGES = """
 
 def session(**options: str) -> TableEnvironment:
     tables = TableEnvironment.create()
-    tables.get_config().set("table.exec.mini-batch.enabled", "false")  # all changes are told
+    tables.get_config().set("table.exec.mini-batch.enabled", "false")  # emit every change
     for name, value in options.items():
         tables.get_config().set(name, value)
     return tables
 
 
 def rows_left(tables: TableEnvironment, query: str) -> list[tuple[Any, ...]]:
-    """The rows that are there when all changes are known."""
+    """Run a query and return the sorted rows that remain after applying its changelog."""
     rows: list[tuple[Any, ...]] = []
     with tables.execute_sql(query).collect() as found:
         for row in found:
@@ -209,7 +209,7 @@ def test_avro(kafka: KafkaServer, registry: str, with_registry: bool) -> None:
     tables.execute_sql(f"INSERT INTO things {EVERY_TYPE}").wait()
     expected = rows_left(tables, EVERY_TYPE)
     assert rows_left(tables, "SELECT * FROM things") == expected
-    if with_registry:  # a table of fewer columns, and one more, reads what others have written
+    if with_registry:  # the reader's schema may omit and add columns
         tables.execute_sql(f"""
             CREATE TABLE some_of_them (big BIGINT, missing STRING) WITH (
                 'connector' = 'kafka', 'topic' = '{topic}', {options},

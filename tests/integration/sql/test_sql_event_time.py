@@ -1,4 +1,4 @@
-"""Event time over topics of several partitions: each has watermarks of its own."""
+"""Event time on multi-partition Kafka topics, with per-partition watermarks."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ from flowyarn.table import TableEnvironment
 pytestmark = pytest.mark.integration
 
 ROWS = 1_500
-#: What a query counts -> its rows of the table `t`: a number each.
+#: Queries by name. Each returns one numeric column whose sum is the number of rows in `t`.
 QUERIES = {
     "windows": """SELECT COUNT(*) FROM TABLE(TUMBLE(TABLE t, DESCRIPTOR(ts), INTERVAL '1' MINUTE))
         GROUP BY window_start, window_end""",
@@ -28,7 +28,7 @@ QUERIES = {
 
 
 def table(kafka: KafkaServer, topic: str, *options: str) -> str:
-    """A table over a topic, with a watermark behind each row that brings time forward."""
+    """Return the DDL of a Kafka table whose watermark is updated after every row."""
     given = [
         "'connector' = 'kafka', 'format' = 'json', 'scan.startup.mode' = 'earliest-offset'",
         f"'topic' = '{topic}', 'properties.bootstrap.servers' = '{kafka.address}'",
@@ -40,14 +40,14 @@ def table(kafka: KafkaServer, topic: str, *options: str) -> str:
 
 
 def write(kafka: KafkaServer, topic: str, partition: int, seconds: range) -> None:
-    """Rows in order of time, all in one partition."""
+    """Write rows to one partition in timestamp order."""
     rows = [{"k": partition, "id": second, "ms": second * 1000} for second in seconds]
     kafka.write(topic, map(json.dumps, rows), partition=partition)
 
 
 @pytest.mark.parametrize("parallelism", [1, 2, 3])
 def test_no_row_of_a_backlog_is_late(kafka: KafkaServer, parallelism: int) -> None:
-    topic = kafka.new_topic(4)  # nothing is in the last one
+    topic = kafka.new_topic(4)  # the last partition stays empty
     for partition in range(3):
         write(kafka, topic, partition, range(partition, ROWS, 3))
     tables = TableEnvironment.create()
@@ -62,7 +62,7 @@ def test_no_row_of_a_backlog_is_late(kafka: KafkaServer, parallelism: int) -> No
 
 
 def test_partitions_without_rows_are_not_waited_for(kafka: KafkaServer) -> None:
-    topic = kafka.new_topic(3)  # nothing is in the last one, and the second one falls silent
+    topic = kafka.new_topic(3)  # partition 1 becomes idle and partition 2 stays empty
     write(kafka, topic, 0, range(300))
     write(kafka, topic, 1, range(70))
     tables = TableEnvironment.create()

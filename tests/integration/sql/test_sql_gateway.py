@@ -1,4 +1,4 @@
-"""Flink's SQL Gateway REST API, with clients that others wrote: Flink's JDBC driver, and dbt."""
+"""The SQL Gateway REST API, including third-party clients: Flink's JDBC driver and dbt."""
 
 from __future__ import annotations
 
@@ -26,7 +26,7 @@ from flowyarn_engine.rpc.auth import page_token, read_secret, rest_token, view_t
 pytestmark = pytest.mark.integration
 
 CLIENTS = Path(__file__).parent / "sql_clients"
-#: What clients need is fetched once.
+#: Cache directory, so that the clients' dependencies are downloaded only once.
 CACHE = (
     Path(os.environ.get("XDG_CACHE_HOME") or Path.home() / ".cache") / "flowyarn" / "sql-clients"
 )
@@ -34,7 +34,7 @@ ENDLESS = "CREATE TABLE endless (n BIGINT) WITH ('connector' = 'datagen', 'rows-
 
 
 class Gateway:
-    """A gateway, and a session on it."""
+    """A SQL Gateway process with one open session."""
 
     def __init__(self, cluster: StandaloneCluster, name: str = "gateway") -> None:
         self.cluster = cluster
@@ -81,7 +81,7 @@ class Gateway:
         return f"/sessions/{self.session}/operations/{handle}"
 
     def rows(self, statement: str) -> list[list[Any]]:
-        """All rows of a result, page by page."""
+        """Execute a statement and return the rows of all result pages."""
         uri = f"{self.begin(statement)}/result/0"
         found: list[list[Any]] = []
         while uri:
@@ -91,7 +91,7 @@ class Gateway:
         return found
 
     def jobs(self) -> dict[str, str]:
-        """The state of each job of the cluster."""
+        """Return the state of each job in the cluster, by job ID."""
         return {row[0]: row[2] for row in self.rows("SHOW JOBS")}
 
 
@@ -104,7 +104,7 @@ def gateway(start_cluster_of_module: Callable[..., StandaloneCluster]) -> Iterat
 
 
 def test_statements_are_carried_out_in_their_order(gateway: Gateway, tmp_path: Path) -> None:
-    """Clients such as dbt do not wait for a SET, nor for a table."""
+    """Clients such as dbt do not wait for SET or CREATE TABLE to finish."""
     columns = "(n INT, s STRING)"
     where = f"WITH ('connector' = 'filesystem', 'path' = '{tmp_path}/t', 'format' = 'csv')"
     gateway.begin("SET 'execution.runtime-mode' = 'batch'")
@@ -131,13 +131,13 @@ def test_a_query_that_nobody_reads_any_more_ends(gateway: Gateway) -> None:
     await_condition(lambda: gateway.ask("GET", f"{operation}/status")["status"] == "FINISHED")
     page = gateway.ask("GET", f"{operation}/result/0")
     assert gateway.jobs()[page["jobID"]] == "RUNNING"
-    assert gateway.ask("GET", f"{operation}/result/0") == page  # whose answer was lost, say
+    assert gateway.ask("GET", f"{operation}/result/0") == page  # retry after a lost response
     assert gateway.ask("DELETE", f"{operation}/close") == {"status": "CLOSED"}
     await_condition(lambda: gateway.jobs()[page["jobID"]] == "CANCELED")
 
 
 def test_queries_end_with_the_gateway(gateway: Gateway) -> None:
-    """Nobody could read their rows: their jobs would hold their slots for ever."""
+    """Otherwise the jobs would occupy their slots indefinitely, with no client to read results."""
     other = Gateway(gateway.cluster, "other")
     other.rows(ENDLESS)
     page = other.ask("GET", f"{other.begin('SELECT n FROM endless')}/result/0")
@@ -206,7 +206,7 @@ def test_flinks_jdbc_driver(gateway: Gateway) -> None:
 
 
 def python_for_dbt() -> str | None:
-    """dbt-flink-adapter wants dbt 1.3, which runs on no later Python than 3.10."""
+    """Find Python 3.10 or older for dbt 1.3, which dbt-flink-adapter requires."""
     named = [shutil.which(f"python3.{minor}") for minor in (10, 9, 8)]
     kept = Path.home().glob(".pyenv/versions/3.10.*/bin/python")
     runs = (
@@ -232,7 +232,7 @@ def test_dbt(gateway: Gateway, tmp_path: Path) -> None:
     shutil.copytree(CLIENTS / "dbt", project)
     (tmp_path / "orders").mkdir()
     (tmp_path / ".netrc").write_text(f"machine localhost login dbt password {gateway.token}\n")
-    (tmp_path / ".dbt").mkdir()  # it keeps its session there
+    (tmp_path / ".dbt").mkdir()  # the adapter stores its session here
     (tmp_path / "orders" / "orders.csv").write_text("hat,3\nshoe,8\ncoat,9\n")
 
     def run(command: str) -> str:
@@ -263,7 +263,7 @@ def test_dbt(gateway: Gateway, tmp_path: Path) -> None:
 
 
 def test_gateway_rejects_all_tokens_of_the_cluster(gateway: Gateway) -> None:
-    """The request comes from the owner's own process on loopback, which proves nothing either."""
+    """Even a loopback request from the owner's own process requires the gateway token."""
     token = rest_token(read_secret(gateway.cluster.directory / "secret"))
     derived = [page_token(token), view_token(token), page_token(gateway.token)]
     for wrong in ("", token, *derived):

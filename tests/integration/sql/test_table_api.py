@@ -1,4 +1,4 @@
-"""The Table API as PyFlink's users know it: what functions are given, and what rows come back."""
+"""PyFlink compatibility of the Table API: arguments passed to UDFs, and result rows."""
 
 from __future__ import annotations
 
@@ -100,7 +100,7 @@ def test_functions_of_whole_rows_for_pandas(tables: TableEnvironment) -> None:
     table = tables.from_elements([(1, Row(2, 3)), (2, Row(1, 3))], row_of(a=INT, b=inner))
 
     def sums(frame: pd.DataFrame) -> pd.DataFrame:
-        assert list(frame.columns) == ["a", "c", "d"]  # rows in rows are spread, as in PyFlink
+        assert list(frame.columns) == ["a", "c", "d"]  # nested rows are flattened, as in PyFlink
         assert frame.a.dtype == "int32"
         return pd.concat([frame.a, frame.c + frame.d], axis=1)
 
@@ -165,7 +165,7 @@ def test_arrays_are_those_of_numpy_for_pandas(tables: TableEnvironment) -> None:
 
     def same(a: pd.Series[Any], b: pd.Series[Any], r: pd.DataFrame) -> pd.Series[Any]:
         assert a[0].dtype == r.c[0].dtype == "int32"
-        assert b[0].shape == (2,)  # of arrays
+        assert b[0].shape == (2,)  # a 1-D array of arrays
         assert isinstance(b[0][1], np.ndarray)
         return b
 
@@ -227,7 +227,7 @@ def test_aggregates_of_whole_rows(streams: StreamTableEnvironment) -> None:
     table = streams.from_elements(READINGS, ["a", "b", "c"])
     counted = table.group_by(table.a).aggregate(udaf(Count()).alias("n", "total"))
     frame = counted.select(table.a, col("n"), col("total")).to_pandas()
-    # A frame has what is there in the end, and not what it was on the way.
+    # The DataFrame contains only the final rows, without intermediate updates.
     expected = pd.DataFrame([[1, 2, 7], [2, 1, 1]], columns=["a", "n", "total"])
     assert_frame_equal(frame.sort_values("a").reset_index(drop=True), expected)
 
@@ -407,7 +407,7 @@ def test_a_stream_with_a_column_for_its_time(streams: StreamTableEnvironment) ->
     given = env.from_collection([(1, "a"), (100, "b")], kinds).assign_timestamps_and_watermarks(
         times
     )
-    # Columns that nobody names are those of the stream; expressions may be written as SQL.
+    # Undeclared columns are derived from the stream. Expressions can be SQL strings.
     schema = (
         Schema.new_builder()
         .column_by_metadata("at", DataTypes.TIMESTAMP_LTZ(3))

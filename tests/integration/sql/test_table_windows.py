@@ -1,4 +1,4 @@
-"""Windows that only the Table API has: of so many rows, and by any column of times in a batch."""
+"""Table API windows that SQL lacks: count windows, and batch windows on any time column."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ from flowyarn.table.window import Session, Slide, Tumble
 
 pytestmark = pytest.mark.slow
 
-#: Key, time in ms, value. Each key's rows are in one file, in another order than that of time.
+#: Key, time in ms, value. The rows of each key are in one file, not sorted by time.
 READINGS = {
     "a": ["1,3000,4", "1,1000,1", "1,4000,8", "1,2000,2", "1,9000,16"],
     "b": ["2,1000,1", "2,2000,2", "3,1000,5"],
@@ -25,7 +25,7 @@ READINGS = {
 
 
 class Total(AggregateFunction):
-    """A sum that cannot be merged, nor take values back."""
+    """A sum that supports neither merging nor retraction."""
 
     def create_accumulator(self) -> list[int]:
         return [0]
@@ -122,6 +122,6 @@ def test_what_windows_of_rows_have_not(tmp_path: Path) -> None:
     grouped = table.window(window.on(table.p).alias("w")).group_by(col("w"))
     with pytest.raises(SqlError, match="no start"):
         grouped.select(col("w").start)
-    # All keys together, by a function of whole rows: they are those of the table.
+    # A non-keyed aggregate over whole rows receives exactly the table's columns.
     count = udaf(lambda frame: len(frame.columns), result_type="BIGINT", func_type="pandas")
     assert list(grouped.aggregate(count).select(col("*")).execute().collect())[0] == Row(4)

@@ -1,4 +1,4 @@
-"""A real Airflow, in an environment of its own, runs jobs by plugins/flowyarn-airflow."""
+"""Tests of plugins/flowyarn-airflow with a real Airflow in a separate virtual environment."""
 
 from __future__ import annotations
 
@@ -29,7 +29,7 @@ env.execute("divide")
 
 
 def airflow() -> Path:
-    """The Python of an environment with Airflow, which is made once, and the plugin as it is."""
+    """Return the interpreter of a cached Airflow environment, after reinstalling the plugin."""
     python = CACHE / "airflow" / "bin" / "python"
     pip = (str(python), "-m", "pip", "install", "-q", "--disable-pip-version-check")
     if not (ready := CACHE / "airflow" / "ready").exists():
@@ -85,5 +85,5 @@ def test_a_dag(tmp_path: Path, start_cluster: Callable[..., StandaloneCluster]) 
     states = dict(line[5:].split(": ") for line in told.splitlines() if line.startswith("task "))
     expected = {"good": "success", "seen": "success", "applied": "success", "bad": "failed"}
     assert states == expected, told[-5000:]
-    # The user's own traceback is in the task's log.
+    # The task log contains the traceback of the user code.
     assert "in <lambda>" in told and "ZeroDivisionError" in told

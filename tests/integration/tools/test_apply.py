@@ -1,4 +1,4 @@
-"""`flow apply` on a real cluster: jobs that change, badly and well, lose nothing."""
+"""`flow apply` on a real cluster: neither successful nor failed upgrades lose records."""
 
 from __future__ import annotations
 
@@ -71,7 +71,7 @@ def test_changes_good_and_bad_lose_nothing(
     await_condition(lambda: written("one"))
     code, told = apply(text_of="f'one {n}'")
     assert code == 0 and "unchanged" in told
-    # It does some work before it fails: nobody may see that.
+    # This version processes some records before it fails. Its output must not be committed.
     code, told = apply(text_of="f'bad {n}' if n % 50 else 1 // 0")
     assert code == 1, told
     assert "ZeroDivisionError" in told and "the old version" in told
@@ -85,5 +85,5 @@ def test_changes_good_and_bad_lose_nothing(
     assert not any(line.startswith("bad") for line in lines)
     numbers = Counter(int(line.split()[1]) for line in lines)
     assert set(numbers.values()) == {1}
-    # Each reader has a part of the sequence, and none of it has a hole.
+    # Each reader has one range of the sequence, and no range has a gap.
     assert len([one for one in numbers if one + 1 not in numbers]) == parallelism

@@ -1,4 +1,4 @@
-"""`flow debug`: calls of users' functions that failed are made again, whatever calls them."""
+"""`flow debug` replays failed calls of user functions, for every kind of operator."""
 
 import asyncio
 import datetime
@@ -260,7 +260,7 @@ def calls_and_dead_letters(job: str, tmp_path: Path) -> Path:
 
 
 def failed(kind: str, *, parallelism: int = 1, backend: str = "hashmap") -> str:
-    """Run a job that fails; what is told of it."""
+    """Run a job that fails, and return its error message."""
     configuration = Configuration()
     configuration.set_string("state.backend.type", backend)
     env = StreamExecutionEnvironment.get_execution_environment(configuration)
@@ -272,7 +272,9 @@ def failed(kind: str, *, parallelism: int = 1, backend: str = "hashmap") -> str:
 
 
 def check_fails_again(kind: str, told: str) -> FailedCall:
-    """Make the call of a failed job again: it must fail in the same line, with the same words."""
+    """Replay a job's failed call, and check that it fails at the same line with the same
+    message.
+    """
     directory = find_local(kind)
     assert directory is not None, "no call was kept"
     call = FailedCall(calls_of(directory)[0].read_text())
@@ -311,13 +313,13 @@ def test_files_are_the_owners_alone(run_directory: Path) -> None:
 
 @pytest.fixture
 def refunds() -> str:
-    """The program of the guide."""
+    """The example program from the debugging guide."""
     guide = Path(__file__).parents[3] / "docs" / "guides" / "debugging.md"
     return guide.read_text().partition("```python\n")[2].partition("```")[0]
 
 
 def flow(*arguments: str, said: str = "") -> str:
-    """Run a command on a terminal, and type something; what it has shown."""
+    """Run `flow` on a pseudo-terminal, type `said`, and return the output."""
     mine, its = pty.openpty()
     command = [sys.executable, "-m", "flowyarn.cli.main", *arguments]
     with subprocess.Popen(command, stdin=its, stdout=its, stderr=its) as process:
@@ -334,7 +336,7 @@ def flow(*arguments: str, said: str = "") -> str:
     return shown.decode().replace("\r\n", "\n")
 
 
-#: Kinds of failure -> what is asked of pdb, and what it answers.
+#: Failure kind -> (expression to evaluate in pdb, expected output).
 ASKED = {
     "map": ("value['at'], self.seen[:3]", "(9000, [1, 2, 3])"),
     "filter": ("one['card'], one['at']", "('c1', 9000)"),
@@ -399,7 +401,7 @@ def test_a_job_of_a_cluster(start_cluster: Callable[..., StandaloneCluster]) -> 
 
 
 class Doubled(KeyedProcessFunction):
-    """Fails on every seventh number, in one way or another."""
+    """Fails on some multiples of 7, either before or after emitting a record."""
 
     def process_element(self, value, ctx):
         if value % 70 == 7:
@@ -417,7 +419,7 @@ def odd(value):
 
 @pytest.mark.parametrize("seed", range(3))
 def test_records_are_put_aside_once_each(seed: int, run_directory: Path, tmp_path: Path) -> None:
-    """The job fails on the way and goes on from a checkpoint: no record is lost or there twice."""
+    """No record is lost or duplicated when the job fails and recovers from a checkpoint."""
     rng = random.Random(seed)
     count, fails_at = 3000, rng.randrange(500, 3000)
     configuration = Configuration()
@@ -438,7 +440,7 @@ def test_records_are_put_aside_once_each(seed: int, run_directory: Path, tmp_pat
         time.sleep(0.0002)
         if value == fails_at and fails.exists():
             fails.unlink()
-            if seed:  # else the job runs in this process
+            if seed:  # with seed 0, the job runs in the test process
                 os.kill(os.getpid(), signal.SIGKILL)
             raise SystemExit
         return value
@@ -460,7 +462,7 @@ def test_records_are_put_aside_once_each(seed: int, run_directory: Path, tmp_pat
 
 
 class Sieve(KeyedProcessFunction):
-    """Fails on some numbers and timers, until it is mended."""
+    """Fails on some numbers and timers unless `mended` is true."""
 
     def __init__(self, mended):
         self.mended = mended
@@ -482,7 +484,7 @@ class Sieve(KeyedProcessFunction):
 def test_a_mended_job_gets_what_was_put_aside(
     seed: int, run_directory: Path, tmp_path: Path
 ) -> None:
-    """It is killed on the way, and has another parallelism: each record counts once."""
+    """Each record is processed exactly once, despite a killed process and rescaling."""
     rng = random.Random(seed)
     count, fails = 3000, tmp_path / "fails"
     strategy = WatermarkStrategy.for_monotonous_timestamps()

@@ -28,14 +28,14 @@ pytestmark = [pytest.mark.integration, pytest.mark.slow]
 
 @pytest.fixture(scope="module")
 def where(start_cluster_of_module: Callable[..., StandaloneCluster]) -> tuple[str, str]:
-    """The options that name a cluster."""
+    """The command-line options that select the test cluster."""
     return "-m", f"localhost:{start_cluster_of_module(task_managers=1, slots=4).rest_port}"
 
 
 def test_a_running_job_gets_a_record_and_is_replayed(
     where: tuple[str, str], tmp_path: Path
 ) -> None:
-    """Its checkpoints are RocksDB's own files, and each is deleted after a tenth of a second."""
+    """The checkpoints consist of native RocksDB files, and each is deleted after 100 ms."""
     program, source, sink = (tmp_path / name for name in ("balances.py", "payments", "balances"))
     program.write_text(program_of("rehearsing.md"))
     rng = random.Random(1)
@@ -55,7 +55,7 @@ def test_a_running_job_gets_a_record_and_is_replayed(
     told = flow(*step, "{'id': -1}", "--key", 3, said="p self.balance.value()\nq\n", code=1)
     assert "KeyError: 'amount'" in told and f"(Pdb) {balances[3]}\n" in told
 
-    # The function changes the state before it fails for want of an id.
+    # The function updates the state before it fails on the missing id.
     write(source, "b", [{"id": 1000, "account": 4, "amount": 7}, {"account": 4, "amount": 1}])
     replay = "debug", *where, "--replay", "balances"
     told = flow(*replay, said="p balance\nq\n")
@@ -71,7 +71,7 @@ def test_a_window_of_a_job_without_checkpoints(where: tuple[str, str], tmp_path:
     program.write_text(TAKINGS)
     write(source, "a", sales(0, 90))
     flow("run", *where, "-d", program, source, sink)
-    # The first minute is over when its five rows are written; nothing commits them.
+    # The first window has fired once its five rows are written. They are never committed.
     await_condition(
         lambda: sum(len(one.read_text().splitlines()) for one in sink.glob(".*")) == 5, 60, 0.05
     )
@@ -90,7 +90,7 @@ def test_a_window_of_a_job_without_checkpoints(where: tuple[str, str], tmp_path:
 
 
 def test_a_failed_job_leaves_its_program_with_its_checkpoint(tmp_path: Path) -> None:
-    """It has run embedded. In the end the machine has forgotten it, as a pod does."""
+    """An embedded job can be debugged even after its run directory is lost, as in a pod."""
     program, source, sink = (tmp_path / name for name in ("balances.py", "payments", "balances"))
     text = program_of("rehearsing.md")
     program.write_text(text.replace('execute("balances")', 'execute("gone")'))
@@ -129,7 +129,7 @@ def test_options_without_a_meaning_are_refused(arguments: str, error: str) -> No
 
 @contextmanager
 def ended(process: subprocess.Popen[str]) -> Iterator[subprocess.Popen[str]]:
-    """Let no process outlive a test that fails."""
+    """Kill the process and its children on exit, so that none outlives a failed test."""
     with process:
         try:
             yield process
@@ -141,10 +141,10 @@ def ended(process: subprocess.Popen[str]) -> Iterator[subprocess.Popen[str]]:
 
 
 class Editor:
-    """The part of the Debug Adapter Protocol that an editor needs to show where a program stands.
+    """A minimal Debug Adapter Protocol client that can inspect a paused program.
 
     Args:
-        port: where the program listens.
+        port: The port on which the program listens.
     """
 
     def __init__(self, port: int) -> None:
@@ -167,7 +167,7 @@ class Editor:
         return self.wait_for("response", command)
 
     def wait_for(self, kind: str, name: str) -> dict[str, Any]:
-        """The body of the next such message."""
+        """Return the body of the next message with this type and event or command name."""
         for message in self._messages():
             if message["type"] == kind and name in (message.get("event"), message.get("command")):
                 assert message.get("success", True), message

@@ -1,4 +1,4 @@
-"""The `flow` command as a person uses it: embedded, and against a standalone cluster."""
+"""End-to-end tests of the `flow` command, embedded and against a standalone cluster."""
 
 from __future__ import annotations
 
@@ -47,7 +47,7 @@ ENDLESS = JOB.format(
 
 
 class Flow:
-    """Runs `flow` in a directory, with a configuration of its own."""
+    """Runs `flow` in a directory with an isolated configuration."""
 
     def __init__(self, directory: Path, cluster: list[str]) -> None:
         self.directory = directory
@@ -151,7 +151,7 @@ def standalone(directory):
 
 @pytest.fixture(scope="module", params=["embedded", "standalone"])
 def flow(request, directory):
-    """The command, with each place where a job can run."""
+    """The `flow` command, parametrized by execution target."""
     if request.param == "standalone":
         return request.getfixturevalue("standalone")
     return Flow(directory, ["-t", "local"])
@@ -237,10 +237,10 @@ def test_a_program_may_come_through_a_pipe(flow, program):
 
 
 def interrupted(process: subprocess.Popen[str]) -> tuple[str, str]:
-    """What is left of a command that gets a Ctrl-C once its job is submitted."""
+    """Send Ctrl-C once the job is submitted, and return the command's stdout and stderr."""
     assert process.stdout is not None
     first = process.stdout.readline()
-    time.sleep(0.3)  # the job may be anywhere in its start: all of it must hold
+    time.sleep(0.3)  # the interrupt must work at any stage of the job's startup
     os.killpg(process.pid, signal.SIGINT)
     out, err = process.communicate(timeout=DEADLINE_S)
     assert process.returncode == 130
@@ -286,7 +286,7 @@ def test_a_command_that_is_killed_leaves_no_program_behind(directory):
     assert process.stdout is not None
     submitted(process.stdout.readline())
     process.kill()
-    process.communicate(timeout=DEADLINE_S)  # its output ends with the last process that had it
+    process.communicate(timeout=DEADLINE_S)  # returns once every process has closed the pipes
 
 
 def test_ctrl_c_leaves_a_job_on_a_cluster_which_cancel_ends(standalone):

@@ -1,4 +1,4 @@
-"""Commands whose terminal is closed."""
+"""Behavior of commands when their terminal is closed."""
 
 from __future__ import annotations
 
@@ -26,7 +26,7 @@ with interruptible():
 def test_who_loses_the_terminal_still_undoes_what_was_begun(tmp_path: Path) -> None:
     pid, terminal = pty.fork()
     if pid == 0:
-        signal.signal(signal.SIGHUP, signal.SIG_DFL)  # whoever runs the tests may ignore it
+        signal.signal(signal.SIGHUP, signal.SIG_DFL)  # the test runner may ignore SIGHUP
         os.execv(sys.executable, [sys.executable, "-c", UNDOES, str(tmp_path / "undone")])
     assert b"ready" in os.read(terminal, 100)
     os.close(terminal)

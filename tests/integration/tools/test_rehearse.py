@@ -29,7 +29,7 @@ _GUIDE = Path(__file__).parents[3] / "docs" / "guides" / "rehearsing.md"
 
 
 def programs(directory: Path) -> tuple[Path, Path]:
-    """Both versions of the guide."""
+    """Write the old and new versions of the guide's program, and return their paths."""
     old, change = re.findall("```python\n(.*?)```", _GUIDE.read_text(), re.DOTALL)
     key_by = "stream = stream.key_by"
     new = old.replace(key_by, change + key_by)
@@ -48,7 +48,7 @@ def payments(rng: random.Random, start: int, count: int) -> list[dict[str, Any]]
 
 
 def balances(records: Iterable[dict[str, Any]], start: dict[int, int]) -> dict[int, int]:
-    """What the job gives, in plain Python: a balance by the payment's id."""
+    """Compute the expected balance per payment id in plain Python, updating `start`."""
     state, given = dict(start), {}
     for one in records:
         state[one["account"]] = state.get(one["account"], 0) + one["amount"]
@@ -64,7 +64,7 @@ def rows(lines: Iterable[str]) -> dict[int, int]:
 
 
 def written(sink: Path) -> dict[int, int]:
-    """What a job has committed."""
+    """Return the committed balances by payment id."""
     return rows(committed(sink))
 
 
@@ -72,7 +72,7 @@ def written(sink: Path) -> dict[int, int]:
 def test_a_new_version_against_a_running_job(
     parallelism: int, start_cluster: Callable[..., StandaloneCluster], tmp_path: Path
 ) -> None:
-    """The old version gives what the live job has written, though that was killed on the way."""
+    """The old version reproduces the live job's output, even though that job was killed once."""
     rng = random.Random(parallelism)
     cluster = start_cluster(task_managers=1, slots=parallelism)
     where = "-m", f"localhost:{cluster.rest_port}"
@@ -110,7 +110,7 @@ def test_a_new_version_against_a_running_job(
 
 
 def kept_rows(kept: Path, sink: str) -> list[Any]:
-    """What the old version gave in a rehearsal."""
+    """Return the rows that the old version wrote to a sink in a rehearsal."""
     return [*map(ast.literal_eval, (kept / "old" / f"{sink}.rows").read_text().splitlines())]
 
 
@@ -143,7 +143,7 @@ def test_windows_are_rehearsed_by_jobs_of_the_cluster(
     )
     kept = tmp_path / "kept"
     told = flow("rehearse", new, source, sink, *options, *more, "--output-dir", kept, code=1)
-    # The sale of 70 is in a window that was open at the savepoint: both versions have it.
+    # The sale of 70 is in a window that was open at the savepoint, so both versions count it.
     assert "takings: 19 rows as before, 1 changed, 0 gone, 0 new\n  shop 0, minute 3\n" in told
     assert "minutes: those that begin at 1970-01-01 00:01:00\n" in told
     assert re.search(r"^old .* MB +[1-9][0-9.]* k?B +0$", told, re.MULTILINE), "the size of state"
@@ -198,7 +198,7 @@ def test_a_version_takes_the_jobs_place_or_the_old_one_goes_on(
         *("-D", f"execution.checkpointing.savepoint-dir={tmp_path}/savepoints"),
     ]
     old, new = programs(tmp_path)
-    bad = tmp_path / "bad.py"  # goes well in a rehearsal only
+    bad = tmp_path / "bad.py"  # succeeds only in a rehearsal
     fails = "import os\n        os.environ['FLOWYARN_REHEARSAL']\n        self.balance ="
     bad.write_text(old.read_text().replace("self.balance =", fails, 1))
     source, sink = tmp_path / "payments", tmp_path / "balances"
@@ -208,7 +208,7 @@ def test_a_version_takes_the_jobs_place_or_the_old_one_goes_on(
     state: dict[int, int] = {}
 
     def feed(start: int, *, cancelled: bool) -> None:
-        """Have the job count some more, with those that are cancelled or without."""
+        """Write 500 payments and await their balances, counting canceled ones if `cancelled`."""
         some = payments(rng, start, 500)
         write(source, str(start), some)
         counted = [one for one in some if cancelled or not one["cancelled"]]
@@ -322,11 +322,14 @@ def test_kafka_is_read_again_to_the_same_end(kafka: KafkaServer, tmp_path: Path)
     source = builder.set_value_only_deserializer(SimpleStringSchema()).build()
 
     def read(one: KafkaSource, savepoint: str = "") -> tuple[list[str], str]:
-        """What is read, until the end or until all is there; and a savepoint of that moment."""
+        """Return the records of a replay, or two records of the unbounded source and a
+        savepoint.
+        """
         configuration = Configuration()
         if savepoint:
             configuration.set_string("execution.state-recovery.path", savepoint)
-            ignores = "execution.state-recovery.ignore-unclaimed-state"  # that of the other sink
+            # for the previous job's sink
+            ignores = "execution.state-recovery.ignore-unclaimed-state"
             configuration.set_string(ignores, "true")
         env = StreamExecutionEnvironment.get_execution_environment(configuration)
         env.set_parallelism(1)

@@ -1,9 +1,9 @@
-"""Random queries beside DuckDB.
+"""Differential testing of random queries against DuckDB.
 
     scripts/random-sql --runs 1000 --kind joins --parallelism 3
 
-prints how many queries of each kind are right, and for each that is not the command that runs it
-again. What is not said is drawn by the seed: sources, parallelism, mode, what tables take.
+Prints the number of correct queries of each kind, and a command that reproduces each wrong result.
+Unspecified settings (sources, parallelism, mode, sink changelog mode) are derived from the seed.
 """
 
 from __future__ import annotations
@@ -24,14 +24,14 @@ from .smallest import Difference, smallest
 from .tables import SOURCES
 from .trials import Asked, Trial, Wanted, judged
 
-#: Options that do not change what a seed makes.
+#: Options that do not affect what a seed generates.
 _NOT_FOR_REHEARSALS: Final = ("seed", "runs", "seconds", "only", "smallest", "refused", "planted")
-#: How often a query is in its job that is run by itself.
+#: The number of copies of a query in the job when it is selected with `--only`.
 _TRIES: Final = 12
 
 
 def main() -> int:
-    """Run trials until there are enough queries."""
+    """Run random queries until the query count or the time limit is reached."""
     arguments = _arguments()
     if arguments.planted:
         return _print_planted(arguments.seed)
@@ -48,10 +48,10 @@ def main() -> int:
     counts: defaultdict[str, Counter[str]] = defaultdict(Counter)
     seed, runs = arguments.seed, 0
     until = time.monotonic() + arguments.seconds
-    with suppress(KeyboardInterrupt):  # the table is of what ran until then
+    with suppress(KeyboardInterrupt):  # still print the summary of the results so far
         while runs < arguments.runs and time.monotonic() < until:
             trial = Trial(seed, wanted)
-            # What depends on who comes first may need several tries, and others beside it.
+            # A race condition may need several attempts and concurrent queries to reproduce.
             asked = [*trial.asked(arguments.only or ())] * (_TRIES if arguments.only else 1)
             runs += max(1, len(asked))
             for one, word, told in judged(trial, asked):
@@ -93,7 +93,7 @@ def _arguments() -> argparse.Namespace:
 
 
 def _again(arguments: argparse.Namespace, seed: int, number: int) -> str:
-    """The command that runs a query again."""
+    """Return the command that reproduces a query."""
     shaping = []
     for option, value in vars(arguments).items():
         if value and option not in _NOT_FOR_REHEARSALS:

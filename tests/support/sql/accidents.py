@@ -1,4 +1,4 @@
-"""What happens to jobs on their way: processes die, and savepoints are taken."""
+"""Disruptions of running jobs: injected failures and stops with a savepoint."""
 
 from __future__ import annotations
 
@@ -12,18 +12,18 @@ from typing import Any, Final
 from flowyarn.datastream.functions import MapFunction
 from flowyarn.errors import FlowyarnError
 
-#: How long a source of a job takes to which something is to happen.
+#: The duration over which a source emits its records in a job that will be disrupted.
 LASTS_S: Final = 1.5
 
 
 class Slowly(MapFunction):
-    """Gives records as they are, so slowly that something can happen meanwhile.
+    """Forwards records slowly enough for the job to be disrupted while it runs.
 
     Args:
-        count: how many records there are.
-        directory: where it is noted that the job has failed: it does so once.
-        fails_at: the number of the record at which it does; 0: never.
-        dies: its process dies, too.
+        count: The total number of records.
+        directory: The directory of a marker file that ensures that the job fails only once.
+        fails_at: The 1-based position of the record at which to fail, or 0 to never fail.
+        dies: Whether to kill the process instead of raising an exception.
     """
 
     def __init__(self, count: int, directory: Path, fails_at: int, dies: bool) -> None:
@@ -44,12 +44,12 @@ class Slowly(MapFunction):
 
 
 def stopped(client: Any, directory: Path, chance: Random) -> str | None:
-    """The savepoint with which a job was stopped; None if it was through before."""
+    """Stop a job and return the savepoint path, or `None` if the job finished first."""
     while client.get_job_status().result().name != "FINISHED":
         time.sleep(chance.random() * LASTS_S / 2)
         try:
             savepoint: str = client.stop_with_savepoint(False, str(directory)).result()
             return savepoint
         except FlowyarnError:
-            continue  # it does not run yet, or ends
+            continue  # the job is not running yet or is finishing
     return None

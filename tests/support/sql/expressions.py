@@ -1,4 +1,4 @@
-"""Random expressions: those for which flowyarn and DuckDB have to agree."""
+"""Random expressions on which flowyarn and DuckDB must agree."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ from .pieces import Piece, Scope, fields, piece
 #: Type of a column by the first letter of its name.
 TYPES: Final = {"i": "int", "s": "text", "d": "dec", "f": "float", "b": "bool", "t": "time"}
 LETTERS: Final = {kind: letter for letter, kind in TYPES.items()}
-#: Columns that are no values like others.
+#: Columns with a special meaning, which are not used as ordinary values.
 SPECIAL: Final = ("id", "ts", "window_start", "window_end")
 
 _CONSTANTS: Final = {
@@ -21,7 +21,7 @@ _CONSTANTS: Final = {
     "bool": ["TRUE", "FALSE"],
     "time": ["TIMESTAMP '2026-01-01 00:05:00'"],
 }
-#: What there is for all types; `{same}` is of the same type as the whole.
+#: Templates that apply to all types. `{same}` has the type of the whole expression.
 _COMMON: Final = [
     "CASE WHEN {bool} THEN {same} ELSE {same2} END",
     "CASE WHEN {bool} THEN {same} END",
@@ -29,7 +29,8 @@ _COMMON: Final = [
     "NULLIF({same}, {same2})",
 ]
 _NUMERIC: Final = ["({same} + {same2})", "({same} - {same2})", "ABS({same})", "(- {same})"]
-#: Type -> expressions, with types in braces for what is in them; pairs have what DuckDB writes.
+#: Expression templates by result type, with operand types in braces. In a pair, the second template
+#: is for DuckDB.
 _FORMS: Final[dict[str, list[str | tuple[str, str]]]] = {
     "int": [
         *_NUMERIC,
@@ -85,21 +86,21 @@ _FORMS: Final[dict[str, list[str | tuple[str, str]]]] = {
 
 
 class Expressions:
-    """Makes expressions over the columns of rows.
+    """Generator of random expressions over the columns in a scope.
 
     Attributes:
-        chance: all that is random comes from here.
+        chance: The source of all randomness.
     """
 
     def __init__(self, chance: Random) -> None:
         self.chance = chance
 
     def maybe(self, share: float) -> bool:
-        """True so often."""
+        """Return true with probability `share`."""
         return self.chance.random() < share
 
     def column(self, scope: Scope, kind: str) -> Piece | None:
-        """A column of a type, if there is one."""
+        """Return a random column of type `kind`, or `None` if there is no such column."""
         columns = [
             f"{alias}.{column}"
             for alias, rows in scope.items()
@@ -109,12 +110,12 @@ class Expressions:
         return piece(kind, self.chance.choice(columns)) if columns else None
 
     def expression(self, scope: Scope, kind: str, depth: int = 1) -> Piece:
-        """An expression of a type.
+        """Return a random expression.
 
         Args:
-            scope: has the columns.
-            kind: the type.
-            depth: how often expressions may be within others.
+            scope: The inputs whose columns the expression may use.
+            kind: The result type.
+            depth: The maximum nesting depth.
         """
         if depth <= 0 or self.maybe(0.45):
             column = self.column(scope, kind)
@@ -135,17 +136,17 @@ class Expressions:
         return Piece(kind, text, parts, duck)
 
     def aggregate(self, scope: Scope, *, plain: bool = False) -> Piece:
-        """An aggregate, whose kind is its type.
+        """Return a random aggregate call. The `kind` of the piece is its result type.
 
         Args:
-            scope: has the columns.
-            plain: without DISTINCT, FILTER and functions of one's own.
+            scope: The inputs whose columns the call may use.
+            plain: Whether to exclude DISTINCT, FILTER and user-defined functions.
         """
         kind = self.chance.choice(["int", "int", "dec", "float", "text", "time"])
         calls = ["COUNT({of})", "MIN({of})", "MAX({of})", "COUNT(*)"]
         if kind in ("int", "dec", "float"):
             calls += ["SUM({of})", "SUM({of})"]
-        if kind == "float":  # the average of whole numbers is a whole number in Flink
+        if kind == "float":  # in Flink, the average of integers is an integer
             calls.append("AVG({of})")
         if not plain:
             calls.append("COUNT(DISTINCT {of})")
@@ -163,6 +164,6 @@ class Expressions:
             call += " FILTER (WHERE {bool})"
             parts["bool"] = self.expression(scope, "bool")
         duck = call.replace("total", "SUM")
-        if kind == "int" and "SUM" in duck:  # else it would have 128 bits there
+        if kind == "int" and "SUM" in duck:  # DuckDB would return a 128-bit integer
             duck = f"CAST({duck} AS BIGINT)"
         return Piece(kind, call, parts, duck)

@@ -1,4 +1,4 @@
-"""Functions as users write them."""
+"""Typical user-defined functions for random queries."""
 
 from __future__ import annotations
 
@@ -10,20 +10,20 @@ from flowyarn.table.udf import AggregateFunction, udaf, udf, udtf
 
 
 def same(value: Any) -> Any:
-    """What it is given."""
+    """Return the argument unchanged."""
     return value
 
 
 def letters(text: str | None) -> Iterator[str]:
-    """A row for each letter: none for an empty text, and none for NULL."""
+    """Yield one row per character, and no rows for an empty string or NULL."""
     yield from text or ""
 
 
 class Total(AggregateFunction):
-    """SUM, from which rows can be taken back."""
+    """A SUM aggregate that supports retraction."""
 
     def create_accumulator(self) -> list[int]:
-        """Sum and number of values."""
+        """Return the initial sum and count."""
         return [0, 0]
 
     def accumulate(self, accumulator: list[int], *args: Any) -> None:
@@ -46,7 +46,7 @@ class Total(AggregateFunction):
 
 
 def declare(tables: StreamTableEnvironment) -> None:
-    """Let SQL know them."""
+    """Register the functions in a table environment."""
     number, text = DataTypes.BIGINT(), DataTypes.STRING()
     pair = DataTypes.ARRAY(number)
     tables.create_temporary_function("same_int", udf(same, result_type=number))

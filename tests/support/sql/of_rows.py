@@ -1,4 +1,4 @@
-"""Queries that ask for no time."""
+"""Generators of queries that need no time attribute."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from .queries import Queries, columns_of, kind_of_queries, selected, shown, spec
 
 @kind_of_queries("projections", 3)
 def projections(make: Queries, depth: int) -> Rows | None:
-    """SELECT ... WHERE."""
+    """Generate a SELECT with an optional WHERE clause."""
     rows, a = make.rows(depth - 1), make.alias()
     items = [*special_of(rows, a), *make.computed({a: rows})]
     return selected(
@@ -29,7 +29,7 @@ def projections(make: Queries, depth: int) -> Rows | None:
 
 @kind_of_queries("groups", 4)
 def groups(make: Queries, depth: int) -> Rows | None:
-    """GROUP BY, perhaps with HAVING."""
+    """Generate a GROUP BY with an optional HAVING clause."""
     rows, a = make.rows(depth - 1), make.alias()
     scope = {a: rows}
     keys = make.keys(scope)
@@ -53,7 +53,7 @@ def groups(make: Queries, depth: int) -> Rows | None:
 
 @kind_of_queries("grouping sets", 1)
 def grouping_sets(make: Queries, depth: int) -> Rows | None:
-    """ROLLUP, CUBE and GROUPING SETS."""
+    """Generate a ROLLUP, CUBE or GROUPING SETS aggregation."""
     rows, a = make.rows(depth - 1), make.alias()
     keys = [make.column({a: rows}, kind) for kind in ("int", "text")]
     if None in keys:
@@ -69,7 +69,7 @@ def grouping_sets(make: Queries, depth: int) -> Rows | None:
     sql = piece(
         "rows",
         f"{text})",
-        f"{text} HAVING COUNT(*) > 0)",  # of no rows a stream has no total either
+        f"{text} HAVING COUNT(*) > 0)",  # an empty stream has no grand total row
         items=shown(items),
         rows=rows.sql,
         int=items[0][1],
@@ -80,7 +80,7 @@ def grouping_sets(make: Queries, depth: int) -> Rows | None:
 
 @kind_of_queries("distinct", 1)
 def distinct(make: Queries, depth: int) -> Rows | None:
-    """SELECT DISTINCT."""
+    """Generate a SELECT DISTINCT."""
     rows, a = make.rows(depth - 1), make.alias()
     items = make.computed({a: rows})
     text = f"(SELECT DISTINCT {{items}} FROM {{rows}} AS {a})"
@@ -90,7 +90,7 @@ def distinct(make: Queries, depth: int) -> Rows | None:
 
 @kind_of_queries("joins", 4)
 def joins(make: Queries, depth: int) -> Rows | None:
-    """Regular joins."""
+    """Generate a regular join."""
     left, right = make.rows(depth - 1), make.rows(make.chance.randrange(max(1, depth)))
     a, b = make.alias(), make.alias()
     join = make.chance.choice(["JOIN", "LEFT JOIN", "RIGHT JOIN", "FULL JOIN", "JOIN"])
@@ -114,7 +114,7 @@ def joins(make: Queries, depth: int) -> Rows | None:
 
 @kind_of_queries("subqueries", 4)
 def subqueries(make: Queries, depth: int) -> Rows | None:
-    """IN, EXISTS, their negations, and values of other queries."""
+    """Generate a filter with [NOT] IN, [NOT] EXISTS or a scalar subquery."""
     rows, others = make.rows(depth - 1), make.rows(make.chance.randrange(max(1, depth)))
     a, b = make.alias(), make.alias()
     kind = make.chance.choice(["int", "text", "dec"])
@@ -147,7 +147,7 @@ def subqueries(make: Queries, depth: int) -> Rows | None:
 
 @kind_of_queries("set operations", 3)
 def set_operations(make: Queries, depth: int) -> Rows | None:
-    """UNION, INTERSECT and EXCEPT."""
+    """Generate a UNION, INTERSECT or EXCEPT."""
     left, right = make.rows(depth - 1), make.rows(make.chance.randrange(max(1, depth)))
     names = [name for name in left.columns if name in right.columns and "window" not in name]
     ways = ["UNION", "INTERSECT", "EXCEPT", "INTERSECT ALL", "EXCEPT ALL"]
@@ -172,7 +172,7 @@ def set_operations(make: Queries, depth: int) -> Rows | None:
 
 @kind_of_queries("top n", 4)
 def top_n(make: Queries, depth: int) -> Rows | None:
-    """The first rows of each key, by ROW_NUMBER."""
+    """Generate a Top-N query with ROW_NUMBER."""
     rows, a, b = make.rows(depth - 1), make.alias(), make.alias()
     names = [name for name in rows.columns if name != "ts"]
     if not names:
@@ -204,7 +204,7 @@ def top_n(make: Queries, depth: int) -> Rows | None:
 
 @kind_of_queries("limits", 1)
 def limits(make: Queries, depth: int) -> Rows | None:
-    """ORDER BY ... LIMIT."""
+    """Generate an ORDER BY with LIMIT."""
     rows, a = make.rows(depth - 1), make.alias()
     names = [name for name in rows.columns if name != "ts"]
     if not names:
@@ -222,7 +222,7 @@ def limits(make: Queries, depth: int) -> Rows | None:
 
 @kind_of_queries("sorted", 2)
 def sorted_rows(make: Queries, depth: int) -> Rows | None:
-    """An ORDER BY within a query, which has no meaning, and takes none from the rows."""
+    """Generate a subquery with an ORDER BY, which must not affect the rows or their traits."""
     rows, a = make.rows(depth - 1), make.alias()
     column = make.chance.choice([name for name in rows.columns if name != "ts"] or ["ts"])
     text = f"(SELECT * FROM {{rows}} AS {a} ORDER BY {column})"
@@ -231,7 +231,7 @@ def sorted_rows(make: Queries, depth: int) -> Rows | None:
 
 @kind_of_queries("table functions", 2)
 def table_functions(make: Queries, depth: int) -> Rows | None:
-    """A function that gives several rows for one, or none: the letters of a text."""
+    """Generate a lateral join with a table function that emits the characters of a string."""
     rows, a, b = make.rows(depth - 1), make.alias(), make.alias()
     text = make.column({a: rows}, "text")
     if text is None:
@@ -259,7 +259,7 @@ def table_functions(make: Queries, depth: int) -> Rows | None:
 
 @kind_of_queries("random values", 1)
 def random_values(make: Queries, depth: int) -> Rows | None:
-    """Values that are others each time: a row that is taken back has to have its own."""
+    """Generate a query with UUID(), where a retraction must carry the value of the original row."""
     rows, a, b = make.rows(depth - 1), make.alias(), make.alias()
     key = make.column({a: rows}, make.chance.choice(["int", "text"]))
     if key is None:

@@ -1,4 +1,4 @@
-"""Queries that are written in the Table API; DuckDB gets the same in SQL."""
+"""Generators of Table API queries, with the equivalent SQL for DuckDB."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ from .expressions import SPECIAL, TYPES
 from .pieces import Piece, Rows, fields, listed, piece
 from .queries import Items, Queries, kind_of_queries
 
-#: Type -> expressions, with types in braces for what is in them, and what DuckDB writes.
+#: Pairs of Table API and DuckDB templates by result type, with operand types in braces.
 _FORMS: Final = {
     "int": [
         ("({int} + {int2})", "({int} + {int2})"),
@@ -53,7 +53,7 @@ _AGGREGATES: Final = [
 
 
 def table_of(session: StreamTableEnvironment, query: Piece) -> Table:
-    """The table of a query, which is SQL or a program."""
+    """Return the table for a query written in SQL or the Table API."""
     if query.kind != "program":
         return session.sql_query(f"SELECT * FROM {query.sql()}")
     names = {"t": session.from_path, "col": col, "lit": lit, "Tumble": Tumble, "Slide": Slide}
@@ -62,10 +62,10 @@ def table_of(session: StreamTableEnvironment, query: Piece) -> Table:
 
 
 class _Programs:
-    """Makes steps of the Table API, one behind the other.
+    """Generator of chained Table API operations.
 
     Args:
-        make: has the tables and the chance.
+        make: Provides the tables and the random number generator.
     """
 
     def __init__(self, make: Queries) -> None:
@@ -73,7 +73,7 @@ class _Programs:
         self._chance: Random = make.chance
 
     def expression(self, rows: Rows, kind: str, depth: int) -> Piece:
-        """An expression of a type over the columns of rows."""
+        """Return a random expression of type `kind` over the columns of `rows`."""
         columns = [name for name in rows.columns if name not in SPECIAL and TYPES[name[0]] == kind]
         if depth <= 0 or self._chance.random() < 0.4:
             if columns:
@@ -87,14 +87,14 @@ class _Programs:
         return Piece(kind, text, parts, duck)
 
     def table(self) -> Rows:
-        """One to begin with."""
+        """Return a random source table to start the chain."""
         tables = [name for name in self._make.tables if name.startswith("t")]
         name = self._chance.choice(tables)
         rows = self._make.tables[name]
         return Rows(piece("program", f"t('{name}')", name), rows.columns, timed=rows.timed)
 
     def select(self, rows: Rows) -> Rows:
-        """Other columns."""
+        """Append a projection with random expressions."""
         kinds = self._chance.choices(["int", "text", "float"], k=3)
         items = [
             (name, self.expression(rows, kind, 2))
@@ -103,13 +103,13 @@ class _Programs:
         return _of("{rows}.select({items})", "(SELECT {items} FROM {rows})", rows, items)
 
     def where(self, rows: Rows) -> Rows:
-        """Some of the rows."""
+        """Append a random filter."""
         text, duck = "{rows}.where({bool})", "(SELECT * FROM {rows} WHERE {bool})"
         parts = {"rows": rows.sql, "bool": self.expression(rows, "bool", 2)}
         return Rows(Piece("program", text, parts, duck), rows.columns, timed=rows.timed)
 
     def distinct(self, rows: Rows) -> Rows:
-        """Each row once."""
+        """Append a `distinct` operation."""
         text, duck = "{rows}.distinct()", "(SELECT DISTINCT * FROM {rows})"
         return Rows(Piece("program", text, {"rows": rows.sql}, duck), rows.columns)
 
@@ -122,7 +122,7 @@ class _Programs:
         ]
 
     def group_by(self, rows: Rows) -> Rows | None:
-        """Groups of one column."""
+        """Append an aggregation grouped by one column."""
         keys = [name for name in rows.columns if name not in SPECIAL and name[0] in "is"]
         if not keys:
             return None
@@ -136,7 +136,7 @@ class _Programs:
         )
 
     def window(self, rows: Rows) -> Rows | None:
-        """Groups of windows."""
+        """Append a tumbling window aggregation."""
         if not rows.timed or "ts" not in rows.columns:
             return None
         start = "time_bucket(INTERVAL '60' SECOND, ts, TIMESTAMP '1970-01-01')"
@@ -151,7 +151,7 @@ class _Programs:
         )
 
     def join(self, rows: Rows) -> Rows | None:
-        """Pairs with rows of a table, whose columns get other names."""
+        """Append a join with a source table whose columns are renamed."""
         other = self.table()
         names = [name for name in other.columns if name not in SPECIAL]
         pairs = [(name, f"{name[0]}8{name[1:]}") for name in names]
@@ -186,7 +186,7 @@ class _Programs:
 
 
 def _of(text: str, duck: str, rows: Rows, items: Items) -> Rows:
-    """What is selected of rows."""
+    """Return a projection of `rows` to `items`, given the Table API and DuckDB templates."""
     columns = listed(
         [piece("item", f"{{of}}.alias('{n}')", f"{{of}} AS {n}", of=c) for n, c in items]
     )
@@ -194,9 +194,9 @@ def _of(text: str, duck: str, rows: Rows, items: Items) -> Rows:
     return Rows(sql, tuple([name for name, _ in items]))
 
 
-@kind_of_queries("table api", 0)  # not within SQL
+@kind_of_queries("table api", 0)  # cannot be nested in SQL
 def table_api(make: Queries, depth: int) -> Rows | None:
-    """Some steps behind a table."""
+    """Generate a chain of Table API operations on a source table."""
     programs = _Programs(make)
     rows = programs.table()
     steps: list[Any] = [

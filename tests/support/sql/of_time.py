@@ -1,4 +1,4 @@
-"""Queries of event time."""
+"""Generators of event-time queries."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ def _seconds(count: int) -> str:
 
 
 def _windowed(make: Queries, rows: Rows, sizes_s: Sequence[int] = (60, 120, 200)) -> Piece:
-    """Rows with the columns of their windows: TUMBLE, HOP or CUMULATE."""
+    """Apply a random windowing TVF to `rows`: TUMBLE, HOP or CUMULATE."""
     size = make.chance.choice(sizes_s)
     kind, sizes = make.chance.choice(
         [
@@ -51,7 +51,7 @@ def _bounds(alias: str) -> Items:
 
 @kind_of_queries("windows", 4)
 def windows(make: Queries, depth: int) -> Rows | None:
-    """Groups of windows, perhaps with event time for windows of windows."""
+    """Generate a window aggregation, optionally with a time attribute for cascading windows."""
     rows, a = make.timed(depth - 1, updating=True), make.alias()
     if rows is None or rows.has_windows:
         return None
@@ -81,7 +81,7 @@ def windows(make: Queries, depth: int) -> Rows | None:
 
 @kind_of_queries("sessions", 2)
 def sessions(make: Queries, depth: int) -> Rows | None:
-    """Sessions of a key, grouped by it, by more, or by none."""
+    """Generate a session window aggregation, grouped by the partition key, other keys or no key."""
     rows, a = make.timed(depth - 1), make.alias()
     if rows is None or rows.has_windows:
         return None
@@ -106,7 +106,8 @@ def sessions(make: Queries, depth: int) -> Rows | None:
     grouped = ", ".join([column.text for _, column in [*keys, *_bounds(a)]])
     sql = piece(
         "rows",
-        # Without WHERE, which chooses before sessions are made: here it would come after.
+        # No WHERE clause: flowyarn filters before it forms sessions, but the DuckDB query would
+        # filter afterward.
         f"(SELECT {{items}} FROM {{windows}} AS {a} GROUP BY {grouped})",
         items=shown(items),
         windows=piece("windows", flink.replace(" ,", ","), duck, rows=rows.sql),
@@ -116,7 +117,7 @@ def sessions(make: Queries, depth: int) -> Rows | None:
 
 @kind_of_queries("windows again", 2)
 def windows_again(make: Queries, depth: int) -> Rows | None:
-    """Rows that have windows, grouped by these."""
+    """Generate an aggregation that groups already windowed rows by their window."""
     rows, a = make.rows(depth - 1), make.alias()
     if not rows.has_windows:
         rows = windows(make, depth) or rows
@@ -129,7 +130,7 @@ def windows_again(make: Queries, depth: int) -> Rows | None:
 
 
 def _rows_of_windows(make: Queries, depth: int) -> Rows | None:
-    """Rows with the columns of their windows."""
+    """Generate a query that adds the window columns to its input rows."""
     rows, a = make.timed(depth - 1), make.alias()
     if rows is None or rows.has_windows or not rows.unique:
         return None
@@ -138,13 +139,13 @@ def _rows_of_windows(make: Queries, depth: int) -> Rows | None:
     items = [*columns_of(a, names), *_bounds(a)]
     text = f"(SELECT {{items}} FROM {{windows}} AS {a})"
     sql = piece("rows", text, items=shown(items), windows=windows)
-    # HOP and CUMULATE have a row several times.
+    # HOP and CUMULATE assign a row to several windows.
     return Rows(sql, (*names, *_BOUNDS), unique=windows.text.startswith("TABLE(TUMBLE"))
 
 
 @kind_of_queries("window top n", 1)
 def window_top_n(make: Queries, depth: int) -> Rows | None:
-    """The first rows of each window."""
+    """Generate a window Top-N query."""
     rows, a, b = _rows_of_windows(make, depth), make.alias(), make.alias()
     if rows is None:
         return None
@@ -167,7 +168,7 @@ def window_top_n(make: Queries, depth: int) -> Rows | None:
 
 @kind_of_queries("window joins", 2)
 def window_joins(make: Queries, depth: int) -> Rows | None:
-    """Rows of the same window."""
+    """Generate a window join, including semi and anti joins."""
     left, a, b = _rows_of_windows(make, depth), make.alias(), make.alias()
     other = make.timed(0)
     if left is None or other is None or not other.unique or other.has_windows:
@@ -205,13 +206,13 @@ def window_joins(make: Queries, depth: int) -> Rows | None:
 
 @kind_of_queries("over", 2)
 def over(make: Queries, depth: int) -> Rows | None:
-    """Running aggregates by OVER."""
+    """Generate an OVER aggregation."""
     rows, a = make.timed(depth - 1), make.alias()
     if rows is None:
         return None
     scope = {a: rows}
     frames = ["", "RANGE BETWEEN INTERVAL '60' SECOND PRECEDING AND CURRENT ROW"]
-    if rows.unique:  # else rows of the same time may come in any order
+    if rows.unique:  # otherwise, rows with equal timestamps have no defined order
         frames += [
             "ROWS BETWEEN 2 PRECEDING AND CURRENT ROW",
             "ROWS BETWEEN UNBOUNDED PRECEDING AND CURRENT ROW",
@@ -238,7 +239,7 @@ def over(make: Queries, depth: int) -> Rows | None:
 
 @kind_of_queries("latest rows", 2)
 def latest_rows(make: Queries, depth: int) -> Rows | None:
-    """The first or the last row of each key by event time."""
+    """Generate a deduplication that keeps the first or last row of each key by event time."""
     rows, a, b = make.timed(depth - 1), make.alias(), make.alias()
     key = rows and make.column({a: rows}, make.chance.choice(["int", "text"]))
     if rows is None or not rows.unique or key is None:
@@ -258,7 +259,7 @@ def latest_rows(make: Queries, depth: int) -> Rows | None:
 
 @kind_of_queries("interval joins", 2)
 def interval_joins(make: Queries, depth: int) -> Rows | None:
-    """Joins of rows that are near in time."""
+    """Generate an interval join."""
     left, right = make.timed(depth - 1), make.timed(0)
     a, b = make.alias(), make.alias()
     if left is None or right is None:
@@ -285,7 +286,7 @@ def interval_joins(make: Queries, depth: int) -> Rows | None:
 
 @kind_of_queries("versions", 2)
 def versions(make: Queries, depth: int) -> Rows | None:
-    """Rows with what a row of their key was at their time: FOR SYSTEM_TIME AS OF."""
+    """Generate an event-time temporal join (FOR SYSTEM_TIME AS OF)."""
     rows, a, b = make.timed(depth - 1), make.alias(), make.alias()
     tables = [
         name
@@ -310,9 +311,9 @@ def versions(make: Queries, depth: int) -> Rows | None:
     return selected(rows, items, sql)
 
 
-@kind_of_queries("late rows", 0)  # of a table, whose rows come in a known order
+@kind_of_queries("late rows", 0)  # needs a table with a known arrival order
 def late_rows(make: Queries, depth: int) -> Rows | None:
-    """Groups of windows that are over when some of their rows come."""
+    """Generate a window aggregation in which some rows arrive after their window has closed."""
     names = [name for name in make.tables if name in make.late]
     if not names:
         return None

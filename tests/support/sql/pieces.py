@@ -1,4 +1,4 @@
-"""SQL as a tree, which writes itself as flowyarn and as DuckDB read it."""
+"""A SQL syntax tree that renders in the dialects of both flowyarn and DuckDB."""
 
 from __future__ import annotations
 
@@ -10,13 +10,13 @@ from typing import Any, Final
 
 @dataclass(frozen=True, eq=False)
 class Piece:
-    """Some SQL.
+    """A SQL fragment.
 
     Attributes:
-        kind: what may stand in its place: a piece of the same kind.
-        text: its words, with the names of its parts in braces.
-        parts: the pieces within.
-        duck: the words where DuckDB needs others.
+        kind: The category of the fragment. Pieces of the same kind are interchangeable.
+        text: The SQL template, with the names of the parts in braces.
+        parts: The child pieces by name.
+        duck: The template for DuckDB, if it differs from `text`.
     """
 
     kind: str
@@ -25,23 +25,23 @@ class Piece:
     duck: str = ""
 
     def sql(self, duck: bool = False) -> str:
-        """The text, for one of both."""
+        """Render the SQL for flowyarn, or for DuckDB if `duck` is true."""
         words = duck and self.duck or self.text
         return words.format(**{name: part.sql(duck) for name, part in self.parts.items()})
 
     def all(self) -> Iterator[Piece]:
-        """The piece, and all pieces within."""
+        """Yield this piece and all of its descendants."""
         yield self
         for part in self.parts.values():
             yield from part.all()
 
     @property
     def size(self) -> int:
-        """How many pieces it has."""
+        """The number of pieces in the tree."""
         return sum(1 for _ in self.all())
 
     def reductions(self) -> Iterator[Piece]:
-        """The same with something left out, the largest steps first."""
+        """Yield simplified variants of this piece, starting with the largest reductions."""
         for piece in self.all():
             if piece is not self and piece.kind == self.kind:
                 yield piece
@@ -56,7 +56,7 @@ class Piece:
                 yield replace(self, parts={**self.parts, name: smaller})
 
     def with_views(self, views: Mapping[str, Piece]) -> Piece:
-        """The same with the queries of views in place of their names."""
+        """Return a copy in which view names are replaced by their queries."""
         if self.kind == "rows" and self.text in views:
             return views[self.text].with_views(views)
         return replace(
@@ -65,24 +65,24 @@ class Piece:
 
 
 def piece(kind: str, text: str, duck: str = "", /, **parts: Piece) -> Piece:
-    """A piece of SQL; see `Piece`."""
+    """Create a `Piece` with its parts passed as keyword arguments."""
     return Piece(kind, text, parts, duck)
 
 
 def listed(pieces: Sequence[Piece]) -> Piece:
-    """Pieces with commas between them."""
+    """Join pieces into a comma-separated list."""
     parts = {f"p{number}": part for number, part in enumerate(pieces)}
     return Piece("list", ", ".join([f"{{{name}}}" for name in parts]), parts)
 
 
 def fields(text: str) -> list[str]:
-    """The names in the braces of a text."""
+    """Return the distinct placeholder names of a template."""
     return list(dict.fromkeys([name for _, name, _, _ in Formatter().parse(text) if name]))
 
 
 NOTHING: Final = piece("clause", "")
 TRUE: Final = piece("bool", "TRUE")
-#: What is left of a piece that is not needed for a difference.
+#: Minimal replacements, by kind, for pieces that are not needed to reproduce a mismatch.
 LEAVES: Final[dict[str, Any]] = {
     "int": [piece("int", "1")],
     "text": [piece("text", "'x'")],
@@ -93,15 +93,15 @@ LEAVES: Final[dict[str, Any]] = {
 
 @dataclass(frozen=True)
 class Rows:
-    """What may stand behind FROM.
+    """A table expression that can follow FROM.
 
     Attributes:
-        sql: a query in parentheses, or a name.
-        columns: the first letter of a name tells the type, see `expressions.TYPES`; but `id`, `ts`,
-            `window_start` and `window_end`.
-        updating: rows may be changed or taken back.
-        unique: `id` tells the rows apart.
-        timed: `ts` is their event time, and no two have the same if `unique`.
+        sql: A parenthesized query or a table name.
+        columns: The column names. The first letter indicates the type (see `expressions.TYPES`),
+            except in `id`, `ts`, `window_start` and `window_end`.
+        updating: Whether rows may be updated or retracted.
+        unique: Whether `id` is a unique key.
+        timed: Whether `ts` is the event-time attribute. If `unique` is true, `ts` is also unique.
     """
 
     sql: Piece
@@ -112,9 +112,9 @@ class Rows:
 
     @property
     def has_windows(self) -> bool:
-        """Whether they have the columns of windows."""
+        """Whether the rows have the `window_start` and `window_end` columns."""
         return "window_start" in self.columns and "window_end" in self.columns
 
 
-#: Rows by the aliases under which a query knows them.
+#: The inputs of a query by alias.
 Scope = Mapping[str, Rows]

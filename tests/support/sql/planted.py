@@ -1,4 +1,4 @@
-"""Promises of relations that are broken on purpose: random queries have to find each."""
+"""Bugs injected into the traits of relations. The random queries must detect each of them."""
 
 from __future__ import annotations
 
@@ -24,12 +24,14 @@ from flowyarn.table.plan.windows import AssignWindows
 
 from .trials import Trial, Wanted
 
-#: Changes what a relation promises; None: there is nothing to change.
+#: Returns incorrect traits for a relation, or `None` if the bug does not apply.
 Bug = Callable[[Relation, Traits], Traits | None]
 
 
 def _too_much(relation: Relation, family: Family) -> Family:
-    """A family that promises more: a column less in each set, or one column in place of none."""
+    """Overstate a family by dropping a column from each set, or by inventing a set if it has
+    none.
+    """
     if family == OF_NONE:
         return frozenset({frozenset({len(relation.fields) // 2})})
     return frozenset(columns - {max(columns, default=0)} for columns in family)
@@ -50,7 +52,7 @@ def _keys(relation: Relation, traits: Traits) -> Traits | None:
 
 
 def _times(relation: Relation, traits: Traits) -> Traits | None:
-    """A column of time that is no event time is said to be one."""
+    """Declare an ordinary timestamp column to be an event-time attribute."""
     for column, kind in enumerate(relation.types):
         if kind.name.startswith("TIMESTAMP") and column not in traits.times:
             return replace(traits, times={**traits.times, column: ROWTIME})
@@ -58,7 +60,7 @@ def _times(relation: Relation, traits: Traits) -> Traits | None:
 
 
 def _window(relation: Relation, traits: Traits) -> Traits | None:
-    """Windows of the input are said to be those of the rows, too."""
+    """Claim that the output retains the window of an input."""
     window = next((given.window for given in relation.inputs if given.window is not None), None)
     if traits.window is not None or window is None or window.end >= len(relation.fields):
         return None
@@ -73,7 +75,7 @@ BUGS: Final[dict[str, Bug]] = {
     "times": _times,
     "window": _window,
 }
-#: Relation -> kinds of queries that have it, and the entries that can be broken.
+#: Relation class -> (query kinds that use it, names of the traits that can be broken).
 RELATIONS: Final[dict[type[Relation], tuple[tuple[str, ...], str]]] = {
     Calc: (("projections", "groups"), "order keys times"),
     WatermarkAssigner: (("windows", "projections"), "keys times"),
@@ -91,11 +93,11 @@ RELATIONS: Final[dict[type[Relation], tuple[tuple[str, ...], str]]] = {
 
 @contextmanager
 def planted(relation: type[Relation], entry: str) -> Iterator[None]:
-    """Relations of a class promise too much meanwhile.
+    """Make a relation class report incorrect traits for the duration of a `with` block.
 
     Args:
-        relation: the class.
-        entry: what of its traits is wrong, see `BUGS`.
+        relation: The relation class to patch.
+        entry: The trait to break, as a key of `BUGS`.
     """
     usual, bug = relation.__dict__["traits"], BUGS[entry]
 
@@ -113,12 +115,13 @@ def planted(relation: type[Relation], entry: str) -> Iterator[None]:
 
 
 def found(relation: type[Relation], entry: str, seed: int = 1, queries: int = 500) -> str:
-    """How random queries find a planted bug; empty if they do not.
+    """Return the failure that reveals an injected bug, or an empty string if it goes undetected.
 
     Args:
-        relation, entry: see `planted`.
-        seed: of the first trial.
-        queries: how many are tried at most.
+        relation: The relation class to patch.
+        entry: The trait to break, as a key of `BUGS`.
+        seed: The first seed.
+        queries: The maximum number of queries to run.
     """
     wanted = Wanted(
         kinds=RELATIONS[relation][0], streaming=True, proven=True, parallelism=2, queries=10

@@ -1,4 +1,4 @@
-"""Proves what relations promise: a step behind each looks whether its records keep its `Traits`."""
+"""Runtime verification of `Traits` by an operator inserted after each relation."""
 
 from __future__ import annotations
 
@@ -24,15 +24,15 @@ Record = tuple[Any, ...]
 
 
 class BrokenPromiseError(Exception):
-    """A relation's records are not as it says."""
+    """The records of a relation violate its declared traits."""
 
 
 @contextmanager
 def proven(directory: Path) -> Iterator[None]:
-    """Queries that are translated meanwhile have the steps that look.
+    """Add verification operators to the queries translated within a `with` block.
 
     Args:
-        directory: where subtasks tell each other what they have seen.
+        directory: The directory through which subtasks share their observations.
     """
     usual, count = core.translate, 0
 
@@ -42,7 +42,7 @@ def proven(directory: Path) -> Iterator[None]:
         nonlocal count
         stream = usual(relation, translation, needs)
         if isinstance(relation, TableScan | StreamScan):
-            return stream  # its records are as the source makes them: no tuples yet
+            return stream  # source records have not been converted to tuples yet
         count += 1
         place = directory / str(count)
         place.mkdir(parents=True)
@@ -58,12 +58,13 @@ def proven(directory: Path) -> Iterator[None]:
 
 @dataclass(frozen=True)
 class Promise:
-    """What a relation says of its records.
+    """The guarantees that a relation declares for its records.
 
     Attributes:
-        relation: its summary.
-        has_kinds: records end with what they do to the table.
-        needs: those of the consumer: perhaps it is not told of rows that others replace.
+        relation: The summary of the relation.
+        has_kinds: Whether the last field of each record is its row kind.
+        needs: The consumer's requirements, which may allow retractions of replaced rows to be
+            omitted.
     """
 
     relation: str
@@ -73,11 +74,12 @@ class Promise:
 
 
 class Look(ProcessFunction):
-    """Passes records on as they are, if they are as promised.
+    """Forwards records unchanged, and fails if they violate the declared traits.
 
     Args:
-        promise: what holds of them.
-        directory: has a link for rows that agree in what tells their subtask: it names that.
+        promise: The guarantees to verify.
+        directory: Holds one symlink per value of the ordering columns. The link names the first
+            subtask that emitted the value.
     """
 
     def __init__(self, promise: Promise, directory: Path) -> None:
@@ -86,11 +88,12 @@ class Look(ProcessFunction):
 
     def open(self, runtime_context: RuntimeContext) -> None:
         self._subtask = str(runtime_context.get_index_of_this_subtask())
-        #: The rows that are there, and how often each set of columns that is a key has its values.
+        #: The current rows. `_of_keys` counts the occurrences of each value of each unique key.
         self._rows: Counter[Record] = Counter()
         self._by_key: dict[Record, Record] = {}
         self._of_keys: Counter[tuple[Columns, Record]] = Counter()
-        #: Where two subtasks tell of an update, its new row may come before the old one is gone.
+        #: If an update is split across two subtasks, the new row may arrive before the old row is
+        #: retracted. Only keys with an ordering guarantee can therefore be checked.
         self._keys = [
             columns
             for columns in self._promise.traits.keys
@@ -123,7 +126,7 @@ class Look(ProcessFunction):
                 self._fail(f"window: it is over at the watermark {watermark}", row)
 
     def _look_at_order(self, row: Record, *, is_change: bool) -> None:
-        """Several subtasks may tell of rows that agree if these only come."""
+        """Check that rows with equal ordering columns use one subtask, unless all are inserts."""
         for columns in self._promise.traits.order:
             values = [(column, row[column]) for column in sorted(columns)]
             name = hashlib.md5(repr((sorted(columns), values)).encode()).hexdigest()
@@ -168,7 +171,7 @@ class Look(ProcessFunction):
 
 
 def _plain(field: Any) -> Any:
-    """A value that is equal to itself, and has a hash."""
+    """Return a representation of a field that is hashable and equal to itself."""
     return str(field) if isinstance(field, list | dict) or field != field else field
 
 

@@ -1,4 +1,4 @@
-"""Random queries of tables: a seed makes the same ones again."""
+"""Generation of random queries. The same seed generates the same queries."""
 
 from __future__ import annotations
 
@@ -10,16 +10,16 @@ from typing import Final
 from .expressions import LETTERS, SPECIAL, TYPES, Expressions
 from .pieces import NOTHING, Piece, Rows, Scope, listed, piece
 
-#: A computed column and its name.
+#: Pairs of column name and expression.
 Items = list[tuple[str, Piece]]
-#: Makes rows of a kind, given how often queries may be within others; None if it cannot now.
+#: Generates a query with a maximum nesting depth, or returns `None` if this attempt fails.
 Maker = Callable[["Queries", int], Rows | None]
-#: Kind of queries -> what makes them, and how often it is used within others.
+#: Query kind -> (generator, relative weight for use as a subquery).
 KINDS: Final[dict[str, tuple[Maker, int]]] = {}
 
 
 def kind_of_queries(name: str, weight: int) -> Callable[[Maker], Maker]:
-    """Add a function to `KINDS`."""
+    """Return a decorator that registers a query generator in `KINDS`."""
 
     def add(maker: Maker) -> Maker:
         KINDS[name] = (maker, weight)
@@ -29,12 +29,12 @@ def kind_of_queries(name: str, weight: int) -> Callable[[Maker], Maker]:
 
 
 class Queries(Expressions):
-    """Makes queries.
+    """Generator of random queries.
 
     Attributes:
-        tables: what they are made of, by name; some of them are views.
-        streaming: they are for streaming mode.
-        late: those of the tables whose rows come in a known order.
+        tables: The available tables and views by name.
+        streaming: Whether the queries are for streaming mode.
+        late: The names of the tables whose rows arrive in a known order.
     """
 
     def __init__(
@@ -52,14 +52,14 @@ class Queries(Expressions):
         self._aliases = 0
 
     def alias(self) -> str:
-        """A name that no other part of the query has."""
+        """Return a new unique table alias."""
         self._aliases += 1
         return f"q{self._aliases}"
 
     # ------------------------------------------------------------------------------------ rows
 
     def of_kind(self, kind: str, depth: int) -> Rows | None:
-        """A query of a kind; None if the tables allow none."""
+        """Return a query of the given kind, or `None` if none can be generated from the tables."""
         for _ in range(30):
             rows = KINDS[kind][0](self, depth)
             if rows is not None:
@@ -67,7 +67,7 @@ class Queries(Expressions):
         return None
 
     def rows(self, depth: int) -> Rows:
-        """A table, or a query of any kind."""
+        """Return a table, or a query of any kind with at most `depth` levels of nesting."""
         if depth <= 0:
             return self.table()
         weights = [weight for _, weight in KINDS.values()]
@@ -79,15 +79,15 @@ class Queries(Expressions):
         return self.table()
 
     def table(self) -> Rows:
-        """A table or a view."""
+        """Return a random table or view."""
         return self.chance.choice([*self.tables.values()])
 
     def timed(self, depth: int, *, updating: bool = False) -> Rows | None:
-        """Rows with event time, if there are any.
+        """Return a table or query with an event-time attribute, or `None` if none is available.
 
         Args:
-            depth: see `rows`.
-            updating: they may change.
+            depth: The maximum nesting depth.
+            updating: Whether the result may be an updating table.
         """
 
         def fits(rows: Rows) -> bool:
@@ -103,7 +103,7 @@ class Queries(Expressions):
     # ---------------------------------------------------------------------- parts of a query
 
     def named(self, kinds: Sequence[str], taken: Sequence[str] = ()) -> list[str]:
-        """Names for columns of these types; `taken` are those that there are already."""
+        """Return names for new columns of the given types, avoiding the names in `taken`."""
         names = [*taken]
         for kind in kinds:
             letter = LETTERS[kind]
@@ -111,19 +111,19 @@ class Queries(Expressions):
         return names[len(taken) :]
 
     def computed(self, scope: Scope, least: int = 1) -> Items:
-        """Some computed columns."""
+        """Return `least` or more random computed columns."""
         count = self.chance.randrange(least, least + 3)
         kinds = [self.chance.choice([*LETTERS, "int", "text"]) for _ in range(count)]
         columns = [self.expression(scope, kind) for kind in kinds]
         return list(zip(self.named(kinds), columns, strict=True))
 
     def aggregates(self, scope: Scope, taken: Sequence[str] = (), *, plain: bool = False) -> Items:
-        """Some aggregates; see `aggregate`."""
+        """Return one to three named aggregate calls. See `aggregate`."""
         calls = [self.aggregate(scope, plain=plain) for _ in range(self.chance.randrange(1, 4))]
         return list(zip(self.named([call.kind for call in calls], taken), calls, strict=True))
 
     def keys(self, scope: Scope, most: int = 2) -> Items:
-        """Columns to group by, perhaps none."""
+        """Return up to `most` grouping columns, possibly none."""
         kinds = self.chance.choices(
             ["int", "int", "text", "bool", "dec"], k=self.chance.randrange(1, most + 1)
         )
@@ -131,13 +131,13 @@ class Queries(Expressions):
         return list(zip(self.named([column.kind for column in columns]), columns, strict=True))
 
     def where(self, scope: Scope, share: float = 0.5) -> Piece:
-        """A WHERE, or nothing."""
+        """Return a WHERE clause with probability `share`, and an empty clause otherwise."""
         if not self.maybe(share):
             return NOTHING
         return piece("clause", " WHERE {bool}", bool=self.expression(scope, "bool", 2))
 
     def equality(self, left: Scope, right: Scope, *, more: bool = True) -> Piece | None:
-        """What two sides are joined by: an equality, and perhaps `more`."""
+        """Return an equi-join condition, which may have an extra predicate if `more` is true."""
         for kind in self.chance.sample(["int", "int", "text", "dec", "bool"], 5):
             mixed = kind == "int" and self.maybe(0.2)
             one, other = self.column(left, kind), self.column(right, "dec" if mixed else kind)
@@ -150,7 +150,7 @@ class Queries(Expressions):
         return None
 
     def order(self, rows: Rows, alias: str, columns: Sequence[str]) -> str:
-        """An ORDER BY in which only rows are equal that look the same."""
+        """Return an ORDER BY list in which only identical rows tie."""
         values = [column for column in columns if column not in SPECIAL]
         first = self.chance.sample(values, 1) if values else []
         rest = ["id"] if rows.unique else columns
@@ -161,27 +161,27 @@ class Queries(Expressions):
         ]
         numbers = [f"CAST({alias}.{column} AS DOUBLE)" for column in values if column[0] == "i"]
         if len(numbers) > 1 and self.maybe(0.15):
-            # 0 / 0 is no number, and has its place nevertheless: it is the greatest.
+            # 0 / 0 is NaN, which sorts as the greatest value.
             one, other = self.chance.sample(numbers, 2)
             ways.insert(0, f"{one} / {other} {self.chance.choice(['ASC', 'DESC'])} NULLS LAST")
         return ", ".join(ways)
 
 
 def shown(items: Items) -> Piece:
-    """The columns of a SELECT."""
+    """Return the SELECT list for `items`."""
     return listed([piece("item", f"{{of}} AS {name}", of=column) for name, column in items])
 
 
 def columns_of(alias: str, names: Sequence[str]) -> Items:
-    """Columns of one's input, by their names."""
+    """Return references to the named columns of the input `alias`."""
     return [(name, piece(TYPES.get(name[0], "special"), f"{alias}.{name}")) for name in names]
 
 
 def special_of(rows: Rows, alias: str) -> Items:
-    """The columns that make rows special."""
+    """Return references to the `SPECIAL` columns of `rows`."""
     return columns_of(alias, [name for name in SPECIAL if name in rows.columns])
 
 
 def selected(rows: Rows, items: Items, sql: Piece) -> Rows:
-    """What is computed for each of some rows."""
+    """Return a projection of `rows` that has the columns `items` and keeps the other properties."""
     return replace(rows, sql=sql, columns=tuple([name for name, _ in items]))

@@ -1,4 +1,4 @@
-"""What a query gives, and whether it is right."""
+"""Query results and their comparison with the results of DuckDB."""
 
 from __future__ import annotations
 
@@ -17,22 +17,22 @@ import duckdb
 from .pieces import Piece
 from .tables import COLUMNS, LATE_S, Table
 
-#: Rows, and how often each is there.
+#: A multiset of rows.
 Content = Counter[tuple[Any, ...]]
-#: Numbers are equal if they are so near: sums depend on the order of what is added.
+#: The tolerance for comparing numbers. Floating-point sums depend on the order of addition.
 _NEAR: Final = 2e-6
 _SHOWN_MAX: Final = 5
 
 
 @dataclass
 class Outcome:
-    """What became of a query.
+    """The outcome of running a query.
 
     Attributes:
-        rows: what there is in the end.
-        refused: why it is not carried out.
-        failed: the error with which it ended.
-        taken_back: a row that was taken back before it was there.
+        rows: The final result.
+        refused: The reason why the query was rejected, if it was.
+        failed: The error message, if the query failed.
+        taken_back: A row that was retracted before it was inserted, if any.
     """
 
     rows: Content = field(default_factory=Counter)
@@ -41,7 +41,9 @@ class Outcome:
     taken_back: tuple[Any, ...] | None = None
 
     def difference(self, expected: Content) -> str:
-        """What is wrong with it; empty if nothing is."""
+        """Describe how the outcome is wrong. Return an empty string if it is correct or
+        rejected.
+        """
         if self.refused:
             return ""
         if self.failed:
@@ -72,7 +74,7 @@ def _shown(rows: Content) -> str:
 
 
 def plain(row: Iterable[Any]) -> tuple[Any, ...]:
-    """A row as both write it."""
+    """Normalize a row so that the results of flowyarn and DuckDB are comparable."""
     return tuple([_value(value) for value in row])
 
 
@@ -80,17 +82,17 @@ def _value(value: Any) -> Any:
     if isinstance(value, datetime.datetime):
         return str(value.replace(tzinfo=None))
     if isinstance(value, int | float | Decimal) and not isinstance(value, bool):
-        number = round(float(value), 6) + 0.0  # there is no -0.0
+        number = round(float(value), 6) + 0.0  # turns -0.0 into 0.0
         return "NaN" if math.isnan(number) else number
     return value
 
 
 @dataclass(frozen=True)
 class Answer:
-    """What a query has to give.
+    """The expected result of a query.
 
     Attributes:
-        width: how many columns there are.
+        width: The number of columns.
     """
 
     rows: Content
@@ -98,7 +100,7 @@ class Answer:
 
 
 class Expected:
-    """DuckDB with the same tables."""
+    """A DuckDB database with the same tables, which computes the expected results."""
 
     def __init__(self, tables: Iterable[Table], views: Mapping[str, Piece]) -> None:
         self._duck = duckdb.connect(config={"threads": 1})
@@ -108,7 +110,7 @@ class Expected:
             self._duck.execute(f"CREATE TABLE {table.name} ({columns})")
             if table.records:
                 self._duck.executemany(f"INSERT INTO {table.name} VALUES ({marks})", table.records)
-            # The watermark that each row meets, where one follows each row.
+            # The watermark at the arrival of each row, given that a watermark follows every row.
             self._duck.execute(
                 f"CREATE VIEW seen_{table.name} AS SELECT id, COALESCE("
                 "MAX(ts) OVER (ORDER BY rowid ROWS BETWEEN UNBOUNDED PRECEDING AND 1 PRECEDING), "
@@ -119,7 +121,7 @@ class Expected:
             self._duck.execute(f"CREATE VIEW {name} AS SELECT * FROM {query.sql(duck=True)}")
 
     def answer(self, query: Piece) -> Answer | None:
-        """What a query has to give; None if DuckDB refuses it."""
+        """Return the expected result of a query, or `None` if DuckDB rejects it."""
         try:
             rows = self._duck.execute(f"SELECT * FROM {query.sql(duck=True)}").fetchall()
         except duckdb.Error:
@@ -128,7 +130,7 @@ class Expected:
 
 
 def primary_key(answer: Answer, chance: Random) -> tuple[int, ...] | None:
-    """Columns that tell rows apart and are never NULL, of all that do so; None if none do."""
+    """Return a random unique, non-null key of up to four columns, or `None` if none exists."""
     keys = []
     for count in range(1, min(answer.width, 4) + 1):
         for places in itertools.combinations(range(answer.width), count):
@@ -139,7 +141,7 @@ def primary_key(answer: Answer, chance: Random) -> tuple[int, ...] | None:
 
 
 def last_rows(changes: Sequence[tuple[int, tuple[Any, ...]]], key: Sequence[int]) -> Content:
-    """What a table with a primary key has after changes; their numbers are those of `RowKind`."""
+    """Apply (`RowKind` value, row) changes to a table with a primary key and return its rows."""
     table: dict[tuple[Any, ...], tuple[Any, ...]] = {}
     for kind, row in changes:
         value = tuple([row[place] for place in key])

@@ -1,4 +1,4 @@
-"""Runs many queries in one job: starting a job costs more than a query."""
+"""Execution of many queries in one job, because starting a job costs more than a query."""
 
 from __future__ import annotations
 
@@ -27,16 +27,16 @@ from .tables import Table
 
 @dataclass(frozen=True)
 class Setting:
-    """How queries are run.
+    """The settings with which queries run.
 
     Attributes:
-        streaming: in streaming mode; else in batch mode.
-        accepts: the name of what their tables take, see `Accepts`: of those that take UPSERTS or
-            REPLACED only the latest row of each key counts.
-        mini_batch: several changes of a key may be told as one.
-        shared: what queries have in common is computed once.
-        accident: `failure` or `savepoint`: what happens meanwhile; or nothing.
-        proven: steps between look whether relations keep their promises, see `promises`.
+        streaming: Whether to use streaming mode instead of batch mode.
+        accepts: The name of the sinks' `SinkChangelogMode`. With UPSERTS or REPLACED, only the
+            latest row of each key is compared.
+        mini_batch: Whether several changes to a key may be combined.
+        shared: Whether common subplans of the queries are computed only once.
+        accident: The disruption of the job: `failure`, `savepoint`, or empty for none.
+        proven: Whether to verify the traits of relations at run time. See `promises`.
     """
 
     streaming: bool = True
@@ -55,17 +55,18 @@ def run(
     setting: Setting,
     sinks: Sinks | None = None,
 ) -> list[Outcome]:
-    """What becomes of queries: of all in one job, or in parts of it if that fails.
+    """Run queries in one job and return their outcomes. If the job fails, bisect the queries.
 
     Args:
-        tables, views: what they ask.
-        queries: all are written to tables of their own.
-        setting: how they run.
-        sinks: has these tables; usually they are files.
+        tables: The source tables.
+        views: The view definitions by name.
+        queries: The queries, each of which is written to its own sink table.
+        setting: The execution settings.
+        sinks: Provides the sink tables. By default, they are written to files.
     """
     try:
         return run_together(tables, views, queries, setting, sinks)
-    except Exception as error:  # whatever a wrong query or a fault of ours leads to
+    except Exception as error:  # an invalid query or a flowyarn bug can raise anything
         if len(queries) == 1:
             return [Outcome(failed=f"{type(error).__name__}: {error}")]
         half = len(queries) // 2
@@ -80,7 +81,7 @@ def run_together(
     setting: Setting,
     sinks: Sinks | None = None,
 ) -> list[Outcome]:
-    """See `run`; if one query fails, all do."""
+    """Like `run`, but raise if the job fails instead of isolating the failing query."""
     with tempfile.TemporaryDirectory(prefix="fy-sql-") as directory:
         written = sinks or Lines(Path(directory, "out"), setting.accepts)
         job = _Job(tables, views, queries, setting, written, Path(directory))
@@ -92,10 +93,10 @@ def run_together(
 
 
 class _Job:
-    """Queries as one job, which may be stopped and go on.
+    """A job of several queries that may be stopped with a savepoint and resumed.
 
     Attributes:
-        refused: what became of queries that are not carried out.
+        refused: The outcome of each query that could not be planned, and `None` for the others.
     """
 
     def __init__(
@@ -116,7 +117,7 @@ class _Job:
         self.refused: list[Outcome | None] = [None] * len(queries)
 
     def run(self) -> None:
-        """Run it to its end."""
+        """Run the job to completion."""
         savepoint: str | None = None
         if self._setting.accident == "savepoint":
             client = self._program(0, None).execute_async()
@@ -124,7 +125,7 @@ class _Job:
             if savepoint is None:
                 client.get_job_execution_result().result()
                 return
-            # It goes on in another parallelism.
+            # Resume with a different parallelism.
             parallelism = self._setting.parallelism % 3 + 1
             self._setting = replace(self._setting, parallelism=parallelism)
         env = self._program(1, savepoint)
@@ -132,7 +133,7 @@ class _Job:
             env.execute()
 
     def _program(self, part: int, savepoint: str | None) -> StreamExecutionEnvironment:
-        """The job up to its savepoint, which is part 0, or from there on."""
+        """Build the job. `part` is 0 for the run before the savepoint and 1 for the final run."""
         setting, options = self._setting, Configuration()
         if savepoint is not None:
             options.set_string("execution.state-recovery.path", savepoint)
@@ -152,7 +153,7 @@ class _Job:
         return env
 
     def _slowly(self, count: int) -> MapFunction | None:
-        """What records of a source go through, of which there are so many."""
+        """Return a throttling function for a source of `count` records if the job is disrupted."""
         if not self._setting.accident:
             return None
         fails_at = count // 2 if self._setting.accident == "failure" else 0
@@ -165,14 +166,14 @@ class _Job:
         session = StreamTableEnvironment.create(env, mode())
         config = session.get_config()
         config.set("table.exec.mini-batch.enabled", str(self._setting.mini_batch).lower())
-        # Keys may be NULL meanwhile: what counts is the end.
+        # Keys may be NULL in intermediate results. Only the final result is compared.
         config.set("table.exec.sink.not-null-enforcer", "DROP")
         functions.declare(session)
         return session
 
     def _insert(self, session: StreamTableEnvironment) -> None:
-        """Write each query that is not refused to its table."""
-        if self._setting.shared:  # as if all were of one statement set
+        """Insert the result of each accepted query into its sink table."""
+        if self._setting.shared:  # as if the queries were in one statement set
             translation = session._session.translation()
             session._session.translation = lambda: translation  # type: ignore[method-assign]
         for number, query in enumerate(self._queries):
@@ -186,6 +187,6 @@ class _Job:
                 insert.attach_as_datastream()
             except FlowyarnError as error:
                 self.refused[number] = Outcome(refused=str(error))
-            except Exception as error:  # a fault of ours
+            except Exception as error:  # a bug in flowyarn
                 told = f"{type(error).__name__} while it is planned: {error}"
                 self.refused[number] = Outcome(failed=told)

@@ -1,4 +1,4 @@
-"""Real servers, which start when something asks for them: topics to read, and tables to write."""
+"""Real servers, started on demand, that provide source topics and sink tables."""
 
 from __future__ import annotations
 
@@ -23,13 +23,13 @@ from flowyarn.table import TableDescriptor, TableSchema
 from .results import Outcome, plain
 from .sinks import Query, schema_of
 
-#: Types of PostgreSQL that have another name.
+#: The PostgreSQL names of the types that are named differently there.
 _POSTGRESQL: Final = {"STRING": "TEXT", "DOUBLE": "DOUBLE PRECISION", "TINYINT": "SMALLINT"}
 
 
 @cache
 def _started(make: Callable[[str, Path], Service], name: str) -> Any:
-    """A server that runs until this process ends."""
+    """Return a server, which starts on first use and runs until this process exits."""
     until_the_end = ExitStack()
     atexit.register(until_the_end.close)
     server = make(name, until_the_end.enter_context(service_directory()))
@@ -39,7 +39,10 @@ def _started(make: Callable[[str, Path], Service], name: str) -> Any:
 
 
 def backlog(messages: Sequence[str]) -> dict[str, str]:
-    """Messages in a topic of four partitions, one of which may be empty; the options to read it."""
+    """Write messages to a new topic and return the connector options for reading it.
+
+    The topic has four partitions, one of which may be empty.
+    """
     kafka: KafkaServer = _started(KafkaServer, "kafka")
     topic, used = kafka.new_topic(4), 3 + len(messages) % 2
     for partition in range(used):
@@ -54,13 +57,13 @@ def backlog(messages: Sequence[str]) -> dict[str, str]:
 
 
 class _Tables:
-    """Tables of a server, of which each query has one."""
+    """Base class for `Sinks` that create one table per query on a server."""
 
     def __init__(self) -> None:
         self._columns: dict[int, tuple[str, list[DataType], list[str]]] = {}
 
     def table(self, number: int, columns: TableSchema, key: Sequence[int]) -> TableDescriptor:
-        """See `Sinks`."""
+        """Create the sink table for query `number`."""
         names, types = columns.get_field_names(), columns.get_field_data_types()
         place = self._make(names, types, key)
         self._columns[number] = place, types, names
@@ -71,10 +74,10 @@ class _Tables:
         return table.schema(schema_of(columns, key)).build()
 
     def complete(self, part: int) -> None:
-        """See `Sinks`."""
+        """Do nothing, because the tables need no further setup."""
 
     def outcome(self, number: int, query: Query) -> Outcome:
-        """See `Sinks`."""
+        """Read the final contents of the sink table of query `number`."""
         place, types, names = self._columns[number]
         rows = [
             [_value(row[name], kind) for name, kind in zip(names, types, strict=True)]
@@ -83,20 +86,20 @@ class _Tables:
         return Outcome(Counter(map(plain, rows)))
 
     def _make(self, names: Sequence[str], types: Sequence[DataType], key: Sequence[int]) -> str:
-        """Make an empty table; its name."""
+        """Create an empty table and return its name."""
         return f"t{uuid4().hex[:12]}"
 
     def _options(self, place: str) -> dict[str, str]:
-        """What CREATE TABLE says of a table."""
+        """Return the connector options of a table."""
         raise NotImplementedError
 
     def _rows(self, place: str, names: Sequence[str]) -> Sequence[dict[str, Any]]:
-        """What a table has."""
+        """Return the rows of a table."""
         raise NotImplementedError
 
 
 class DatabaseTables(_Tables):
-    """Tables of PostgreSQL."""
+    """PostgreSQL sink tables."""
 
     def __init__(self) -> None:
         super().__init__()
@@ -120,7 +123,7 @@ class DatabaseTables(_Tables):
 
 
 class Topics(_Tables):
-    """Topics of which the last message of a key counts."""
+    """Upsert Kafka sink topics, in which the last message of each key wins."""
 
     def __init__(self) -> None:
         super().__init__()
@@ -144,7 +147,7 @@ class Topics(_Tables):
 
 
 class Indices(_Tables):
-    """Indices of Elasticsearch."""
+    """Elasticsearch sink indices."""
 
     def __init__(self) -> None:
         super().__init__()
@@ -161,7 +164,7 @@ class Indices(_Tables):
 
 
 def _value(value: Any, kind: DataType) -> Any:
-    """A value of a table or of JSON."""
+    """Normalize a value read from a database or from JSON by parsing timestamp strings."""
     if isinstance(value, str) and kind.name.startswith("TIMESTAMP"):
         return datetime.datetime.fromisoformat(value)
     return value

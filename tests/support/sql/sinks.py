@@ -1,4 +1,4 @@
-"""Tables to which queries are written, and what they have in the end."""
+"""Sink tables for random queries, and access to their final contents."""
 
 from __future__ import annotations
 
@@ -23,27 +23,27 @@ from .results import Outcome, last_rows, plain
 
 @dataclass(frozen=True)
 class Query:
-    """A query, and the columns of the primary key of its table, which may be none."""
+    """A query and the primary key columns of its sink table. The key may be empty."""
 
     sql: Piece
     key: tuple[int, ...] = ()
 
 
 class Sinks(Protocol):
-    """Has a table for each query of a job."""
+    """Provides a sink table for each query of a job."""
 
     def table(self, number: int, columns: TableSchema, key: Sequence[int]) -> TableDescriptor:
-        """Make the table of the query with that number."""
+        """Create the sink table for query `number`."""
 
     def complete(self, part: int) -> None:
-        """All queries are written; `part` is that of the job, which goes on after savepoints."""
+        """Finish the job's setup after all inserts. `part` is 0 before a savepoint, otherwise 1."""
 
     def outcome(self, number: int, query: Query) -> Outcome:
-        """What a table has when the job is through."""
+        """Return the contents of a query's sink table after the job has finished."""
 
 
 def schema_of(columns: TableSchema, key: Sequence[int]) -> Schema:
-    """A table's columns and its primary key."""
+    """Return a schema with the given columns and primary key."""
     names = columns.get_field_names()
     schema = Schema.new_builder().from_fields(names, columns.get_field_data_types())
     if key:
@@ -53,13 +53,13 @@ def schema_of(columns: TableSchema, key: Sequence[int]) -> Schema:
 
 @dataclass(frozen=True)
 class Change:
-    """What a subtask told of a table.
+    """A changelog record that a subtask wrote to a sink table.
 
     Attributes:
-        part: of the job.
-        attempt: how often the subtask had failed.
-        place: among what it told since.
-        kind: as `RowKind` numbers them.
+        part: The run of the job: 0 before a savepoint, and 1 for the final run.
+        attempt: The attempt number of the subtask.
+        place: The position among the records of that attempt.
+        kind: The `RowKind` value.
     """
 
     part: int
@@ -71,11 +71,11 @@ class Change:
 
 
 class Lines:
-    """All changes as lines of files, exactly once.
+    """Sinks that write each change exactly once as a line of a file.
 
     Args:
-        directory: for the files.
-        accepts: what the tables take, see `flowyarn.table.connectors.base.SinkChangelogMode`.
+        directory: The output directory.
+        accepts: The name of the tables' `flowyarn.table.connectors.base.SinkChangelogMode`.
     """
 
     def __init__(self, directory: Path, accepts: str) -> None:
@@ -83,12 +83,12 @@ class Lines:
         self._accepts = accepts
 
     def table(self, number: int, columns: TableSchema, key: Sequence[int]) -> TableDescriptor:
-        """See `Sinks`."""
+        """Create the sink table for query `number`."""
         table = TableDescriptor.for_connector("lines").schema(schema_of(columns, key))
         return table.option("accepts", self._accepts).option("number", str(number)).build()
 
     def complete(self, part: int) -> None:
-        """Write what the connector has got."""
+        """Write the streams that the connector has collected to a file sink."""
         streams, _LINES.streams = _LINES.streams, []
         if streams:
             texts = streams[0].union(*streams[1:]).map(_line(part), output_type=Types.STRING())
@@ -107,7 +107,11 @@ class Lines:
         return changes
 
     def outcome(self, number: int, query: Query) -> Outcome:
-        """See `Sinks`. Rows that each subtask takes back have to be its own."""
+        """Replay the changes of a query to compute its outcome.
+
+        Without a primary key, a subtask may retract only rows that it inserted itself. This check
+        is skipped across a savepoint.
+        """
         changes = sorted(
             self._changes[number], key=lambda change: (change.part, change.attempt, change.place)
         )
@@ -129,7 +133,7 @@ class Lines:
 
 
 class _Numbered(MapFunction):
-    """Says of each row who told it, and when."""
+    """Tags each row with its query, attempt, position, subtask and row kind."""
 
     def __init__(self, number: int) -> None:
         self._number = number
@@ -150,7 +154,7 @@ def _line(part: int) -> Any:
 
 
 class _LinesConnector(Connector):
-    """Takes what is written to tables of `Lines`."""
+    """Collects the streams that are written to the tables of `Lines`."""
 
     name = "lines"
     options = ("accepts", "number")

@@ -1,4 +1,4 @@
-"""Leaves out of a query and its tables what a difference does not need."""
+"""Shrinking of a query and its tables to a minimal case that still differs from DuckDB."""
 
 from __future__ import annotations
 
@@ -14,16 +14,16 @@ from .running import Setting, run
 from .sinks import Query
 from .tables import Table
 
-#: So many queries are tried in one job.
+#: Number of candidate queries to run in one job.
 _AT_ONCE: Final = 40
 
 
 @dataclass(frozen=True)
 class Difference:
-    """A query that gives other rows than DuckDB.
+    """A query whose result differs from DuckDB's.
 
     Attributes:
-        told: what is wrong.
+        told: A description of the mismatch.
     """
 
     query: Query
@@ -48,12 +48,12 @@ def _written(record: Sequence[object]) -> str:
 
 
 def smallest(difference: Difference, setting: Setting, seconds: float) -> Difference:
-    """The smallest that still differs, as far as the time allows.
+    """Return the smallest failing case that can be found within the time limit.
 
     Args:
-        difference: its query has no views.
-        setting: how it runs.
-        seconds: how long to try.
+        difference: The case to shrink. Its query must not use views.
+        setting: The settings to run the query with.
+        seconds: The time limit in seconds.
     """
     until = time.monotonic() + seconds
     found: Difference | None = difference
@@ -82,7 +82,7 @@ def _smaller_query(difference: Difference, setting: Setting, until: float) -> Di
 def _first(
     queries: Sequence[Piece], tables: Sequence[Table], setting: Setting
 ) -> Difference | None:
-    """The first query that differs."""
+    """Return the first query whose result differs from DuckDB's, or `None`."""
     duck = Expected(tables, {})
     asked = []
     for sql in queries:
@@ -94,7 +94,7 @@ def _first(
             asked.append((Query(sql, key), answer))
     if not asked:
         return None
-    # Subtasks that overtake each other do so now and then.
+    # Races between subtasks are intermittent, so run parallel queries twice.
     asked *= 1 if setting.parallelism == 1 else 2
     outcomes = run(tables, {}, [query for query, _ in asked], setting)
     for (query, answer), outcome in zip(asked, outcomes, strict=True):
@@ -106,7 +106,7 @@ def _first(
 def _fewer_rows(
     difference: Difference, setting: Setting, place: int, share: int, until: float
 ) -> Difference:
-    """The same without parts of a table's rows, each a `share` of them."""
+    """Remove chunks of a table's rows, each 1/`share` of the total, if the mismatch remains."""
     table = difference.tables[place]
     size, start = max(1, len(table.records) // share), 0
     if table.name not in difference.query.sql.sql():

@@ -1,4 +1,4 @@
-"""Tables of random rows, which come to flowyarn from all kinds of sources."""
+"""Tables of random rows that flowyarn reads from various kinds of sources."""
 
 from __future__ import annotations
 
@@ -26,12 +26,12 @@ from .pieces import Rows, piece
 EPOCH: Final = datetime.datetime(1970, 1, 1)
 START: Final = datetime.datetime(2026, 1, 1)
 SPAN_S: Final = 600
-#: How far rows may be from the order of their times; tables say that they wait for longer.
+#: Maximum out-of-orderness of rows, in seconds. The tables declare a longer watermark delay.
 DISORDER_S: Final = 4
-#: Tables whose names begin with `late_` wait for so long only.
+#: Watermark delay, in seconds, of the tables whose names start with `late_`.
 LATE_S: Final = 1
-#: Name of a column -> its type in flowyarn, DuckDB, streams and Parquet. No two rows have the same
-#: `id`, nor the same `ts`.
+#: Column name -> its type in flowyarn SQL, DuckDB, the DataStream API and Parquet. The `id` and
+#: `ts` columns are both unique.
 COLUMNS: Final = {
     "id": ("BIGINT NOT NULL", "BIGINT", Types.LONG(), pa.int64()),
     "i0": ("BIGINT", "BIGINT", Types.LONG(), pa.int64()),
@@ -48,8 +48,8 @@ _STREAM: Final = Types.ROW_NAMED([*COLUMNS], [types[2] for types in COLUMNS.valu
 _STRATEGY: Final = WatermarkStrategy.for_bounded_out_of_orderness(
     Duration.of_seconds(5)
 ).with_timestamp_assigner(lambda row, _: (row[-1] - EPOCH) // datetime.timedelta(milliseconds=1))
-#: Where rows come from, beside `changes` and `kafka`. Those of all but `elements` and `values` have
-#: event time.
+#: Source kinds in addition to `changes` and `kafka`. All except `elements` and `values` have event
+#: time.
 SOURCES: Final = ("file", "files", "stream", "rowtime", "elements", "values", "union")
 
 Record = tuple[Any, ...]
@@ -57,14 +57,14 @@ Record = tuple[Any, ...]
 
 @dataclass(frozen=True)
 class Table:
-    """A table, the same in flowyarn and DuckDB.
+    """A table with the same content in flowyarn and DuckDB.
 
     Attributes:
-        name: `t` and a digit.
-        records: its rows, about in the order of their times.
-        source: one of `SOURCES`; or `changes`: some rows had other values before, others are gone;
-            or `kafka`: a backlog in several partitions.
-        file_format: of files.
+        name: `t` followed by a digit.
+        records: The rows, roughly in timestamp order.
+        source: One of `SOURCES`, `changes` (a changelog with updates and deletes), or `kafka` (a
+            backlog in several partitions).
+        file_format: The format used by file sources.
     """
 
     name: str
@@ -74,7 +74,7 @@ class Table:
 
     @property
     def rows(self) -> Rows:
-        """The table as queries know it."""
+        """The description of this table for the query generator."""
         return Rows(
             piece("rows", self.name),
             tuple(COLUMNS),
@@ -90,13 +90,14 @@ class Table:
         directory: Path,
         slowly: Callable[[int], MapFunction | None] = lambda count: None,
     ) -> None:
-        """Let SQL know it.
+        """Register the table in a table environment.
 
         Args:
-            env: has the streams of the session.
-            tables: the session.
-            directory: for its files.
-            slowly: what the records of a stream go through, given how many there are.
+            env: The execution environment that `tables` uses.
+            tables: The table environment.
+            directory: The directory for the table's files.
+            slowly: Takes the number of records in a stream and returns a function to map them with,
+                or `None`.
         """
         match self.source:
             case "file" | "files" | "kafka":
@@ -150,16 +151,16 @@ class Table:
                 f"CREATE TABLE late_{name} ({_FLINK}, "
                 f"WATERMARK FOR ts AS ts - INTERVAL '{LATE_S}' SECOND) WITH ({texts})"
             )
-        # What several queries ask of a view is read once.
+        # Queries that share a view read its source only once.
         tables.execute_sql(f"CREATE VIEW {name} AS SELECT * FROM source_{name}")
 
     def _write(self, directory: Path, records: Sequence[Record]) -> None:
-        directory.mkdir(exist_ok=True)  # a job that goes on has its files already
+        directory.mkdir(exist_ok=True)  # a resumed job already has its files
         count = 5 if self.source == "files" else 1
         size = max(1, -(-len(records) // count))
         for start in range(0, max(1, len(records)), size):
             part = records[start : start + size]
-            # By their names files are in the order of time: they are read so.
+            # Files are read in name order, so the names must sort by time.
             path = directory / f"part{start:04}"
             if self.file_format == "json":
                 path.write_text("".join([f"{_json(record)}\n" for record in part]))
@@ -186,11 +187,11 @@ class Table:
         if function is not None:
             stream = stream.map(function, _STREAM).set_parallelism(1)
         if changing:
-            # All changes of a row are told by one subtask.
+            # Emit all changes of a row from the same subtask.
             stream = stream.key_by(lambda row: row[0]).map(lambda row: row, _STREAM)
             schema.watermark("ts", "ts - INTERVAL '1' DAY")
             table = tables.from_changelog_stream(stream, schema.build())
-        elif self.source == "rowtime":  # with the stream's own watermarks, and columns by name
+        elif self.source == "rowtime":  # uses the stream's watermarks and maps columns by name
             stream = stream.assign_timestamps_and_watermarks(_STRATEGY)
             names = [col(column) for column in sorted(COLUMNS) if column != "ts"]
             table = tables.from_data_stream(stream, *names, col("ts").rowtime)
@@ -202,7 +203,7 @@ class Table:
 
 
 def random_records(chance: Random, number: int, count: int) -> list[Record]:
-    """Rows of the table with that number, about in the order of their times."""
+    """Return `count` random rows for table `number`, roughly in timestamp order."""
 
     def value(column: str) -> Any:
         if chance.random() < 0.12:
@@ -224,7 +225,7 @@ def random_records(chance: Random, number: int, count: int) -> list[Record]:
 
     records = []
     for place in range(count):
-        after_ms = place * SPAN_S * 1000 // count + number  # no two rows of all tables are equal
+        after_ms = place * SPAN_S * 1000 // count + number  # unique across all tables
         at = START + datetime.timedelta(milliseconds=after_ms)
         values = [value(column) for column in COLUMNS if column not in ("id", "ts")]
         comes = after_ms + chance.randrange(DISORDER_S * 1000)
@@ -233,7 +234,7 @@ def random_records(chance: Random, number: int, count: int) -> list[Record]:
 
 
 def history(records: Sequence[Record], chance: Random) -> Iterator[Row]:
-    """Changes after which a table has these rows."""
+    """Yield a random changelog that materializes to `records`."""
     steps: list[tuple[float, RowKind, Record]] = []
     for place, record in enumerate(records):
         at, now = place + chance.random(), record
@@ -250,7 +251,7 @@ def history(records: Sequence[Record], chance: Random) -> Iterator[Row]:
             gone = other(record[0] + 5_000)
             steps.append((at + 1 + chance.random() * 9, RowKind.DELETE, gone))
             steps.append((at, RowKind.INSERT, gone))
-    # What is last in the list for a moment comes first: rows go before others take their place.
+    # For equal times, reverse the list order so that a row is retracted before it is replaced.
     for _, kind, record in sorted(reversed(steps), key=lambda step: step[0]):
         row = Row(*record)
         row.set_row_kind(kind)

@@ -1,4 +1,4 @@
-"""A trial: tables, queries of them, and how they are run, all from a seed."""
+"""Randomized SQL test cases: tables, queries and run settings generated from a seed."""
 
 from __future__ import annotations
 
@@ -16,21 +16,21 @@ from .sinks import Query
 from .tables import SOURCES, Table, random_records
 
 _VIEWS: Final = 3
-#: Sources that let something happen before they end.
+#: Sources that can be slowed down, so that a failure or savepoint occurs before they end.
 _SLOW: Final = ("stream", "union", "changes")
 _PARALLELISM: Final = (1, 2, 2, 3, 4)
 
 
 @dataclass(frozen=True)
 class Wanted:
-    """What a trial is to be; what is not said is drawn by its seed.
+    """Constraints on a `Trial`. Unspecified settings are chosen randomly from its seed.
 
     Attributes:
-        kinds: of queries.
-        sources: of tables, see `SOURCES`; or `changes`.
-        accepts, accident, proven: see `Setting`.
-        server: which one has the tables to which queries are written, see `SERVERS`.
-        queries: how many.
+        kinds: The kinds of queries to generate.
+        sources: The table sources to choose from: members of `SOURCES`, or `changes`.
+        accepts, accident, proven: See `Setting`.
+        server: The server that hosts the sink tables; see `SERVERS`.
+        queries: The number of queries.
     """
 
     kinds: Sequence[str] = tuple(KINDS)
@@ -46,12 +46,12 @@ class Wanted:
 
 @dataclass(frozen=True)
 class Asked:
-    """A query of a trial.
+    """A generated query and its expected result.
 
     Attributes:
-        number: its place.
-        kind: see `KINDS`.
-        answer: what it has to give.
+        number: The index of the query in its `Trial`.
+        kind: A key of `KINDS`.
+        answer: The expected result.
     """
 
     number: int
@@ -61,12 +61,12 @@ class Asked:
 
 
 class Trial:
-    """Tables with queries.
+    """A set of random tables, views and queries.
 
     Attributes:
-        setting: how they run.
-        tables: by name.
-        views: by name; queries use them.
+        setting: The settings to run the queries with.
+        tables: The input tables.
+        views: The views available to the queries, by name.
     """
 
     def __init__(self, seed: int, wanted: Wanted) -> None:
@@ -75,7 +75,7 @@ class Trial:
         chance = self._chance("tables")
         streaming = chance.random() < 0.75 if wanted.streaming is None else wanted.streaming
         streaming = streaming or wanted.accident != ""
-        # All that is drawn is drawn each time: a seed has the same tables, whatever is wanted.
+        # Draw values even if they are overridden, so that a seed always yields the same tables.
         parallelism = chance.choice(_PARALLELISM)
         accepts = chance.choice(["CHANGES", "UPSERTS", "UPSERTS", "REPLACED"])
         if wanted.server:
@@ -99,7 +99,7 @@ class Trial:
         self._expected = Expected(self.tables, {name: v.sql for name, v in self.views.items()})
 
     def _is_proven(self, drawn: bool) -> bool:
-        if self._wanted.accident or self._wanted.server:  # subtasks tell of other rows then
+        if self._wanted.accident or self._wanted.server:  # subtasks would report different rows
             return False
         return drawn if self._wanted.proven is None else self._wanted.proven
 
@@ -131,12 +131,12 @@ class Trial:
 
     @property
     def _in_known_order(self) -> list[str]:
-        """The tables of which one subtask reads one file."""
+        """The names of the tables that a single subtask reads from a single file."""
         is_alone = self.setting.streaming and self.setting.parallelism == 1
         return [table.name for table in self.tables if table.source == "file" and is_alone]
 
     def asked(self, only: Sequence[int] = ()) -> Iterator[Asked]:
-        """The queries; `only` those with these numbers, if there are any."""
+        """Yield the queries, restricted to the numbers in `only` if it is not empty."""
         kinds = self._wanted.kinds
         for number in only or range(self._wanted.queries):
             kind, chance = kinds[(number + self._seed) % len(kinds)], self._chance(number)
@@ -154,7 +154,7 @@ class Trial:
                 yield Asked(number, kind, Query(rows.sql, key), answer)
 
     def run(self, asked: Sequence[Asked], *, together: bool = False) -> list[Outcome]:
-        """What becomes of queries; see `run` and `run_together`."""
+        """Run the queries and return their outcomes; see `run` and `run_together`."""
         views = {name: view.sql for name, view in self.views.items()}
         queries, sinks = [one.query for one in asked], None
         if self._wanted.server:
@@ -166,7 +166,7 @@ class Trial:
 
 
 def judged(trial: Trial, asked: Sequence[Asked]) -> Iterator[tuple[Asked, str, str]]:
-    """Each query that was run, whether it is `right`, `wrong` or `refused`, and why."""
+    """Run the queries and yield each with its verdict (`right`, `wrong`, `refused`) and reason."""
     for one, outcome in zip(asked, trial.run(asked), strict=True):
         told = outcome.refused or outcome.difference(one.answer.rows)
         yield one, "refused" if outcome.refused else "wrong" if told else "right", told

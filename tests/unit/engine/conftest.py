@@ -1,8 +1,11 @@
-"""Transcripts: testdata/<core>/*.txt beside a test are commands, `----`, and all that the core did.
+"""Support for transcript tests of the engine's state machines.
+
+A transcript is a file `testdata/<core>/*.txt` next to its test. Each block contains commands, a
+`----` line, and the complete output of the state machine. To record the current output, run:
 
     pytest tests/unit/engine --rewrite
 
-writes down what the cores do now. Read the difference, and commit only what you meant.
+Review the diff and commit only intended changes.
 """
 
 from __future__ import annotations
@@ -12,7 +15,7 @@ from pathlib import Path
 
 import pytest
 
-#: Carries out one line of a transcript; gives what the core did.
+#: Executes one line of a transcript and returns the state machine's output.
 Driver = Callable[[str], str]
 
 
@@ -36,7 +39,7 @@ def check_transcript(request: pytest.FixtureRequest) -> Callable[[Path, Driver],
 
 
 def run_transcript(text: str, driver: Driver) -> str:
-    """The transcript with the answers that the driver gives now; comments stay."""
+    """Return the transcript with the driver's current output, preserving comments."""
     blocks = []
     for block in text.strip("\n").split("\n\n"):
         lines = block.split("----")[0].rstrip("\n").split("\n")

@@ -1,4 +1,4 @@
-"""Drives sources and sinks without an engine; environments whose jobs go nowhere."""
+"""Fixtures that drive sources and sinks without an engine and record submitted jobs."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ from flowyarn_engine.metrics.registry import OperatorMetricGroup
 
 
 class EnumeratorContext:
-    """A `SplitEnumeratorContext` that keeps what was said; `run_async` does what waits."""
+    """A `SplitEnumeratorContext` that records calls; `run_async` runs the pending work."""
 
     def __init__(self, parallelism=1, batch=False):
         self.parallelism = parallelism
@@ -49,7 +49,7 @@ class EnumeratorContext:
         self.pending.append((work, handler, period_ms))
 
     def run_async(self):
-        """Do what is asked for once, and one round of what is asked for again and again."""
+        """Run each pending call once and queue the periodic calls again."""
         pending, self.pending = self.pending, deque()
         for work, handler, period_ms in pending:
             handler(work(), None)
@@ -58,7 +58,7 @@ class EnumeratorContext:
 
 
 class ReaderContext:
-    """A `SourceReaderContext`; `asked` counts requests for splits."""
+    """A fake `SourceReaderContext`; `asked` counts the split requests."""
 
     def __init__(self, parallelism=1, subtask_index=0, columns=False):
         self.parallelism = parallelism
@@ -81,7 +81,7 @@ class ReaderContext:
 
 
 class SourceDriver:
-    """Runs all readers of a source in turn, until they end."""
+    """A driver that reads the splits of a source sequentially until the end of input."""
 
     def __init__(self, source, parallelism=1, columns=False, batch=False):
         self.source = source
@@ -93,14 +93,14 @@ class SourceDriver:
         self.enumerator.start()
 
     def splits(self):
-        """All splits, as they are assigned when reader 0 asks for everything."""
+        """Return all splits in the order in which they are assigned to reader 0."""
         while not self.context.ended:
             self.context.run_async()
             self.enumerator.handle_split_request(0)
         return [split for _, split in self.context.assigned]
 
     def read(self, splits, *, max_rows=1024, restore_after=None, batches=None):
-        """The records of these splits by one reader, restored after every `restore_after` polls."""
+        """Read `splits` with one reader, restoring it after every `restore_after` polls."""
         rows = []
         self.reader, context = self._reader(splits)
         polls = 0
@@ -136,13 +136,13 @@ class SourceDriver:
         return reader, context
 
     def read_all(self, **options):
-        """The records of the whole source."""
+        """Return all records of the source."""
         return self.read(self.splits(), **options)
 
 
 @pytest.fixture
 def read_all():
-    """read_all(source, parallelism, ...) -> records; see SourceDriver.read."""
+    """Return a function that reads all records of a source; see `SourceDriver.read`."""
 
     def read(source, parallelism=1, columns=False, **options):
         source = pickle.loads(pickle.dumps(source))
@@ -157,7 +157,7 @@ def drive():
 
 
 class WriterContext:
-    """A `SinkWriterContext` on a manual clock; `advance` fires what is due."""
+    """A `SinkWriterContext` with a manual clock; `advance` fires the due timers."""
 
     def __init__(
         self,
@@ -238,7 +238,7 @@ class RecordingClient:
 
 
 class RecordingExecutor:
-    """Keeps the pipelines that were submitted; `collect` gives `records`."""
+    """An executor that records submitted pipelines; its clients' `collect` yields `records`."""
 
     def __init__(self):
         self.pipelines = []
@@ -264,7 +264,7 @@ def executor():
 
 @pytest.fixture
 def context(executor, monkeypatch):
-    """The context by which environments are made; tests may change it."""
+    """Install the context that creates execution environments. Tests may modify it."""
     made = ContextEnvironment(target="local", configuration_complete=True, executor=executor)
     monkeypatch.setattr(context_module, "_context", None)
     set_context(made)

@@ -1,7 +1,7 @@
-"""The programs of README and the guides run as they stand, those of a page one after the other.
+"""Tests that run the code blocks of the README and the guides unmodified, in page order.
 
-(Others have a test of their own: `debugging`, `hive`, `lake-tables`, `rehearsing`, `savepoints`,
-`slow-jobs`, `testing`, `writing-a-connector`.)
+These guides have separate tests: `debugging`, `hive`, `lake-tables`, `rehearsing`, `savepoints`,
+`slow-jobs`, `testing` and `writing-a-connector`.
 """
 
 from __future__ import annotations
@@ -14,7 +14,7 @@ import yaml
 
 HOME = Path(__file__).parents[3]
 
-#: What a page takes for granted; its jobs are made, and go nowhere, for they need a server.
+#: Setup code that each guide assumes. These jobs need a server, so they are built but not run.
 GIVEN = {
     "database-changes": "",
     "databases": "bills = env.from_collection([(1, 2.5)])",
@@ -48,12 +48,12 @@ GIVEN = {
         "builder = Elasticsearch7SinkBuilder()"
     ),
 }
-#: Those whose jobs run.
+#: Guides whose jobs are executed.
 RUN = ("coming-from-pyflink", "datastream-api", "event-time", "notebooks", "sql", "state", "timers")
 
 
 def programs(page: Path) -> str:
-    """All of them, at their lines."""
+    """Return all Python code blocks of a page, preserving their line numbers."""
     lines, is_code = [], False
     for line in page.read_text().splitlines():
         if line.startswith("```"):

@@ -1,4 +1,4 @@
-"""Imports of PyFlink's names where flowyarn stands in for it."""
+"""Tests for redirecting `pyflink` imports to flowyarn."""
 
 from __future__ import annotations
 

@@ -1,10 +1,11 @@
 """A JobManager in a pod: `python -m flowyarn_engine.entrypoint.kubernetes.job_manager`.
 
-It is the JobManager of every cluster; beside that it asks Kubernetes for TaskManagers, and deletes
-its Deployment when the cluster is to end: all that belongs to the cluster goes with that.
+This is the standard JobManager, which additionally requests TaskManagers from Kubernetes. When the
+cluster shuts down, the JobManager deletes its Deployment, and with it all of the cluster's
+resources.
 
-If the pod dies, the Deployment makes another one. That goes on with the jobs, if they are kept
-(`high-availability.storageDir`), on new TaskManagers.
+If the pod dies, the Deployment replaces it. If jobs are persisted (`high-availability.storageDir`),
+the new JobManager resumes them on new TaskManagers.
 """
 
 from __future__ import annotations
@@ -60,22 +61,22 @@ Election = Callable[[], AbstractAsyncContextManager[Leadership]]
 
 logger = logging.getLogger("flowyarn_engine.entrypoint.kubernetes.job_manager")
 
-#: The number of first tries to reach the API server, and the pause between them (s).
+#: Number of attempts to reach the API server at startup, and the delay between them in seconds.
 CONNECT_ATTEMPTS: Final = 30
 RETRY_S: Final = 2.0
-#: How long Kubernetes may take to notice that this pod is ready (s).
+#: Seconds to wait for Kubernetes to report this pod as ready.
 SEEN_S: Final = 15
-#: Until this pod is told to end, the Deployment is deleted again after this pause (s).
+#: Seconds between attempts to delete the Deployment, until this pod receives SIGTERM.
 DELETE_S: Final = 10.0
-#: The longest message of an event that Kubernetes accepts.
+#: Maximum length of a Kubernetes event message.
 _MESSAGE_CHARS_MAX: Final = 1024
 
 
 async def serve(configuration: Configuration, stop: asyncio.Event) -> None:
-    """Run the JobManager until `stop` is set, or to the end of the cluster."""
+    """Run the JobManager until `stop` is set or the cluster shuts down."""
     pod = KubernetesPod.current()
     cluster = await asyncio.to_thread(_Cluster, configuration, pod)
-    own = {
+    overrides = {
         options.JOBMANAGER_ADDRESS.key: pod.ip,
         options.JOBMANAGER_BIND_HOST.key: ANYWHERE,
         options.JOBMANAGER_PORT.key: str(RPC_PORT),
@@ -88,19 +89,19 @@ async def serve(configuration: Configuration, stop: asyncio.Event) -> None:
         options.TMP_DIRS.key: configuration.get(options.TMP_DIRS) or str(pod.directory),
     }
     if not configuration.contains(options.HA_CLUSTER_ID):
-        own[options.HA_CLUSTER_ID.key] = f"{cluster.api.namespace}-{cluster.id}"
-    await entry.serve(Configuration({**configuration.to_dict(), **own}), stop, cluster)
+        overrides[options.HA_CLUSTER_ID.key] = f"{cluster.api.namespace}-{cluster.id}"
+    await entry.serve(Configuration({**configuration.to_dict(), **overrides}), stop, cluster)
 
 
 class _Cluster:
-    """The cluster as Kubernetes knows it; a `Framework` (blocks while it is made).
+    """The `Framework` implementation for Kubernetes. The constructor blocks.
 
     Args:
-        configuration: as shipped.
-        pod: of this process.
+        configuration: The configuration shipped by the client.
+        pod: The pod of this process.
 
     Raises:
-        ClusterError: Kubernetes refuses, or the Deployment is gone.
+        ClusterError: If Kubernetes rejects a request or the Deployment no longer exists.
     """
 
     def __init__(self, configuration: Configuration, pod: KubernetesPod) -> None:
@@ -113,7 +114,7 @@ class _Cluster:
         self._pod = pod
         self._selector = selector_of(self.id, "taskmanager")
         self._outcome: Outcome | None = None
-        #: The file that says from where to fetch a program that is too large for the configuration.
+        #: The file with the URL of a program that is too large to ship with the configuration.
         self._elsewhere = pod.configuration / PROGRAM_URL_FILE
         self._configuration = configuration
         self.election: Election | None = None
@@ -127,7 +128,6 @@ class _Cluster:
         self._mode = mode_of(specification, pod.directory, deployment["metadata"]["uid"])
 
     async def lead(self) -> entry.LeaderContext:
-        """See Framework."""
         driver = KubernetesDriver(
             self.api,
             json.loads((self._pod.configuration / TASK_MANAGER_FILE).read_text()),
@@ -146,7 +146,7 @@ class _Cluster:
         return entry.LeaderContext(driver, workers, listener)
 
     def _deployment(self) -> dict[str, Any] | None:
-        """The cluster's Deployment; the network of a pod may come up after its processes."""
+        """Fetch the Deployment with retries, because the pod's network may not be up yet."""
         for _ in range(CONNECT_ATTEMPTS - 1):
             try:
                 return self.api.get("deployment", self.id)
@@ -156,25 +156,28 @@ class _Cluster:
         return self.api.get("deployment", self.id)
 
     async def run(self, job_manager: JobManager) -> None:
-        """See Framework."""
-        # The program connects to this cluster by its address on this machine, and finds the Unix
-        # socket behind it.
+        # The program connects to localhost and uses that address to find the Unix socket.
         self._outcome = await self._mode.run(job_manager, f"http://localhost:{REST_PORT}", _forget)
         await asyncio.to_thread(self._wait_until_seen)
 
     def _wait_until_seen(self) -> None:
-        """A program may have ended before Kubernetes, and so the client, saw this pod ready."""
+        """Wait until Kubernetes reports this pod as ready.
+
+        A short program may end before Kubernetes, and therefore the client, sees the pod as ready.
+        """
         for _ in range(SEEN_S):
             with contextlib.suppress(ClusterError):
                 pod = self.api.get("pod", self._pod.name)
                 if pod is None or is_ready(pod):
                     break
             time.sleep(1)
-        # Gives the client, which asks several times a second, time to see the outcome.
+        # Allow time for the client, which polls several times a second, to see the outcome.
         time.sleep(1)
 
     async def end(self) -> None:
-        """Delete the cluster, and wait until this pod is told to go: else it would start anew."""
+        """Delete the cluster and wait for SIGTERM, because exiting earlier would restart the
+        pod.
+        """
         go_on()
         killed = asyncio.Event()
         asyncio.get_running_loop().add_signal_handler(signal.SIGTERM, killed.set)
@@ -184,17 +187,17 @@ class _Cluster:
         if self._elsewhere.exists():
             with contextlib.suppress(FlowyarnError):
                 await asyncio.to_thread(remove, self._elsewhere.read_text())
-        told = asyncio.ensure_future(killed.wait())
+        sigterm_wait = asyncio.ensure_future(killed.wait())
         while not killed.is_set():
             try:
                 await asyncio.to_thread(self.api.delete, "deployment", self.id)
             except ClusterError as error:
                 # If this process ended now, Kubernetes would start the pod again.
                 logger.warning("the cluster cannot end itself: %s", error)
-            await asyncio.wait([told], timeout=DELETE_S)
+            await asyncio.wait([sigterm_wait], timeout=DELETE_S)
 
     def _publish(self, outcome: Outcome) -> None:
-        """Have Kubernetes tell how the application ended, when all else of it is gone."""
+        """Publish the application's outcome as a Kubernetes event, which outlives the cluster."""
         now_s = SystemClock().now_ms() / 1000
         now = datetime.fromtimestamp(now_s, UTC).strftime("%Y-%m-%dT%H:%M:%SZ")
         event: dict[str, Any] = {
@@ -215,16 +218,16 @@ class _Cluster:
             logger.warning("the end of the application cannot be told: %s", error)
 
     def _number(self) -> int:
-        """The number of this JobManager, by the TaskManagers that earlier ones left: those go."""
+        """Delete leftover TaskManager pods and derive this JobManager's number from their names."""
         numbers = [0]
-        for one in self.api.list("pod", self._selector):
-            name = one["metadata"]["name"]
+        for pod in self.api.list("pod", self._selector):
+            name = pod["metadata"]["name"]
             numbers.append(int(name.rsplit("-", 2)[1]))
             self.api.delete("pod", name)
         return max(numbers) + 1
 
     def _unpack_program(self) -> None:
-        """Put what `flow run` has packed where the program is to run."""
+        """Extract the program packaged by `flow run` into the program directory."""
         path = str(self._pod.configuration / PROGRAM_FILE)
         if self._elsewhere.exists():
             path = self._elsewhere.read_text()
@@ -233,7 +236,7 @@ class _Cluster:
 
 
 def _shortened(text: str) -> str:
-    """The beginning and the end of a text: of a traceback both matter."""
+    """Truncate a message in the middle, because both ends of a traceback matter."""
     if len(text) <= _MESSAGE_CHARS_MAX:
         return text
     first = text.partition("\n")[0][:200]
@@ -241,11 +244,11 @@ def _shortened(text: str) -> str:
 
 
 async def _forget(job: JobView) -> None:
-    """What jobs gave is kept nowhere: on Kubernetes an event tells how the application ended."""
+    """Discard a job's result. On Kubernetes, an event reports the application's outcome."""
 
 
 def main() -> int:
-    """Run the process."""
+    """Run the JobManager process and return its exit code."""
     return run_process("jobmanager", serve, end_s=entry.END_S)
 
 

@@ -1,7 +1,8 @@
-"""How one of several JobManagers on Kubernetes becomes the leader: it holds a Lease.
+"""JobManager leader election with a Kubernetes Lease.
 
-Its holder renews it; who finds it unchanged for its duration, by its own clock, takes it. As with
-ZooKeeper (leader_election.py) that only chooses: the directory of the jobs settles who may act.
+The leader holds and renews the Lease. A standby takes over after it has seen the Lease unchanged
+for the lease duration, measured by its own clock. As with ZooKeeper (leader_election.py), the Lease
+only elects the leader, and the job directory provides the fencing.
 """
 
 from __future__ import annotations
@@ -25,16 +26,16 @@ logger = logging.getLogger(__name__)
 
 
 class LeaseLeadership:
-    """A `Leadership` (see there) by a Lease.
+    """A `Leadership` backed by a Kubernetes Lease.
 
     Args:
-        api: Kubernetes.
-        owner: the cluster's Deployment, as an ownerReference: the Lease is called so, too.
-        identity: of this process.
-        configuration: says how long a Lease lasts, and how often it is renewed.
+        api: The Kubernetes API client.
+        owner: The cluster's Deployment as an ownerReference. The Lease has the same name.
+        identity: The holder identity of this process.
+        configuration: Specifies the lease duration and the renewal interval.
 
     Attributes:
-        lost: set when this process may not be the leader any more.
+        lost: Set when this process may no longer be the leader.
     """
 
     def __init__(
@@ -57,7 +58,7 @@ class LeaseLeadership:
         self._renewing: asyncio.Task[None] | None = None
 
     async def win(self) -> bool:
-        """Wait until this process is the leader; gives whether another one was before it."""
+        """Wait until this process is the leader, and return whether it was a standby first."""
         has_waited = False
         while not await self._try():
             if not has_waited:
@@ -68,10 +69,14 @@ class LeaseLeadership:
         return has_waited
 
     async def announce(self, address: LeaderAddress) -> None:
-        """Clients find the leader by its pod, the only one that is ready; TaskManagers are told."""
+        """Do nothing, because the address does not need to be published.
+
+        Clients reach the leader because its pod is the only ready one. TaskManagers receive the
+        address when they are started.
+        """
 
     async def lasts(self) -> bool:
-        """Whether Kubernetes says that this process is the leader still."""
+        """Return whether Kubernetes confirms that this process still holds the Lease."""
         try:
             lease = await asyncio.to_thread(self._api.get, "lease", self._name)
         except ClusterError:
@@ -79,7 +84,7 @@ class LeaseLeadership:
         return lease is not None and lease["spec"].get("holderIdentity") == self._identity
 
     async def let_go(self) -> None:
-        """Let another one lead at once."""
+        """Release the Lease so that another JobManager can take over immediately."""
         if self._renewing is None:
             return
         self._renewing.cancel()
@@ -90,7 +95,7 @@ class LeaseLeadership:
                 await asyncio.to_thread(self._api.replace, "lease", lease)
 
     async def _renew(self) -> None:
-        """Renew the Lease until that fails for too long."""
+        """Keep renewing the Lease, and set `lost` when the renewal deadline is missed."""
         now = asyncio.get_running_loop().time
         renewed_at_s = now()
         while (left_s := renewed_at_s + self._deadline_s - now()) > 0:
@@ -103,7 +108,7 @@ class LeaseLeadership:
         self.lost.set()
 
     async def _try(self) -> bool:
-        """Take or renew the Lease, if nobody else holds it."""
+        """Try to acquire or renew the Lease, and return whether that succeeded."""
         try:
             return await asyncio.to_thread(self._take, asyncio.get_running_loop().time())
         except KubernetesError as error:
@@ -114,9 +119,9 @@ class LeaseLeadership:
         return False
 
     def _take(self, now_s: float) -> bool:
-        """Do so (blocks)."""
+        """Acquire or renew the Lease unless another process holds it. This call blocks."""
         now = datetime.fromtimestamp(SystemClock().now_ms() / 1000, UTC)
-        wanted = {
+        updates = {
             "holderIdentity": self._identity,
             "leaseDurationSeconds": max(1, round(self._duration_s)),
             "renewTime": now.strftime("%Y-%m-%dT%H:%M:%S.%fZ"),
@@ -128,7 +133,7 @@ class LeaseLeadership:
                 "labels": labels_of(self._name),
                 "ownerReferences": [self._owner],
             }
-            body = {"metadata": metadata, "spec": {**wanted, "acquireTime": wanted["renewTime"]}}
+            body = {"metadata": metadata, "spec": {**updates, "acquireTime": updates["renewTime"]}}
             self._api.create("lease", body)
             return True
         spec = lease["spec"]
@@ -138,9 +143,9 @@ class LeaseLeadership:
         if holder != self._identity:
             if holder and now_s < self._seen_at_s + spec["leaseDurationSeconds"]:
                 return False
-            wanted["acquireTime"] = wanted["renewTime"]
-            wanted["leaseTransitions"] = spec.get("leaseTransitions", 0) + 1
-        self._api.replace("lease", {**lease, "spec": {**spec, **wanted}})
+            updates["acquireTime"] = updates["renewTime"]
+            updates["leaseTransitions"] = spec.get("leaseTransitions", 0) + 1
+        self._api.replace("lease", {**lease, "spec": {**spec, **updates}})
         return True
 
 
@@ -148,7 +153,7 @@ class LeaseLeadership:
 async def standing_for_lease(
     api: KubernetesApi, owner: Mapping[str, str], identity: str, configuration: Configuration
 ) -> AsyncIterator[LeaseLeadership]:
-    """Stand for election; the end of it lets others lead."""
+    """Join the leader election, and release the Lease on exit."""
     leadership = LeaseLeadership(api, owner, identity, configuration)
     try:
         yield leadership

@@ -1,4 +1,4 @@
-"""The pod that this process runs in, on Kubernetes."""
+"""The Kubernetes pod that this process runs in."""
 
 from __future__ import annotations
 
@@ -15,13 +15,13 @@ from flowyarn.kubernetes.layout import CONFIGURATION_DIRECTORY, WORK_DIRECTORY
 
 @dataclass(frozen=True)
 class KubernetesPod:
-    """A pod as its specification describes it to its processes.
+    """The name, address and directories of a pod, as provided by its pod spec.
 
     Attributes:
-        name: of the pod.
-        ip: by which other pods reach it.
-        configuration: the directory with the cluster's Secret.
-        directory: where processes write.
+        name: The pod name.
+        ip: The IP address at which other pods reach this pod.
+        configuration: The directory where the cluster's Secret is mounted.
+        directory: The writable working directory.
     """
 
     name: str
@@ -31,10 +31,10 @@ class KubernetesPod:
 
     @staticmethod
     def current(environ: Mapping[str, str] = os.environ) -> KubernetesPod:
-        """The pod of this process.
+        """Return the pod of this process.
 
         Raises:
-            ClusterError: it does not run in one of ours.
+            ClusterError: If this process does not run in a flowyarn pod.
         """
         try:
             return KubernetesPod(environ["FLOW_POD_NAME"], environ["FLOW_POD_IP"])
@@ -46,9 +46,9 @@ class KubernetesPod:
             ) from error
 
     def own_secret(self) -> Path:
-        """A copy of the cluster's secret that only this user may read, as processes want it.
+        """Copy the cluster secret to a file that only this user can read, and return its path.
 
-        What Kubernetes mounts is a link, and belongs to root.
+        Cluster processes require a private file, but Kubernetes mounts a symlink owned by root.
         """
         path = self.directory / SECRET_FILE
         write_private(path, (self.configuration / SECRET_FILE).read_bytes())

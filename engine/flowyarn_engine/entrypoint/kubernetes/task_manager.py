@@ -12,16 +12,16 @@ from flowyarn_engine.entrypoint.process import run_process
 
 
 async def serve(configuration: Configuration, stop: asyncio.Event) -> None:
-    """Run a TaskManager until `stop` is set, or its JobManager tells it to end, or is gone."""
+    """Run a TaskManager until `stop` is set, or its JobManager stops it or is lost."""
     pod = KubernetesPod.current()
-    own = task_manager.requested_by_job_manager(
+    pod_configuration = task_manager.requested_by_job_manager(
         configuration, host=pod.ip, directory=pod.directory, secret=pod.own_secret()
     )
-    await task_manager.serve(own, stop, near=False, is_alone=True)
+    await task_manager.serve(pod_configuration, stop, near=False, is_alone=True)
 
 
 def main() -> int:
-    """Run the process."""
+    """Run the TaskManager process and return its exit code."""
     return run_process("taskmanager", serve)
 
 

@@ -1,4 +1,4 @@
-"""The YARN container that this process runs in: what its environment says; where its logs go."""
+"""The environment and log files of the YARN container that this process runs in."""
 
 from __future__ import annotations
 
@@ -28,14 +28,14 @@ from flowyarn_engine.jobmanager.drivers.yarn_rest import read_site
 
 @dataclass(frozen=True)
 class YarnContainer:
-    """A container as YARN describes it to its processes.
+    """A YARN container, as described by its environment variables.
 
     Attributes:
-        id: e.g. "container_e17_1795475648968_0001_02_000003".
-        host: the node's name, under which others reach this process.
-        user: who submitted the application.
-        log_directory: where YARN looks for logs, and collects them in the end.
-        directory: this process's working directory, which YARN removes.
+        id: The container ID, such as "container_e17_1795475648968_0001_02_000003".
+        host: The node's host name, at which other processes reach this process.
+        user: The user who submitted the application.
+        log_directory: The directory from which YARN serves and later aggregates logs.
+        directory: This process's working directory, which YARN removes.
     """
 
     id: str
@@ -46,21 +46,21 @@ class YarnContainer:
 
     @property
     def attempt(self) -> int:
-        """Which attempt of the application this is, from 1."""
+        """The application attempt number, starting at 1."""
         return int(self.id.split("_")[-2])
 
     @property
     def application_id(self) -> str:
-        """The application's id."""
+        """The YARN application ID."""
         _, cluster, number = self.id.rsplit("_", 2)[0].rsplit("_", 2)
         return f"application_{cluster}_{number}"
 
     @staticmethod
     def current(environ: Mapping[str, str] = os.environ) -> YarnContainer:
-        """The container of this process.
+        """Return the container of this process.
 
         Raises:
-            ClusterError: it does not run in one.
+            ClusterError: If this process does not run in a YARN container.
         """
         try:
             return YarnContainer(
@@ -76,10 +76,11 @@ class YarnContainer:
             ) from error
 
     def settle_in(self, kind: str) -> None:
-        """Log to `<kind>.log`, and print to `<kind>.out` and `.err`, in YARN's directory for logs.
+        """Set up this process's logging, output and Hadoop environment.
 
-        Also say where Hadoop is, as the client knows it, and whose files on HDFS are meant where
-        HDFS believes what it is told.
+        Logs are written to `<kind>.log`, and output to `<kind>.out` and `<kind>.err`, in YARN's log
+        directory. The process uses the client's Hadoop configuration, and accesses HDFS as the
+        submitting user under simple authentication.
         """
         os.environ["FLOW_LOG_FILE"] = str(self.log_directory / f"{kind}.log")
         os.environ["HADOOP_CONF_DIR"] = str(self.directory / HADOOP_DIRECTORY)
@@ -93,28 +94,28 @@ class YarnContainer:
             os.close(descriptor)
 
     def hadoop_site(self) -> dict[str, str]:
-        """What the client's Hadoop configuration says of HDFS."""
+        """Return the properties in the client's core-site.xml and hdfs-site.xml."""
         site: dict[str, str] = {}
         for name in ("core-site.xml", "hdfs-site.xml"):
             site |= read_site(self.directory / HADOOP_DIRECTORY / name)
         return site
 
     def _name_tokens(self) -> None:
-        """Let hdfs-native find the tokens that YARN has left here, whatever NameNodes are called.
+        """Make the container's delegation tokens available to hdfs-native under all NameNode names.
 
-        The file is a copy: YARN's own is skein's.
+        The tokens are written to a copy, because skein uses YARN's original token file.
         """
-        given = container_credentials()
-        if not given.tokens:
+        credentials = container_credentials()
+        if not credentials.tokens:
             return
         if (shipped := self.directory / METASTORE_TOKEN_FILE).exists():
-            given = given.replaced(Credentials.from_bytes(shipped.read_bytes()).tokens)
+            credentials = credentials.replaced(Credentials.from_bytes(shipped.read_bytes()).tokens)
         names = name_nodes(self.hadoop_site(), other_file_systems())
         path = self.directory / TOKENS_FILE
-        write_private(path, given.named(addresses(names)).to_bytes())
+        write_private(path, credentials.named(addresses(names)).to_bytes())
         os.environ[FILE_VARIABLE] = str(path)
 
 
 def other_file_systems() -> list[str]:
-    """`security.kerberos.access.hadoopFileSystems`, in a container."""
+    """Return the value of `security.kerberos.access.hadoopFileSystems` inside a container."""
     return [part for part in os.environ.get(FILE_SYSTEMS_VARIABLE, "").split(";") if part]

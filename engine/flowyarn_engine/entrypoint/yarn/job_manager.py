@@ -1,16 +1,16 @@
-"""The JobManager in YARN's ApplicationMaster container, started by `yarn_supervisor`.
+"""The JobManager in YARN's ApplicationMaster container, started by the `supervisor` module.
 
-In addition to what every JobManager does, it requests TaskManagers (`jobmanager.drivers`),
-publishes its address on HDFS, and ends the application. It runs a session, one job, or the user's
-program (`modes`).
+In addition to the usual JobManager duties, it requests TaskManagers (`jobmanager.drivers`),
+publishes its address on HDFS, and ends the application. It runs a session, a single job, or the
+user's program (`modes`).
 
-It can end in three ways:
+The process can end in three ways:
 
 - It ends the application through skein, with a final status, and deletes the application's files.
 - It crashes. The supervisor starts another JobManager, which adopts the TaskManagers and recovers
   the jobs.
-- YARN ends the attempt. The files stay for the next attempt. If there is none, the user's next
-  submission deletes them.
+- YARN ends the attempt. The files remain for the next attempt. If there is no next attempt, the
+  user's next submission deletes them.
 """
 
 from __future__ import annotations
@@ -86,19 +86,19 @@ from flowyarn_engine.taskmanager.process.slot_launcher import ProcessLauncher
 
 logger = logging.getLogger("flowyarn_engine.entrypoint.yarn.job_manager")
 
-#: How long jobs may take to cancel when the application is ended (s); they get no time when it is
+#: Grace period for canceling jobs at shutdown, in seconds. It does not apply if the process is
 #: killed.
 END_GRACE_S = 2.0
-#: The key of skein's key-value store with the JobManager's address, for clients of skein.
+#: The key under which skein clients find the JobManager's address in skein's key-value store.
 ADDRESS_KEY = "flow.jobmanager"
-#: The file in which a JobManager leaves its RPC port for its successor in the same container.
+#: The file that stores the RPC port for the next JobManager in the same container.
 _PORT_FILE = "rpc-port"
-#: How often the leases of shared archives are checked (s).
+#: Interval between checks of the leases on shared archives, in seconds.
 _LEASE_CHECK_S = 3600.0
 
 
 async def serve(configuration: Configuration, stop: asyncio.Event) -> None:
-    """Run the JobManager to the end of the application, or of this attempt."""
+    """Run the JobManager until the application or the current attempt ends."""
     container = YarnContainer.current()
     _end_with_master(stop)
     yarn = YarnApplication()
@@ -107,7 +107,7 @@ async def serve(configuration: Configuration, stop: asyncio.Event) -> None:
             outcome = await _Attempt(configuration, container, yarn, stop, tokens).run()
     except FlowyarnError as error:
         if _is_successor(container):
-            raise  # there are jobs to lose, so the supervisor retries
+            raise  # failing the application could lose jobs; the supervisor retries
         logger.exception("the JobManager cannot go on")
         outcome = Outcome("FAILED", str(error))
     if outcome is not None:
@@ -128,7 +128,7 @@ def _is_successor(container: YarnContainer) -> bool:
 
 
 def _remove_files(container: YarnContainer) -> None:
-    """Delete the uploaded files, and then the directory by which a client would find them."""
+    """Delete the uploaded files, then the directory through which clients locate them."""
     try:
         specification = Specification.read(container.directory)
         for base in (specification.staging_url, specification.base_url):
@@ -138,7 +138,7 @@ def _remove_files(container: YarnContainer) -> None:
 
 
 def _logs(container: YarnContainer) -> dict[str, str]:
-    """Where the logs of the application's jobs stay when it has ended."""
+    """Return the command and, if known, the URL for reading logs after the application ends."""
     application_id = container.application_id
     logs = {"command": f"flow logs -yid {application_id}"}
     if addresses := yarn_rest.resource_managers():
@@ -147,10 +147,10 @@ def _logs(container: YarnContainer) -> dict[str, str]:
 
 
 def _end_with_master(stop: asyncio.Event) -> None:
-    """Set the event when skein's AM is gone, which holds the other end of standard input.
+    """Set `stop` when skein's ApplicationMaster, which holds the other end of stdin, exits.
 
-    YARN notices later, and then removes this container's files while it ends the processes: jobs
-    would fail for want of them, and their failure would be final.
+    YARN detects the exit later, and then deletes the container's files while it terminates the
+    processes. Jobs that are still running would fail permanently because of the missing files.
     """
     loop, stdin = asyncio.get_running_loop(), sys.stdin.fileno()
 
@@ -163,14 +163,14 @@ def _end_with_master(stop: asyncio.Event) -> None:
 
 
 class _Attempt:
-    """One attempt of the application.
+    """One attempt of the YARN application.
 
     Args:
-        configuration: the cluster's options, as shipped.
-        container: where this runs.
-        yarn: acts on the application.
-        tokens: keeps those for HDFS good; None: they end when they end.
-        killed: set when YARN wants this process to end.
+        configuration: The cluster configuration as shipped by the client.
+        container: The container that this process runs in.
+        yarn: The client that controls the application.
+        killed: Set when YARN asks this process to terminate.
+        tokens: Refreshes the HDFS delegation tokens. If None, they are not replaced.
     """
 
     def __init__(
@@ -195,7 +195,7 @@ class _Attempt:
         self._files = asyncio.ensure_future(asyncio.to_thread(self._open_directory))
 
     async def run(self) -> Outcome | None:
-        """Run to the end; how the application is to be ended, None where YARN does that."""
+        """Run the attempt and return the application's outcome, or None to leave that to YARN."""
         if _is_successor(self._container):
             directory = await self._files
             result_id = self._mode.job_id or self._container.application_id
@@ -217,11 +217,11 @@ class _Attempt:
             await launcher.close()
 
     async def _serve(self, launcher: ProcessLauncher, blobs: Path) -> Outcome | None:
-        """Open the ports, ask for TaskManagers, do what we are here for, and clean up."""
+        """Start the servers and the JobManager, run the deployment mode, and shut down."""
         container, configuration = self._container, self._configuration
-        kept = await self._take_over()
+        persistence = await self._take_over()
         # The epoch of the job store counts the JobManagers of all attempts.
-        epoch = f"{kept.epoch}-{secrets.token_hex(8)}"
+        epoch = f"{persistence.epoch}-{secrets.token_hex(8)}"
         control = ControlServer(
             secret=self._secret,
             epoch=epoch,
@@ -246,7 +246,7 @@ class _Attempt:
             configuration,
             SystemClock(),
             epoch=epoch,
-            restarts=kept.epoch - 1,
+            restarts=persistence.epoch - 1,
             coordinators=CoordinatorProcesses(launcher, coordinator_sinks),
             blob_directory=blobs,
             checkpoints=DefaultStorage(
@@ -255,12 +255,12 @@ class _Attempt:
                 savepoints=f"{self._specification.base_url}/savepoints",
                 dead_letters=f"{self._specification.base_url}/{DEAD_LETTERS}",
             ),
-            kept=kept,
+            kept=persistence,
             driver=driver,
             workers=worker_settings(
                 configuration,
                 minimum=self._specification.minimum_workers(configuration),
-                prefix=f"taskmanager-{kept.epoch}-",
+                prefix=f"taskmanager-{persistence.epoch}-",
                 adopted=survivors,
             ),
             archivist=Archivist(
@@ -270,9 +270,9 @@ class _Attempt:
         )
         listeners = rest_sockets(configuration)
         rest_port = listeners[0].getsockname()[1]
-        behind_proxies = socket.create_server(("127.0.0.1", 0))
-        proxied_port = behind_proxies.getsockname()[1]
-        direct, proxied = self._rest_servers(job_manager, listeners, behind_proxies)
+        proxy_listener = socket.create_server(("127.0.0.1", 0))
+        proxied_port = proxy_listener.getsockname()[1]
+        direct, proxied = self._rest_servers(job_manager, listeners, proxy_listener)
         scheme = "https" if self._encryption else "http"
         rest_url = f"{scheme}://{container.host}:{rest_port}"
         accept: Acceptor = job_manager.connections.accept
@@ -283,8 +283,8 @@ class _Attempt:
         await control.start()
         for server in (direct, proxied):
             server.start()
-        text = "JobManager is up version=%s epoch=%s rpc=%s rest=%s"
-        logger.info(text, __version__, job_manager.epoch, rpc, rest_url)
+        log_format = "JobManager is up version=%s epoch=%s rpc=%s rest=%s"
+        logger.info(log_format, __version__, job_manager.epoch, rpc, rest_url)
         address = JobManagerAddress(
             application_id=container.application_id,
             attempt=container.attempt,
@@ -298,7 +298,7 @@ class _Attempt:
         outcome = None
         try:
             with watching_memory(configuration, SKEIN_BYTES):
-                outcome = await self._until_the_end(job_manager, kept, address, proxied_port)
+                outcome = await self._until_the_end(job_manager, persistence, address, proxied_port)
             if outcome is not None:
                 write_outcome(container.directory, outcome.status, outcome.diagnostics)
             return outcome
@@ -315,12 +315,12 @@ class _Attempt:
                 await asyncio.gather(direct.close(), proxied.close())
 
     def _listen(self, control: ControlServer) -> tuple[int, bool]:
-        """Bind the RPC port. Return it, and whether the previous JobManager had the same one."""
+        """Bind the RPC port. Return it and whether the previous JobManager used the same port."""
         configuration, port_file = self._configuration, self._container.directory / _PORT_FILE
         ports = configuration.get(options.YARN_MASTER_PORT)
         if configuration.contains(options.HA_PORT):
             ports = [configuration.get(options.HA_PORT)]
-        # TaskManagers keep dialing the port of the JobManager that requested them.
+        # TaskManagers keep reconnecting to the port of the JobManager that requested them.
         previous = (
             [int(text) for text in port_file.read_text().split()] if port_file.exists() else []
         )
@@ -350,7 +350,7 @@ class _Attempt:
         return await take_over(url, is_awaited, registry)
 
     async def _renew_leases(self, job_manager: JobManager) -> None:
-        """Keep the archives that new containers and slots need from expiring."""
+        """Periodically renew the leases on the archives that new containers and slots need."""
         while True:
             await asyncio.sleep(_LEASE_CHECK_S)
             for url in {*self._specification.archives, *job_manager.stored_archives()}:
@@ -366,7 +366,7 @@ class _Attempt:
         listeners: list[socket.socket],
         behind_proxies: socket.socket,
     ) -> tuple[RestServer, RestServer]:
-        """For clients that have the token; and for YARN's proxies, on loopback."""
+        """Create the token-protected REST server and the loopback server for YARN's proxies."""
         configuration, stop = self._configuration, self._told_to_stop.set
         log = log_file(configuration, "jobmanager")
         app = create_app(
@@ -379,10 +379,10 @@ class _Attempt:
         )
         direct = RestServer(app, listeners, self._encryption and self._encryption.context)
         self._prefix = secrets.token_hex(16)
-        behind = create_proxied_app(
+        proxied_app = create_proxied_app(
             job_manager, configuration, prefix=self._prefix, log_file=log, shut_down=stop
         )
-        return direct, RestServer(behind, [behind_proxies])
+        return direct, RestServer(proxied_app, [behind_proxies])
 
     async def _until_the_end(
         self,
@@ -400,11 +400,11 @@ class _Attempt:
             while True:
                 done, _ = await asyncio.wait(waiting, return_when=asyncio.FIRST_COMPLETED)
                 if killed in done or kept.deposed in done:
-                    job_manager.abandon()  # another attempt goes on, or will
+                    job_manager.abandon()  # another attempt has taken over, or will
                     return None
                 if announced in done:
-                    # Raises the error: without an announced address no client could find this
-                    # cluster.
+                    # Propagate any error, because clients cannot find the cluster without a
+                    # published address.
                     announced.result()
                     waiting.discard(announced)
                 if work in done:
@@ -413,11 +413,11 @@ class _Attempt:
                 if stopped in done:
                     return await self._stopped(work)
         finally:
-            for one in waiting:
-                one.cancel()
+            for future in waiting:
+                future.cancel()
 
     async def _kept(self, outcome: Outcome) -> Outcome:
-        """Store the outcome for a later attempt, in case YARN never learns it."""
+        """Persist an unsuccessful program outcome for a later attempt, in case YARN misses it."""
         if outcome.status != "SUCCEEDED" and not self._mode.job_id:
             name, application_id = self._specification.name, self._container.application_id
             result = result_of_program(outcome, application_id, name)
@@ -425,26 +425,26 @@ class _Attempt:
         return outcome
 
     async def _stopped(self, work: asyncio.Future[Outcome]) -> Outcome:
-        """Somebody has told the application to stop."""
+        """Handle a shutdown request by canceling `work`, and return the outcome."""
         work.cancel()
         await asyncio.wait([work], timeout=END_GRACE_S)
         if work.done() and not work.cancelled():
             return work.result()
         return Outcome("SUCCEEDED", "stopped as it was told to")
 
-    # ------------------------------------------------------------------ what others can see
+    # ----------------------------------------------------------------------- published information
 
     def _open_directory(self) -> ApplicationDirectory:
-        """The application's directory on HDFS, made (blocks)."""
+        """Create and return the application's directory on HDFS. This call blocks."""
         base = self._specification.base_url
         directory = ApplicationDirectory(filesystem(base), base, self._container.application_id)
         directory.create()
         return directory
 
     async def _announce(self, address: JobManagerAddress, proxied_port: int) -> None:
-        """Say where the JobManager is: on HDFS, to skein's clients, and to YARN's proxies."""
-        # The address has no slash at its end, so that the two forms of skein's address can be told
-        # apart.
+        """Publish the JobManager's address on HDFS, to skein's clients, and to YARN's proxies."""
+        # The target has no trailing slash, so that the two forms of skein's address can be
+        # distinguished.
         target = f"http://127.0.0.1:{proxied_port}/{self._prefix}"
         proxy = await self._yarn.add_page(SKEIN_ROUTE, target, "flowyarn")
         address = replace(address, proxy=f"{proxy}/")
@@ -468,8 +468,8 @@ class _Attempt:
 
 
 def in_container(configuration: Configuration, container: YarnContainer) -> Configuration:
-    """The configuration of a JobManager in this container: where it listens, how it is called."""
-    own = {
+    """Return the configuration with this container's JobManager addresses and secret file."""
+    overrides = {
         options.JOBMANAGER_ADDRESS.key: container.host,
         options.JOBMANAGER_PORT.key: "0",
         options.REST_ADDRESS.key: container.host,
@@ -481,15 +481,15 @@ def in_container(configuration: Configuration, container: YarnContainer) -> Conf
         (options.REST_BIND_PORT, "0"),
     ):
         if not configuration.contains(option):
-            own[option.key] = value
-    return Configuration({**configuration.to_dict(), **own})
+            overrides[option.key] = value
+    return Configuration({**configuration.to_dict(), **overrides})
 
 
 def main() -> int:
-    """Run the process."""
+    """Run the JobManager process and return its exit code."""
     container = YarnContainer.current()
     container.settle_in("jobmanager")
-    # Failed calls go with the container: clients get them from HDFS.
+    # The local copies of failed calls are deleted with the container. Clients read them from HDFS.
     os.environ[FAILED_CALLS_VARIABLE] = str(container.directory / "failed-calls")
     return run_process("jobmanager", serve)
 

@@ -1,7 +1,8 @@
-"""Keeps an application's token for the Hive Metastore good.
+"""Renewal of an application's Hive Metastore delegation token.
 
-YARN does not know such tokens, and one that nobody renews ends after a day. The JobManager renews
-it, for up to a week; with a keytab it gets new ones, without an end.
+YARN cannot renew this kind of token, and the token expires after a day unless it is renewed. The
+JobManager renews it for up to a week. With a keytab, the JobManager obtains new tokens
+indefinitely.
 """
 
 from __future__ import annotations
@@ -21,22 +22,22 @@ from flowyarn.system.clock import SystemClock
 
 logger = logging.getLogger(__name__)
 
-#: The shortest and longest pause between two renewals (s). With Hive's default of a day, the
-#: Metastore may be away for many of them.
+#: Minimum and maximum delay between renewals, in seconds. With Hive's default renewal interval of a
+#: day, many renewals can fail while the Metastore is unavailable.
 PAUSE_MIN_S, PAUSE_MAX_S = 1.0, 3600.0
-#: A token is renewed when this part of the time that it had left is over, if that is sooner.
+#: The fraction of a token's remaining lifetime after which it is renewed, capped by `PAUSE_MAX_S`.
 RENEWAL_SHARE: Final = 0.25
 
 
 async def keep_metastore_token(
     user: str, keytab: Keytab | None, hand_out: Callable[[Sequence[Token]], None] | None
 ) -> None:
-    """Renew the token of this container again and again; returns if it has none.
+    """Periodically renew this container's Metastore token. Return at once if there is none.
 
     Args:
-        user: whose application it is.
-        keytab: gets new tokens; None: the first one is renewed.
-        hand_out: gives new tokens to all containers, if there is a keytab.
+        user: The owner of the application.
+        keytab: The keytab used to obtain new tokens. If None, the initial token is renewed.
+        hand_out: Distributes new tokens to all containers. None if there is no keytab.
     """
     first = container_credentials().of_kind(TOKEN_KIND)
     retry_s = PAUSE_MIN_S
@@ -47,7 +48,7 @@ async def keep_metastore_token(
                 if hand_out is not None:
                     token = await asyncio.to_thread(new_token, metastore, user)
                     hand_out([token])
-                # Only a renewal tells when a token ends.
+                # Only a renewal reports the token's expiration time.
                 end_ms = await asyncio.to_thread(renew_token, metastore, token)
             logger.info("the token for the Hive Metastore is %s", "new" if hand_out else "renewed")
             pause_s = (end_ms - SystemClock().now_ms()) / 1000 * RENEWAL_SHARE

@@ -31,12 +31,12 @@ RESTARTS_VARIABLE: Final = "FLOW_JOBMANAGER_RESTARTS"
 JVM_VARIABLE: Final = "FLOW_SKEIN_PID"
 #: The JVM option that makes SIGTERM end skein without its shutdown hook.
 NO_SIGNAL_HANDLERS: Final = "-Xrs"
-#: The first argument if a crash of the JobManager must end the application.
+#: Pass this as the first argument to end the application when the JobManager crashes.
 NO_RESTART_FLAG: Final = "--no-restart"
 
-#: A JobManager that has run for this long (s) counts as stable.
+#: The uptime after which a JobManager is considered stable, in seconds.
 STABLE_S: Final = 60.0
-#: The backoff (s) before each of the restarts that follow consecutive crashes.
+#: The delays before the restarts that follow consecutive crashes, in seconds.
 BACKOFF_S: Final = (0.0, 1.0, 2.0, 4.0, 8.0)
 
 _OUTCOME_FILE: Final = "application-outcome.json"
@@ -49,14 +49,14 @@ _PR_SET_CHILD_SUBREAPER: Final = 36
 
 
 class GiveUp(enum.Enum):
-    """What a crash loop ends."""
+    """The scope to terminate after a crash loop."""
 
     ATTEMPT = "attempt"
     APPLICATION = "application"
 
 
 class CrashPolicy:
-    """Decides what follows a crash of the JobManager."""
+    """The restart policy for JobManager crashes."""
 
     def __init__(self, backoff_s: Sequence[float] = BACKOFF_S) -> None:
         self._backoff_s = backoff_s
@@ -64,19 +64,20 @@ class CrashPolicy:
         self._was_stable = False
 
     def crashed(self, uptime_s: float) -> float | GiveUp:
-        """Return the delay (s) before the next start, or what to give up."""
+        """Record a crash and return the restart delay in seconds, or the scope to give up."""
         if uptime_s >= STABLE_S:
             self._crashes, self._was_stable = 0, True
         self._crashes += 1
         if self._crashes <= len(self._backoff_s):
             return self._backoff_s[self._crashes - 1]
-        # If the JobManager has worked here before, the node may be at fault. An attempt that was
-        # never stable ends the application, which bounds the loop whatever YARN counts.
+        # If the JobManager was stable on this node before, the node may be at fault. An attempt
+        # that was never stable ends the application, which bounds the loop regardless of how YARN
+        # counts attempts.
         return GiveUp.ATTEMPT if self._was_stable and self._backoff_s else GiveUp.APPLICATION
 
 
 def write_outcome(directory: Path, status: str, diagnostics: str) -> None:
-    """Record how the application ends. From now on the JobManager is not restarted."""
+    """Record the application's outcome, which prevents further JobManager restarts."""
     partial = directory / f"{_OUTCOME_FILE}.partial"
     partial.write_text(json.dumps([status, diagnostics]))
     partial.replace(directory / _OUTCOME_FILE)
@@ -139,7 +140,7 @@ def _run(command: list[str], environ: dict[str, str]) -> int:
     """Run a command, kill the processes that it leaves behind, and return its exit code."""
     pid = os.posix_spawn(command[0], command, environ)
     while (child := os.wait())[0] != pid:
-        pass  # an orphan has ended
+        pass  # reap orphaned processes
     _kill_descendants()
     return os.waitstatus_to_exitcode(child[1])
 

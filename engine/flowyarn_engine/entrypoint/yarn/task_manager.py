@@ -14,16 +14,16 @@ from flowyarn_engine.entrypoint.yarn.container import YarnContainer
 
 
 async def serve(configuration: Configuration, stop: asyncio.Event) -> None:
-    """Run a TaskManager until `stop` is set, or its JobManager tells it to end, or is gone."""
-    own = in_container(configuration, YarnContainer.current())
-    await task_manager.serve(own, stop, near=False)
+    """Run a TaskManager until `stop` is set or its JobManager shuts it down or is lost."""
+    container_configuration = in_container(configuration, YarnContainer.current())
+    await task_manager.serve(container_configuration, stop, near=False)
 
 
 def in_container(configuration: Configuration, container: YarnContainer) -> Configuration:
-    """The configuration of a TaskManager in this container.
+    """Return the configuration for a TaskManager in this container.
 
     Raises:
-        ClusterError: no JobManager has started it.
+        ClusterError: If the container was not started by a JobManager.
     """
     return task_manager.requested_by_job_manager(
         configuration,
@@ -34,7 +34,7 @@ def in_container(configuration: Configuration, container: YarnContainer) -> Conf
 
 
 def main() -> int:
-    """Run the process."""
+    """Run the TaskManager process and return its exit code."""
     YarnContainer.current().settle_in("taskmanager")
     return run_process("taskmanager", serve)
 

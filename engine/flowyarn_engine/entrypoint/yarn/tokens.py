@@ -1,6 +1,7 @@
-"""An application that outlives its tokens: the JobManager has a keytab, and gets new ones in time.
+"""Delegation token management for applications that outlive their initial tokens.
 
-TaskManagers are given them over the control stream. The keytab stays in the JobManager's container.
+The JobManager uses a keytab to obtain new tokens before the old ones expire, and sends them to the
+TaskManagers over the control stream. The keytab stays in the JobManager's container.
 """
 
 from __future__ import annotations
@@ -36,19 +37,19 @@ from flowyarn_engine.rpc.link import Acceptor, TaskManagerLink
 
 logger = logging.getLogger(__name__)
 
-#: A token is replaced after this part of its life, as in Flink.
+#: The fraction of a token's lifetime after which it is replaced, as in Flink.
 RENEWAL_SHARE: Final = 0.75
-#: The shortest and longest pause between two tries (s); a NameNode may be failing over.
+#: Minimum and maximum delay between retries, in seconds. A NameNode may be failing over.
 RETRY_MIN_S, RETRY_MAX_S = 2.0, 60.0
 
 
 @dataclass(frozen=True)
 class FileSystem:
-    """An HDFS that the application goes to.
+    """An HDFS file system that the application accesses.
 
     Attributes:
-        service: which tokens it takes: "ha-hdfs:NAME", or "host:port".
-        name_nodes: "host:port" of their RPC.
+        service: The service name of its tokens, "ha-hdfs:NAME" or "host:port".
+        name_nodes: The RPC addresses of its NameNodes, as "host:port".
     """
 
     service: str
@@ -56,19 +57,24 @@ class FileSystem:
 
 
 def file_systems(site: Mapping[str, str], urls: Iterable[str]) -> Iterator[FileSystem]:
-    """What Hadoop's configuration says of these file systems."""
+    """Resolve each distinct URL to a file system, using the Hadoop configuration `site`."""
     for url in dict.fromkeys(urls):
         name = url.removeprefix("hdfs://").strip("/")
         if ":" in name:
             yield FileSystem(name, (name,))
             continue
         members = [part.strip() for part in site.get(f"dfs.ha.namenodes.{name}", "").split(",")]
-        configured = [site.get(f"dfs.namenode.rpc-address.{name}.{one}", "") for one in members]
+        configured = [
+            site.get(f"dfs.namenode.rpc-address.{name}.{member}", "") for member in members
+        ]
         yield FileSystem(f"ha-hdfs:{name}", tuple(filter(None, configured)))
 
 
 def shipped_keytab(directory: Path, principal: str) -> Keytab | None:
-    """The keytab in the JobManager's container; None where the application has none."""
+    """Return the keytab in the JobManager's container, or None if the application has none.
+
+    If a Kerberos configuration was shipped with the keytab, set `KRB5_CONFIG` to its path.
+    """
     path = directory / KEYTAB_FILE
     if not path.exists():
         return None
@@ -78,12 +84,12 @@ def shipped_keytab(directory: Path, principal: str) -> Keytab | None:
 
 
 class TokenSource:
-    """Asks NameNodes for tokens (blocks).
+    """A blocking client that obtains delegation tokens from NameNodes.
 
     Args:
-        keytab: to log in by; None: there is a ticket.
-        renewer: who renews them.
-        site: Hadoop's configuration, by which the NameNodes are authenticated.
+        keytab: The keytab to log in with, or None to use an existing Kerberos ticket.
+        renewer: The user who is allowed to renew the tokens.
+        site: The Hadoop configuration, used to authenticate the NameNodes.
     """
 
     def __init__(
@@ -99,28 +105,28 @@ class TokenSource:
         self._systems = list(systems)
 
     def tokens(self) -> list[Token]:
-        """A token for each file system.
+        """Obtain a new token for each file system.
 
         Raises:
-            ClusterError: a file system gives none.
+            ClusterError: If a file system does not issue a token.
         """
         return [self._ask(system, renews=False)[0] for system in self._systems]
 
     def fetch(self) -> tuple[list[Token], int]:
-        """A token for each file system, and when the first of them ends (ms since 1970).
+        """Return a new token per file system and the earliest expiration, in epoch milliseconds.
 
-        Only who renews them hears that.
+        Each token is renewed once, because only a renewal reports the expiration time.
 
         Raises:
-            ClusterError: a file system gives none.
+            ClusterError: If a file system does not issue a token.
         """
-        found = [self._ask(system, renews=True) for system in self._systems]
-        return [token for token, _ in found], min([end_ms for _, end_ms in found])
+        responses = [self._ask(system, renews=True) for system in self._systems]
+        return [token for token, _ in responses], min([end_ms for _, end_ms in responses])
 
     def _ask(self, system: FileSystem, *, renews: bool) -> tuple[Token, int]:
-        """A new token; and its end if it is renewed, else 0."""
+        """Return a new token and its expiration time, which is 0 unless `renews` is true."""
         problems = []
-        for address in system.name_nodes:  # of two NameNodes one is in standby and refuses calls
+        for address in system.name_nodes:  # a standby NameNode rejects calls, so try each
             try:
                 with closing(NameNode(address, self._keytab, self._site)) as name_node:
                     token = for_service(name_node.new_token(self._renewer), system.service)
@@ -131,15 +137,16 @@ class TokenSource:
 
 
 def for_service(token: Token, service: str) -> Token:
-    """The token under another name of its server."""
+    """Return a copy of the token with `service` as its service name and alias."""
     return replace(token, alias=service.encode(), service=service)
 
 
 class DelegationTokenManager:
-    """Keeps the tokens of this container, and of all TaskManagers, good.
+    """Refreshes the delegation tokens of this container and of all TaskManagers.
 
     Args:
-        fetch: gives new tokens, and when they end (ms since 1970); blocks.
+        fetch: A blocking function that returns new tokens and their expiration time in epoch
+            milliseconds.
     """
 
     def __init__(self, fetch: Callable[[], tuple[list[Token], int]], clock: Clock) -> None:
@@ -148,10 +155,10 @@ class DelegationTokenManager:
         self._new = Credentials()
 
     async def renew(self) -> float:
-        """Replace the tokens; how long these are good for (s).
+        """Replace the tokens and return the remaining lifetime of the new ones, in seconds.
 
         Raises:
-            ClusterError: HDFS gives none.
+            ClusterError: If HDFS does not issue tokens.
         """
         tokens, end_ms = await asyncio.to_thread(self._fetch)
         names = await asyncio.to_thread(addresses, [token.service for token in tokens])
@@ -160,16 +167,15 @@ class DelegationTokenManager:
         return (end_ms - self._clock.now_ms()) / 1000
 
     def hand_out(self, tokens: Sequence[Token]) -> None:
-        """Let all containers use these tokens in place of older ones of their kinds."""
-        # TaskManagers get only new tokens: those of the ApplicationMaster are none of their
-        # business.
+        """Distribute tokens to all containers, replacing the corresponding older tokens."""
+        # Send only new tokens. TaskManagers must not receive the ApplicationMaster's own tokens.
         self._new = self._new.replaced(tokens)
         replace_tokens(self._new.to_bytes())
         for link in self._links:
             link.send(self._message)
 
     async def begin(self, retry_timeout_s: float) -> float:
-        """Replace the tokens, as `renew` does; a NameNode that serves is waited for."""
+        """Call `renew`, retrying for up to `retry_timeout_s` until a NameNode is available."""
         waited_s = 0.0
         while True:
             try:
@@ -182,10 +188,10 @@ class DelegationTokenManager:
             waited_s += RETRY_MIN_S
 
     async def run(self, left_s: float) -> None:
-        """Renew them again and again.
+        """Replace the tokens periodically until the task is canceled.
 
         Args:
-            left_s: how long those that there are are good for.
+            left_s: The remaining lifetime of the current tokens, in seconds.
         """
         pause_s = left_s * RENEWAL_SHARE
         while True:
@@ -199,7 +205,7 @@ class DelegationTokenManager:
                 pause_s = min(max(RETRY_MIN_S, pause_s / 10), RETRY_MAX_S)
 
     def passing_on(self, accept: Acceptor) -> Acceptor:
-        """`accept`, for TaskManagers that get the tokens first."""
+        """Wrap `accept` so that each TaskManager receives the tokens first, and later updates."""
 
         async def accepted(link: TaskManagerLink) -> None:
             self._links.add(link)
@@ -220,28 +226,29 @@ class DelegationTokenManager:
 async def tokens_kept(
     configuration: Configuration, container: YarnContainer
 ) -> AsyncIterator[DelegationTokenManager | None]:
-    """Log in by the application's keytab, and keep its tokens good meanwhile; None: it has none.
+    """Log in with the application's keytab and refresh its tokens while the context is open.
 
-    The token for a Hive Metastore is kept good either way.
+    Yield the token manager, or None if the application has no keytab. The Hive Metastore token is
+    renewed in either case.
 
     Raises:
-        ClusterError: HDFS gives no tokens.
+        ClusterError: If HDFS does not issue tokens.
     """
     principal = configuration.get(options.KERBEROS_PRINCIPAL) or ""
     keytab = shipped_keytab(container.directory, principal)
     await asyncio.to_thread(yarn_rest.log_in, keytab)
-    keeper, running = None, []
+    manager, tasks = None, []
     if keytab is not None:
         site = container.hadoop_site()
         systems = file_systems(site, [site.get("fs.defaultFS", ""), *other_file_systems()])
-        keeper = DelegationTokenManager(
+        manager = DelegationTokenManager(
             TokenSource(keytab, container.user, systems, site).fetch, SystemClock()
         )
-        running.append(asyncio.ensure_future(keeper.run(await keeper.begin(retry_timeout_s()))))
-    hand_out = keeper.hand_out if keeper else None
-    running.append(asyncio.ensure_future(keep_metastore_token(container.user, keytab, hand_out)))
+        tasks.append(asyncio.ensure_future(manager.run(await manager.begin(retry_timeout_s()))))
+    distribute = manager.hand_out if manager else None
+    tasks.append(asyncio.ensure_future(keep_metastore_token(container.user, keytab, distribute)))
     try:
-        yield keeper
+        yield manager
     finally:
-        for one in running:
-            one.cancel()
+        for task in tasks:
+            task.cancel()

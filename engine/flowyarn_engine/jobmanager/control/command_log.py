@@ -1,4 +1,4 @@
-"""What the log says of the commands that a JobManager carries out."""
+"""Logging of the commands that a JobManager executes."""
 
 from __future__ import annotations
 
@@ -17,11 +17,11 @@ logger = logging.getLogger(__name__)
 
 
 def log_command(command: cp.Command, job: Callable[[str], JobMaster | None]) -> None:
-    """Log a command before it is carried out, if people want to know of it.
+    """Log a command before it is executed, if it is relevant to users.
 
     Args:
-        command: any.
-        job: gives the master of a job, by its id.
+        command: Any control plane command.
+        job: Returns the JobMaster for a job ID, or None if the job does not exist.
     """
     match command:
         case cp.ClientLost():
@@ -46,8 +46,8 @@ def log_command(command: cp.Command, job: Callable[[str], JobMaster | None]) -> 
             master = job(command.job_id)
             if master and master.status in (JobStatus.FAILED, JobStatus.SUSPENDED):
                 assert master.failures.root is not None, "nothing fails without a reason"
-                what = f"job {master.status.name.lower()}"
-                _log_cause(what, command.job_id, master.failures.root)
+                event = f"job {master.status.name.lower()}"
+                _log_cause(event, command.job_id, master.failures.root)
 
 
 def _log_cause(what: str, job_id: str, record: jm.FailureRecord) -> None:

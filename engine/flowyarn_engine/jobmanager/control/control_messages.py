@@ -1,6 +1,6 @@
-"""What the control plane hears and says, and its settings.
+"""The events, commands and settings of the control plane.
 
-`at_ms`, the time of an event, is in milliseconds since the epoch and never goes back.
+`at_ms` is the time of an event in milliseconds since the epoch. It never decreases.
 """
 
 from __future__ import annotations
@@ -28,7 +28,7 @@ class Begin(Struct, frozen=True):
 
 
 class SubmitJob(Struct, frozen=True):
-    """A client submits a job, whose blobs are there; or an earlier JobManager has left it."""
+    """A job was submitted by a client, with its blobs stored, or recovered after a failover."""
 
     graph: graph_pb.JobGraph
     at_ms: int
@@ -36,14 +36,14 @@ class SubmitJob(Struct, frozen=True):
 
 
 class CancelJob(Struct, frozen=True):
-    """A client wants a job to end."""
+    """A client requested the cancellation of a job."""
 
     job_id: str
     at_ms: int
 
 
 class SuspendJob(Struct, frozen=True):
-    """What a job lives in is about to end; see `jobs.Suspend`."""
+    """A job's cluster is about to shut down. See `jobs.Suspend`."""
 
     job_id: str
     reason: pb.Failure
@@ -51,7 +51,7 @@ class SuspendJob(Struct, frozen=True):
 
 
 class WantSavepoint(Struct, frozen=True):
-    """Somebody wants a savepoint of a job that runs, or a checkpoint now."""
+    """A savepoint or an immediate checkpoint was requested for a running job."""
 
     job_id: str
     savepoint: Savepoint
@@ -59,7 +59,9 @@ class WantSavepoint(Struct, frozen=True):
 
 
 class ExpectSlots(Struct, frozen=True):
-    """A job that runs is about to ask for so many slots more: they are to be there by then."""
+    """A running job is about to request `slots` more slots, which should be provisioned in
+    advance.
+    """
 
     job_id: str
     slots: int
@@ -67,14 +69,14 @@ class ExpectSlots(Struct, frozen=True):
 
 
 class ClientAlive(Struct, frozen=True):
-    """The client of a job that is not to outlive it says that it lives."""
+    """A heartbeat arrived from the client of a job that must not outlive that client."""
 
     job_id: str
     at_ms: int
 
 
 class Received(Struct, frozen=True):
-    """A TaskManager sent a message on a connection (the shell numbers them)."""
+    """A TaskManager sent a message. The I/O shell assigns the connection numbers."""
 
     connection: int
     message: pb.ToJobManager
@@ -82,7 +84,7 @@ class Received(Struct, frozen=True):
 
 
 class ConnectionEnded(Struct, frozen=True):
-    """A connection is closed or broken."""
+    """A connection was closed or lost."""
 
     connection: int
     reason: str
@@ -90,7 +92,7 @@ class ConnectionEnded(Struct, frozen=True):
 
 
 class TimerFired(Struct, frozen=True):
-    """A timer that was started ran out."""
+    """A timer expired."""
 
     key: TimerKey
     at_ms: int
@@ -103,13 +105,13 @@ class CoordinatorSent(Struct, frozen=True):
 
 
 class ChunkFetched(Struct, frozen=True):
-    """The client took a chunk of a collect sink: the subtask may send another one."""
+    """The client fetched a chunk from a collect sink, so the subtask may send the next chunk."""
 
     event: pb.OperatorEvent
 
 
 class CoordinatorNotification(Struct, frozen=True):
-    """A job's coordinators have something to say about starting, or about a checkpoint."""
+    """A job's coordinators sent a message about their startup or a checkpoint."""
 
     job_id: str
     message: pb.FromSlot
@@ -117,7 +119,7 @@ class CoordinatorNotification(Struct, frozen=True):
 
 
 class StorageResult(Struct, frozen=True):
-    """Something was done where a job's checkpoints are kept."""
+    """An operation on a job's checkpoint storage finished."""
 
     job_id: str
     answer: StorageAnswer
@@ -125,7 +127,7 @@ class StorageResult(Struct, frozen=True):
 
 
 class CoordinatorsEnded(Struct, frozen=True):
-    """A job's coordinator process is gone."""
+    """A job's coordinator process exited."""
 
     job_id: str
     reason: pb.Failure | None
@@ -157,7 +159,11 @@ Event = (
 
 
 class Send(Struct, frozen=True):
-    """Send a message on a connection; it may have ended meanwhile. `if_leader`: see `jobs`."""
+    """Send a message on a connection, which may have closed in the meantime.
+
+    Attributes:
+        if_leader: Whether to send only after verifying that this JobManager is still the leader.
+    """
 
     connection: int
     message: pb.ToTaskManager
@@ -165,14 +171,14 @@ class Send(Struct, frozen=True):
 
 
 class Disconnect(Struct, frozen=True):
-    """Close a connection after what was sent has left."""
+    """Close a connection after its pending messages have been sent."""
 
     connection: int
     reason: str
 
 
 class TaskManagerLost(Struct, frozen=True):
-    """A TaskManager is not part of the cluster any more; perhaps it said so itself."""
+    """A TaskManager has left the cluster, possibly after announcing its own shutdown."""
 
     resource_id: str
     reason: pb.Failure
@@ -180,7 +186,7 @@ class TaskManagerLost(Struct, frozen=True):
 
 
 class ClientLost(Struct, frozen=True):
-    """A job is suspended because its client has not been heard of."""
+    """A job is being suspended because its client's heartbeat timed out."""
 
     job_id: str
 
@@ -210,19 +216,20 @@ Command = (
 
 
 class Settings(Struct, frozen=True):
-    """What the configuration says about the control plane; Flink's defaults.
+    """The settings of the control plane, with Flink's defaults.
 
     Attributes:
-        heartbeat_interval_ms, heartbeat_timeout_ms: heartbeat.interval, heartbeat.timeout.
-        slot_request_timeout_ms: slot.request.timeout.
-        slots_max: slotmanager.number-of-slots.max; None: no limit.
-        ended_jobs_max: jobstore.max-capacity.
-        ended_jobs_ms: jobstore.expiration-time.
-        prior_attempts_max: jobmanager.execution.attempts-history-size.
-        restarts_regions: jobmanager.execution.failover-strategy is region.
-        failures_max: web.exception-history-size.
-        client_timeout_ms: client.heartbeat.timeout, for jobs that say nothing else.
-        workers: how TaskManagers are asked for, where a framework brings them.
+        heartbeat_interval_ms: `heartbeat.interval`.
+        heartbeat_timeout_ms: `heartbeat.timeout`.
+        slot_request_timeout_ms: `slot.request.timeout`.
+        slots_max: `slotmanager.number-of-slots.max`, or None for no limit.
+        ended_jobs_max: `jobstore.max-capacity`.
+        ended_jobs_ms: `jobstore.expiration-time`.
+        prior_attempts_max: `jobmanager.execution.attempts-history-size`.
+        restarts_regions: Whether `jobmanager.execution.failover-strategy` is `region`.
+        failures_max: `web.exception-history-size`.
+        client_timeout_ms: `client.heartbeat.timeout`, for jobs that do not override it.
+        workers: The settings for requesting TaskManagers from a resource provider, if any.
     """
 
     heartbeat_interval_ms: int = 10_000

@@ -1,11 +1,11 @@
-"""A whole JobManager without its sockets: Dispatcher, ResourceManager, JobMasters, heartbeats.
+"""The JobManager's logic without I/O: Dispatcher, ResourceManager, JobMasters and heartbeats.
 
-Everything that a JobManager decides is decided by `handle`: events in, commands out, in order. The
-shell (job_manager.py) posts what happens and does what is said; `tests/sim` does the same on
-virtual time. Within, commands of one core that are events of another are passed on until only
-those are left that reach outside.
+All decisions are made in `handle`, which takes events and returns commands in order. The I/O shell
+(job_manager.py) posts the events and executes the commands, and `tests/sim` does the same in
+virtual time. Commands from one component to another are delivered internally, so only commands with
+external effects are returned.
 
-`at_ms`, the time of an event, is in milliseconds since the epoch and never goes back.
+An event's `at_ms` is in milliseconds since the epoch and never decreases.
 """
 
 from __future__ import annotations
@@ -89,22 +89,20 @@ __all__ = [
     "WantSavepoint",
 ]
 
-#: The key of the heartbeat's timer, which runs as long as the JobManager.
+#: The key of the heartbeat timer, which runs for the lifetime of the JobManager.
 HEARTBEAT_TIMER: TimerKey = ("heartbeat", "")
-#: The first part of the keys of timers that suspend a job whose client is gone.
+#: The first key element of the timers that detect the loss of a job's client.
 CLIENT_TIMER = "client"
-
-# ------------------------------------------------------------------------------------ the core
 
 
 class ControlPlane:
-    """Decides for a cluster.
+    """The state machine that makes all control decisions for a cluster.
 
     Args:
-        settings: limits and intervals.
-        epoch: the leader epoch of this JobManager; no two JobManagers have the same.
-        strategies: gives a new job its restart strategy.
-        checkpoints: says how a new job takes checkpoints; None: not at all.
+        settings: The limits and intervals.
+        epoch: The leader epoch, which is unique to this JobManager.
+        strategies: Returns the restart strategy for a new job.
+        checkpoints: Returns the checkpoint settings for a new job. None disables checkpointing.
     """
 
     def __init__(
@@ -127,8 +125,8 @@ class ControlPlane:
         self._connection_of: dict[str, int] = {}
         self._resource_on: dict[int, str] = {}
         self._at_ms = 0
-        #: Whether the number of slots may have changed, so that `Workers.settle` has to be called.
-        #: At the start it has to ask for the configured minimum.
+        #: Whether the number of slots may have changed, which requires a call to `Workers.settle`.
+        #: Initially true, so that the configured minimum is requested.
         self._slots_changed = True
         self._out: list[Command] = []
         self._inner: deque[
@@ -139,15 +137,15 @@ class ControlPlane:
         ] = deque()
 
     def free_slots(self) -> int | None:
-        """How many slots a job could have beside its own; None: as many as it asks for."""
+        """Return the number of additional slots available to a job, or None if unlimited."""
         free = self.resources.free_slots()
         if self.workers is None:
             return free
-        more = self.workers.slots_to_come()
-        return None if more is None else free + more
+        obtainable = self.workers.slots_to_come()
+        return None if obtainable is None else free + obtainable
 
     def handle(self, event: Event) -> list[Command]:
-        """What follows from an event; the caller carries the commands out in order."""
+        """Process an event and return the commands that the caller must execute in order."""
         self._at_ms = getattr(event, "at_ms", self._at_ms)
         match event:
             case Begin():
@@ -163,8 +161,8 @@ class ControlPlane:
             case SuspendJob():
                 self._to_job(event.job_id, jobs.Suspend(event.reason, event.at_ms))
             case WantSavepoint():
-                wanted = jobs.SavepointWanted(event.savepoint, event.at_ms, self.free_slots())
-                self._to_job(event.job_id, wanted)
+                request = jobs.SavepointWanted(event.savepoint, event.at_ms, self.free_slots())
+                self._to_job(event.job_id, request)
             case ExpectSlots():
                 self._to_resources(resources.SlotsExpected(event.job_id, event.slots))
             case ClientAlive():
@@ -180,8 +178,8 @@ class ControlPlane:
             case CoordinatorSent() | ChunkFetched():
                 self._to_job(event.event.job_id, jobs.CoordinatorEvent(event.event))
             case CoordinatorNotification():
-                said = jobs.CoordinatorNotification(event.message, event.at_ms)
-                self._to_job(event.job_id, said)
+                notification = jobs.CoordinatorNotification(event.message, event.at_ms)
+                self._to_job(event.job_id, notification)
             case StorageResult():
                 self._to_job(event.job_id, jobs.StorageResult(event.answer, event.at_ms))
             case CoordinatorsEnded():
@@ -205,23 +203,23 @@ class ControlPlane:
             self._carry_out(self._inner.popleft())
 
     def connected(self, resource_id: str) -> int | None:
-        """The connection of a registered TaskManager."""
+        """Return the connection of a TaskManager, or None if it is not registered."""
         return self._connection_of.get(resource_id)
 
     def registered_on(self, connection: int) -> str | None:
-        """The TaskManager that is registered on a connection."""
+        """Return the ID of the TaskManager registered on a connection, or None."""
         return self._resource_on.get(connection)
 
     def waiting_reason(self, job_id: str) -> str:
-        """What a job waits for, in one line; empty if it does not wait."""
+        """Return a one-line reason why a job is waiting for slots, or "" if it is not waiting."""
         reason = self.resources.waiting_reason(job_id)
         if not reason:
             return ""
-        more = "for more, start another TaskManager: flow cluster taskmanager start"
-        why = more if self.workers is None else self.workers.waiting_reason()
-        return f"{reason}; {why}" if why else reason
+        hint = "for more, start another TaskManager: flow cluster taskmanager start"
+        detail = hint if self.workers is None else self.workers.waiting_reason()
+        return f"{reason}; {detail}" if detail else reason
 
-    # ------------------------------------------------------------------ from outside
+    # ----------------------------------------------------------------------------- external events
 
     def _received(self, event: Received) -> None:
         message = event.message
@@ -250,18 +248,20 @@ class ControlPlane:
                 reported = jobs.TaskReported(resource_id, update.state, event.at_ms)
                 self._to_job(update.job_id, reported)
             case "for_job":
-                said = jobs.SlotMessageReceived(resource_id, message.for_job.message, event.at_ms)
-                self._to_job(message.for_job.job_id, said)
+                received = jobs.SlotMessageReceived(
+                    resource_id, message.for_job.message, event.at_ms
+                )
+                self._to_job(message.for_job.job_id, received)
             case "heartbeat":
                 self._statistics(resource_id, message.heartbeat)
             case "goodbye":
-                why = f"it said goodbye: {message.goodbye.reason}"
-                self._lost(resource_id, why, expected=True)
+                reason = f"it said goodbye: {message.goodbye.reason}"
+                self._lost(resource_id, reason, expected=True)
 
     def _register(self, connection: int, info: pb.TaskManagerInfo) -> None:
         if info.resource_id in self._connection_of:
-            if twin := self._living_twin(info):
-                self._refuse(connection, twin)
+            if conflict := self._living_twin(info):
+                self._refuse(connection, conflict)
                 return
             self._lost(info.resource_id, "it connected again")
         if self.workers is not None and not self.workers.knows(info.resource_id):
@@ -269,8 +269,8 @@ class ControlPlane:
             return
         slots = self.resources.total_slots() + info.slots
         if self.settings.slots_max is not None and slots > self.settings.slots_max:
-            why = f"the cluster has {self.settings.slots_max} slots at most"
-            reason = f"{why} (slotmanager.number-of-slots.max); with this TaskManager: {slots}"
+            limit = f"the cluster has {self.settings.slots_max} slots at most"
+            reason = f"{limit} (slotmanager.number-of-slots.max); with this TaskManager: {slots}"
             self._refuse(connection, reason)
             return
         self._connection_of[info.resource_id] = connection
@@ -290,23 +290,23 @@ class ControlPlane:
         self._out.append(Disconnect(connection, reason))
 
     def _living_twin(self, info: pb.TaskManagerInfo) -> str:
-        """Why a TaskManager is refused whose id another process has that lives; empty otherwise.
+        """Return a rejection reason if another live process uses the same ID, or "" otherwise.
 
-        Two of one name would throw each other out for ever.
+        Two TaskManagers with the same ID would otherwise evict each other indefinitely.
         """
-        known = self.resources.task_managers[info.resource_id].info
-        if (known.host, known.pid) == (info.host, info.pid):
+        registered = self.resources.task_managers[info.resource_id].info
+        if (registered.host, registered.pid) == (info.host, info.pid):
             return ""
         heard_ms = self.heartbeats.last_heard_ms(info.resource_id)
         if heard_ms is None or self._at_ms - heard_ms > 2 * self.settings.heartbeat_interval_ms:
             return ""
         return (
-            f"a TaskManager {info.resource_id} is there already (process {known.pid} on "
-            f"{known.host}); give each a taskmanager.resource-id of its own"
+            f"a TaskManager {info.resource_id} is there already (process {registered.pid} on "
+            f"{registered.host}); give each a taskmanager.resource-id of its own"
         )
 
     def _lost(self, resource_id: str, why: str, *, expected: bool = False) -> None:
-        """A TaskManager is gone: whatever ran there is lost at once."""
+        """Remove a lost TaskManager and immediately fail its slots."""
         connection = self._forget(resource_id)
         host = self.resources.task_managers[resource_id].info.host
         reason = failure(
@@ -321,7 +321,7 @@ class ControlPlane:
         self._to_workers(working.WorkerLost(resource_id))
 
     def _forget(self, resource_id: str) -> int:
-        """A TaskManager is not part of the cluster any more; gives its connection."""
+        """Unregister a TaskManager and return its connection."""
         connection = self._connection_of.pop(resource_id)
         del self._resource_on[connection]
         self.statistics.pop(resource_id, None)
@@ -329,13 +329,13 @@ class ControlPlane:
         return connection
 
     def _send_home(self, resource_id: str, reason: str) -> None:
-        """Nobody needs a TaskManager any more: it ends by itself, having nothing to do."""
+        """Ask an idle TaskManager that is no longer needed to shut down."""
         connection = self._forget(resource_id)
         shutdown = pb.ToTaskManager(shutdown=pb.Shutdown(reason=reason))
         self._out.append(Send(connection, shutdown))
         self._out.append(Disconnect(connection, reason))
-        gone = failure("TaskManagerReleased", f"TaskManager {resource_id} is released: {reason}")
-        self._to_resources(resources.TaskManagerGone(resource_id, gone))
+        cause = failure("TaskManagerReleased", f"TaskManager {resource_id} is released: {reason}")
+        self._to_resources(resources.TaskManagerGone(resource_id, cause))
 
     def _statistics(self, resource_id: str, beat: pb.TaskManagerHeartbeat) -> None:
         self.statistics[resource_id] = beat
@@ -354,7 +354,7 @@ class ControlPlane:
             self._out.append(ClientLost(subject))
             lost = failure("ClientLost", "its client has not been heard of for too long")
             master = self.dispatcher.job(subject)
-            # A query leaves nothing to resume.
+            # A query has no state to resume from, so cancel it instead of suspending it.
             if master is not None and is_query(master.graph):
                 self._to_job(subject, jobs.Cancel(event.at_ms))
             else:
@@ -366,9 +366,9 @@ class ControlPlane:
         elif purpose == CHECKPOINT_TIMER:
             self._to_job(subject, jobs.CheckpointDue(event.at_ms))
         elif purpose == resources.SLOT_REQUEST_TIMER:
-            why = self.workers.waiting_reason() if self.workers is not None else ""
+            reason = self.workers.waiting_reason() if self.workers is not None else ""
             waited_ms = self.slot_request_timeout_ms(subject)
-            self._to_resources(resources.RequestTimedOut(subject, waited_ms, why))
+            self._to_resources(resources.RequestTimedOut(subject, waited_ms, reason))
         else:
             self._to_workers(working.WorkerTimer(event.key, event.at_ms))
 
@@ -386,7 +386,7 @@ class ControlPlane:
                 self._out.append(Send(connection, pb.ToTaskManager(heartbeat=request)))
 
     def _await_client(self, job_id: str) -> None:
-        """A job that is not to outlive its client is suspended unless that is heard of in time."""
+        """Restart the client heartbeat timer of a job that must not outlive its client."""
         master = self.dispatcher.job(job_id)
         if master is None or master.status.is_terminal_state():
             return
@@ -394,7 +394,7 @@ class ControlPlane:
             timeout_ms = self.settings.client_timeout_ms
             self._out.append(StartTimer((CLIENT_TIMER, job_id), timeout_ms))
 
-    # ------------------------------------------------------------------ between the cores
+    # ------------------------------------------------------------------ routing between components
 
     def _to_job(self, job_id: str, event: jobs.JobEvent) -> None:
         master = self.dispatcher.job(job_id)
@@ -417,7 +417,7 @@ class ControlPlane:
         | dispatching.DispatcherCommand
         | working.WorkerCommand,
     ) -> None:
-        """Pass a command on to the core that it is for, or out."""
+        """Route a command to its target component, or queue it for the caller."""
         at_ms = self._at_ms
         match command:
             case dispatching.Accept():
@@ -430,8 +430,10 @@ class ControlPlane:
                 self._send(command.resource_id, command.message, command.if_leader)
             case RequestSlots():
                 timeout_ms = self.slot_request_timeout_ms(command.job_id)
-                asked = resources.SlotsRequested(command.job_id, command.allocation_ids, timeout_ms)
-                self._to_resources(asked)
+                request = resources.SlotsRequested(
+                    command.job_id, command.allocation_ids, timeout_ms
+                )
+                self._to_resources(request)
             case RenewSlots():
                 self._to_resources(resources.SlotsRenewed(command.allocation_ids))
             case ReleaseSlots():
@@ -466,7 +468,7 @@ class ControlPlane:
                 self._out.append(command)
 
     def _begin_job(self, graph: graph_pb.JobGraph, recovered: jobs.Recovered | None) -> None:
-        """Give a job its master."""
+        """Create a job's JobMaster and start it unless the job has already ended."""
         end = recovered and recovered.end
         master = JobMaster(
             graph,
@@ -487,12 +489,12 @@ class ControlPlane:
         self._await_client(master.job_id)
 
     def slot_request_timeout_ms(self, job_id: str) -> int:
-        """How long a job waits for slots: as it was submitted with, else as the cluster says."""
+        """Return the job's slot request timeout, which defaults to the cluster's setting."""
         job = self.dispatcher.job(job_id)
-        said = job and job.graph.configuration.get(options.SLOT_REQUEST_TIMEOUT.key)
-        if not said:
+        configured = job and job.graph.configuration.get(options.SLOT_REQUEST_TIMEOUT.key)
+        if not configured:
             return self.settings.slot_request_timeout_ms
-        return options.SLOT_REQUEST_TIMEOUT.parse(said).to_millis()
+        return options.SLOT_REQUEST_TIMEOUT.parse(configured).to_millis()
 
     def _send(self, resource_id: str, message: pb.ToTaskManager, if_leader: bool = False) -> None:
         connection = self._connection_of.get(resource_id)

@@ -1,4 +1,4 @@
-"""The jobs of a cluster: which run, which have ended and how, and which are refused."""
+"""The Dispatcher, which accepts or rejects jobs and tracks running and ended jobs."""
 
 from __future__ import annotations
 
@@ -18,27 +18,27 @@ from flowyarn_engine.jobmanager.jobmaster.job_messages import Recovered
 from flowyarn_engine.rpc import control_pb2 as pb
 from flowyarn_engine.rpc.commands import failure
 
-#: The version of JobGraphs that this JobManager accepts.
+#: The JobGraph format version that this JobManager accepts.
 GRAPH_FORMAT_VERSION = 1
 # ------------------------------------------------------------------------------------- events
 
 
 class Submit(Struct, frozen=True):
-    """Somebody wants a job to run."""
+    """A request to run a job."""
 
     graph: graph_pb.JobGraph
     recovered: Recovered | None = None
 
 
 class Ended(Struct, frozen=True):
-    """A JobMaster has said its last word."""
+    """A notification that a job has reached a terminal state."""
 
     job_id: str
     at_ms: int
 
 
 class Expire(Struct, frozen=True):
-    """Time has passed: what ended long ago may be forgotten."""
+    """A periodic event that triggers the eviction of expired jobs."""
 
     at_ms: int
 
@@ -47,36 +47,34 @@ class Expire(Struct, frozen=True):
 
 
 class Accept(Struct, frozen=True):
-    """Make a JobMaster for the job, and start it unless it has ended."""
+    """Create a JobMaster for the job, and start it unless the job has ended."""
 
     graph: graph_pb.JobGraph
     recovered: Recovered | None = None
 
 
 class Refuse(Struct, frozen=True):
-    """Tell the submitter why not."""
+    """Report the reason for a job's rejection to the submitter."""
 
     job_id: str
     reason: pb.Failure
 
 
 class Forget(Struct, frozen=True):
-    """A job that ended long ago is not remembered any more: drop what is kept for it."""
+    """Discard the data retained for an ended job that has been evicted."""
 
     job_id: str
 
 
 DispatcherCommand = Accept | Refuse | Forget
 
-# ------------------------------------------------------------------------------------ the core
-
 
 class Dispatcher:
-    """Knows every job; JobMasters are added by its holder when it says `Accept`.
+    """The registry of all jobs. Its owner adds a JobMaster for each `Accept` command.
 
     Args:
-        ended_jobs_max: how many ended jobs are remembered (jobstore.max-capacity).
-        ended_jobs_ms: how long they are (jobstore.expiration-time).
+        ended_jobs_max: The maximum number of ended jobs to retain (jobstore.max-capacity).
+        ended_jobs_ms: The retention time of ended jobs (jobstore.expiration-time).
     """
 
     def __init__(self, ended_jobs_max: int, ended_jobs_ms: int) -> None:
@@ -87,7 +85,7 @@ class Dispatcher:
         self._ended: deque[Ended] = deque()
 
     def handle(self, event: Submit | Ended | Expire) -> list[DispatcherCommand]:
-        """What follows from an event."""
+        """Process an event and return the resulting commands."""
         if isinstance(event, Submit):
             return [self.judge(event.graph, event.recovered)]
         if isinstance(event, Ended):
@@ -106,29 +104,30 @@ class Dispatcher:
         return commands
 
     def _is_last_applied(self, job_id: str) -> bool:
-        """Whether a job is the newest of its entry.
+        """Return whether a job is the most recent job of its `flow apply` entry.
 
-        The next `flow apply` goes on from its state, or sees that it has finished.
+        The next `flow apply` needs that job to resume from its state or to see that it has
+        finished.
         """
         entry = _entry(self._masters[job_id].graph)
         if entry is None:
             return False
-        same = (one for one in self._masters.values() if _entry(one.graph) == entry)
-        return max(same, key=_start_ms).job_id == job_id
+        entry_jobs = (master for master in self._masters.values() if _entry(master.graph) == entry)
+        return max(entry_jobs, key=_start_ms).job_id == job_id
 
     def add(self, master: JobMaster) -> None:
-        """The JobMaster of an accepted job."""
+        """Register the JobMaster of an accepted job."""
         self._masters[master.job_id] = master
 
     def job(self, job_id: str) -> JobMaster | None:
-        """A job by its id, running or ended; None for one that is not known."""
+        """Return the JobMaster of a running or ended job, or None if the ID is unknown."""
         return self._masters.get(job_id)
 
     def master(self, job_id: str) -> JobMaster:
-        """A job that somebody asks for.
+        """Return the JobMaster of a job.
 
         Raises:
-            JobNotFoundError: there is no such job.
+            JobNotFoundError: If the job is unknown.
         """
         master = self._masters.get(job_id)
         if master is None:
@@ -139,21 +138,21 @@ class Dispatcher:
         return master
 
     def jobs(self) -> Iterator[JobMaster]:
-        """All jobs, the oldest first."""
+        """Return an iterator over all jobs, oldest first."""
         return iter(list(self._masters.values()))
 
     def check(self, graph: graph_pb.JobGraph) -> None:
-        """Look at a job before anything is done for it.
+        """Validate a job before any work is done for it.
 
         Raises:
-            ClusterError: it cannot run.
+            ClusterError: If the job would be rejected.
         """
-        judged = self.judge(graph)
-        if isinstance(judged, Refuse):
-            raise ClusterError(judged.reason.message)
+        decision = self.judge(graph)
+        if isinstance(decision, Refuse):
+            raise ClusterError(decision.reason.message)
 
     def _runs_already(self, graph: graph_pb.JobGraph) -> str | None:
-        """What is wrong if two `flow apply` start a job for one entry at the same time."""
+        """Return an error message if a job is already running for the same `flow apply` entry."""
         entry = _entry(graph)
         for master in self._masters.values() if entry else ():
             if not master.status.is_terminal_state() and _entry(master.graph) == entry:
@@ -163,7 +162,7 @@ class Dispatcher:
     def judge(
         self, graph: graph_pb.JobGraph, recovered: Recovered | None = None
     ) -> Accept | Refuse:
-        """Whether a job can run."""
+        """Decide whether to accept or reject a job."""
         problem = _problem(graph)
         if problem is None and graph.job_id in self._masters:
             problem = "a job of this id was submitted before"
@@ -180,16 +179,16 @@ def _start_ms(master: JobMaster) -> int:
 
 
 def _entry(graph: graph_pb.JobGraph) -> tuple[str, str] | None:
-    """The directory and the entry that `flow apply` has started a job for."""
+    """Return the directory and entry name of a job started by `flow apply`, or None."""
     applied = graph.configuration.get(APPLIED, "")
     if not applied:
         return None
-    said = json.loads(applied)
-    return said["directory"], said["name"]
+    entry = json.loads(applied)
+    return entry["directory"], entry["name"]
 
 
 def _problem(graph: graph_pb.JobGraph) -> str | None:
-    """What is wrong with a graph that may have been made by anybody's client; None if nothing."""
+    """Return the first validation error in a graph from an untrusted client, or None."""
     if graph.format_version != GRAPH_FORMAT_VERSION:
         version = graph.format_version
         return f"its graph has format {version}, this JobManager reads {GRAPH_FORMAT_VERSION}"

@@ -1,4 +1,4 @@
-"""Slots that a running job needs for another parallelism; on the JobManager's loop."""
+"""Acquisition of the slots needed to rescale a job. Runs on the JobManager's event loop."""
 
 from __future__ import annotations
 
@@ -13,17 +13,17 @@ from flowyarn_engine.jobmanager.control import control_plane as cp
 from flowyarn_engine.jobmanager.control.control_plane import ControlPlane
 from flowyarn_engine.jobmanager.jobmaster.rescaling import slots_more
 
-#: How often free slots are counted while a job waits for more (s).
+#: The interval in seconds at which free slots are counted while a job waits for slots.
 POLL_S: Final = 0.05
 
 
 class ExpectedSlots:
-    """Has TaskManagers started for jobs that are about to be rescaled.
+    """Requests TaskManagers for jobs that are about to be rescaled.
 
     Args:
-        plane: says which slots there are, and starts TaskManagers for those that are expected.
-        post: has an event handled by the control plane.
-        now_ms: the time.
+        plane: The control plane, which tracks slots and starts TaskManagers for expected slots.
+        post: Posts an event to the control plane.
+        now_ms: Returns the current time.
     """
 
     def __init__(
@@ -35,28 +35,33 @@ class ExpectedSlots:
 
     @contextlib.asynccontextmanager
     async def wait_for(self, job_id: str, parallelism: int) -> AsyncIterator[None]:
-        """Wait until a job can have the slots for a parallelism; they stay free for it meanwhile.
+        """Wait for the slots that a job needs at `parallelism`, and keep them available in the
+        block.
 
-        Nothing is waited for where nobody starts TaskManagers: if slots are missing, the job says
-        so.
+        This does not wait if the cluster cannot start enough TaskManagers. In that case, the job
+        itself reports any missing slots.
 
         Raises:
-            ClusterError: they do not come in time.
+            ClusterError: If the slots do not become available in time.
         """
-        more = slots_more(self._plane.dispatcher.master(job_id).graph, parallelism)
-        possible = self._plane.free_slots()
-        if self._plane.workers is None or more <= 0 or (possible is not None and more > possible):
+        additional = slots_more(self._plane.dispatcher.master(job_id).graph, parallelism)
+        available = self._plane.free_slots()
+        if (
+            self._plane.workers is None
+            or additional <= 0
+            or (available is not None and additional > available)
+        ):
             yield
             return
-        self._post(cp.ExpectSlots(job_id, more, self._now_ms()))
+        self._post(cp.ExpectSlots(job_id, additional, self._now_ms()))
         try:
-            await self._wait_free(job_id, more)
+            await self._wait_free(job_id, additional)
             yield
         finally:
             self._post(cp.ExpectSlots(job_id, 0, self._now_ms()))
 
     async def _wait_free(self, job_id: str, count: int) -> None:
-        """Wait until so many slots are free, for as long as a job waits for its slots."""
+        """Wait until `count` slots are free, for at most the job's slot request timeout."""
         master = self._plane.dispatcher.master(job_id)
         retry_timeout_s = self._plane.slot_request_timeout_ms(job_id) / 1000
         try:

@@ -1,4 +1,4 @@
-"""The page of state diagrams, made from the tables that the code obeys by `scripts/generate`."""
+"""Generation of the state diagram page from the transition tables, for `scripts/generate`."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ from flowyarn_engine.jobmanager.resourcemanager.resource_manager import ALLOCATI
 
 S = TypeVar("S", bound=Enum)
 
-#: The page with the diagrams, in a checkout of the repository.
+#: The path of the generated page, relative to the repository root.
 PAGE: Final = Path("docs/internals/states.md")
 
 _HEAD: Final = """\
@@ -25,7 +25,7 @@ A move that is not drawn here is refused by the code (`states.move`, `enter`).
 
 
 def diagram(moves: Mapping[S, Set[S]]) -> str:
-    """A table of moves as a Mermaid state diagram; things begin in the table's first state."""
+    """Render a transition table as a Mermaid diagram whose initial state is the first key."""
     order = list(moves)
     lines = ["stateDiagram-v2", f"    [*] --> {order[0].name}"]
     for state, after in moves.items():
@@ -36,7 +36,7 @@ def diagram(moves: Mapping[S, Set[S]]) -> str:
 
 
 def page() -> str:
-    """The page's text."""
+    """Return the Markdown source of the page."""
     return _HEAD + "".join(
         f"\n## {title}\n\n{about}\n\n```mermaid\n{drawn}\n```\n"
         for title, about, drawn in (
@@ -68,7 +68,7 @@ def page() -> str:
 
 
 def write_page(root: Path) -> None:
-    """Write the page into a checkout."""
+    """Write the page into the repository checkout at `root`."""
     path = root / PAGE
     path.parent.mkdir(parents=True, exist_ok=True)
     path.write_text(page())

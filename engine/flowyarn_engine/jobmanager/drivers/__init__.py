@@ -1,1 +1,1 @@
-"""Where the ResourceManager gets TaskManagers from."""
+"""Drivers that provision TaskManagers for the ResourceManager."""

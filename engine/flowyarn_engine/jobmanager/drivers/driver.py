@@ -1,6 +1,6 @@
-"""What the JobManager asks of whoever brings its TaskManagers, and what it is told.
+"""The interfaces between the JobManager and the drivers that provision its TaskManagers.
 
-A driver decides nothing: when to ask, how often, and what to give back is decided by workers.py.
+Drivers contain no policy. workers.py decides when to request, retry and release workers.
 """
 
 from __future__ import annotations
@@ -9,42 +9,51 @@ from typing import Protocol
 
 
 class WorkerListener(Protocol):
-    """The JobManager's side; called on its loop."""
+    """Callbacks from a driver to the JobManager, invoked on the JobManager's event loop."""
 
     def allocated(self, worker_id: str, host: str) -> None:
-        """A worker has a container on that node."""
+        """Report that a worker's container has been allocated on `host`."""
         ...
 
     def ended(self, worker_id: str, reason: str) -> None:
-        """A worker's container has ended, or could not be asked for; said once."""
+        """Report, once per worker, that its container has ended or could not be requested."""
         ...
 
     def waits(self, reason: str) -> None:
-        """Why requests are not met, in one line; empty when that is not known any more."""
+        """Report a one-line reason why requests are pending, or "" if it is no longer known."""
         ...
 
 
 class WorkerDriver(Protocol):
-    """Brings TaskManagers. All methods are called on the JobManager's loop; none blocks."""
+    """A provider of TaskManagers.
+
+    All methods are called on the JobManager's event loop and must not block.
+    """
 
     def start(self, listener: WorkerListener) -> None:
-        """Begin; called once, before anything else."""
+        """Start the driver. Called once, before any other method."""
         ...
 
     def request(self, worker_id: str) -> None:
-        """Ask for a container that runs a TaskManager under that name."""
+        """Request a container that runs a TaskManager with the ID `worker_id`."""
         ...
 
     def release(self, worker_id: str) -> None:
-        """Take the request back, or end the container; a TaskManager that was told to go gets the
-        time to do so. Nothing is said of that worker any more."""
+        """Cancel a worker's request or stop its container.
+
+        A TaskManager that was asked to shut down is allowed a grace period. The listener receives
+        no further notifications about the worker.
+        """
         ...
 
     async def explain(self, worker_id: str) -> str:
-        """Why a worker's TaskManager has just broken its connection; empty if the framework does
-        not learn it within seconds. Only the loss of that TaskManager waits for it."""
+        """Return the reason why a worker's TaskManager has just disconnected.
+
+        The result is empty if the cluster framework does not report a reason within seconds. Only
+        the handling of that TaskManager's loss waits for this call.
+        """
         ...
 
     async def close(self) -> None:
-        """Let go of everything; containers are left to the framework."""
+        """Release the driver's resources and leave the containers to the cluster framework."""
         ...

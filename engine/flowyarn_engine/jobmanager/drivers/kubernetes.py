@@ -1,7 +1,7 @@
-"""TaskManagers in pods of their own; no decision is made here.
+"""The Kubernetes driver, which runs each TaskManager in its own pod and contains no policy.
 
-The API server is asked on threads, since its client blocks. One of them watches the pods, and tells
-the JobManager's loop.
+The API client blocks, so all calls run in threads. One thread watches the pods and forwards their
+events to the JobManager's event loop.
 """
 
 from __future__ import annotations
@@ -21,24 +21,24 @@ from flowyarn_engine.jobmanager.drivers.driver import WorkerListener
 
 logger = logging.getLogger(__name__)
 
-#: How long to wait for Kubernetes to explain a broken connection (s): a node reports a container's
-#: end after a second or two.
+#: The time in seconds to wait for Kubernetes to report the cause of a disconnect. A node reports a
+#: container's exit after a second or two.
 EXPLAIN_S: Final = 10.0
-#: The first and the longest pause before watching is tried again (s); it doubles each time.
+#: The initial and maximum delay in seconds for retries with exponential backoff.
 RETRY_FIRST_S: Final = 0.5
 RETRY_LAST_S: Final = 30.0
-#: The reasons of this many ended pods are kept for `explain`.
+#: The maximum number of pod termination reasons retained for `explain`.
 _REASONS_MAX: Final = 100
 
 
 @dataclass(eq=False)
 class _Worker:
-    """A pod that is wanted.
+    """A requested pod.
 
     Attributes:
-        exists: the API server has made it.
-        node: on which it is; empty before it has one.
-        waits: why it does not run yet.
+        exists: Whether the API server has created the pod.
+        node: The pod's node, or "" until it is scheduled.
+        waits: The reason why the pod is not running yet.
     """
 
     exists: bool = False
@@ -47,14 +47,14 @@ class _Worker:
 
 
 class KubernetesDriver:
-    """A WorkerDriver (see there). A worker's id is its pod's name.
+    """A `WorkerDriver` for Kubernetes. A worker's ID is the name of its pod.
 
     Args:
-        api: Kubernetes.
-        pod: of a TaskManager, as a dict, without its name.
-        environ: variables of its first container, beside its name.
-        owner: with whom the pods go: an ownerReference.
-        selector: finds them.
+        api: The Kubernetes API client.
+        pod: The manifest of a TaskManager pod, without a name.
+        environ: Environment variables for the first container, in addition to the worker ID.
+        owner: The ownerReference of the object with which the pods are deleted.
+        selector: The label selector that matches the pods.
     """
 
     def __init__(
@@ -79,7 +79,7 @@ class KubernetesDriver:
         self._said = ""
 
     def start(self, listener: WorkerListener) -> None:
-        """See WorkerDriver."""
+        """Start the thread that watches the pods."""
         self._listener = listener
         loop = asyncio.get_running_loop()
         watch = threading.Thread(
@@ -88,18 +88,18 @@ class KubernetesDriver:
         watch.start()
 
     def request(self, worker_id: str) -> None:
-        """See WorkerDriver."""
+        """Create the worker's pod in the background."""
         self._workers[worker_id] = _Worker()
         self._spawn(self._create(worker_id))
 
     def release(self, worker_id: str) -> None:
-        """See WorkerDriver."""
+        """Delete the worker's pod in the background."""
         if self._workers.pop(worker_id, None) is not None:
             self._spawn(self._delete(worker_id))
             self._say_what_waits()
 
     async def explain(self, worker_id: str) -> str:
-        """See WorkerDriver."""
+        """Return the pod's termination reason, or "" if none is reported within EXPLAIN_S."""
         if worker_id not in self._workers:
             return self._reasons.get(worker_id, "")
         with suppress(TimeoutError):
@@ -108,12 +108,12 @@ class KubernetesDriver:
         return self._reasons.get(worker_id, "")
 
     async def close(self) -> None:
-        """See WorkerDriver."""
+        """Stop watching the pods and cancel the background tasks."""
         self._closed.set()
         for task in list(self._tasks):
             task.cancel()
 
-    # ------------------------------------------------------------------ inside
+    # ----------------------------------------------------------------------------------- internals
 
     def _spawn(self, work: Any) -> None:
         task = asyncio.ensure_future(work)
@@ -126,7 +126,7 @@ class KubernetesDriver:
         except ClusterError as error:
             if name in self._workers:
                 await self._end(name, error.message)
-            await self._delete(name)  # the pod may exist all the same, if only the answer was lost
+            await self._delete(name)  # the pod may exist if only the response was lost
             return
         worker = self._workers.get(name)
         if worker is None:  # the worker was released meanwhile
@@ -135,7 +135,7 @@ class KubernetesDriver:
             worker.exists = True
 
     def _named(self, name: str) -> dict[str, Any]:
-        """The pod of one TaskManager."""
+        """Return the pod manifest for the TaskManager `name`."""
         metadata, spec = self._pod["metadata"], self._pod["spec"]
         container, *others = spec["containers"]
         environ = {**self._environ, "FLOW_TM_ID": name}
@@ -159,15 +159,15 @@ class KubernetesDriver:
             pause_s = min(2 * pause_s, RETRY_LAST_S)
 
     def _watch(self, loop: asyncio.AbstractEventLoop) -> None:
-        """Tell the loop what becomes of pods (on a thread of its own)."""
+        """Forward pod events to the event loop. Runs in a dedicated thread."""
         pause_s = RETRY_FIRST_S
         while not self._closed.is_set():
             try:
-                for event, seen in self._api.watch("pod", self._selector):
+                for event, resource in self._api.watch("pod", self._selector):
                     if self._closed.is_set():
                         return
                     pause_s = RETRY_FIRST_S
-                    asyncio.run_coroutine_threadsafe(self._saw(event, seen), loop)
+                    asyncio.run_coroutine_threadsafe(self._saw(event, resource), loop)
             except ClusterError as error:
                 logger.warning("Kubernetes does not tell of pods: %s", error)
                 self._closed.wait(pause_s)
@@ -177,9 +177,9 @@ class KubernetesDriver:
 
     async def _saw(self, event: str, seen: dict[str, Any]) -> None:
         if event == "LIST":
-            there = {pod["metadata"]["name"] for pod in seen["items"]}
+            listed = {pod["metadata"]["name"] for pod in seen["items"]}
             for name, worker in list(self._workers.items()):
-                if worker.exists and name not in there:
+                if worker.exists and name not in listed:
                     # The pod may have been created after the list was made.
                     self._spawn(self._check(name))
             for pod in seen["items"]:
@@ -192,7 +192,7 @@ class KubernetesDriver:
         self._say_what_waits()
 
     async def _check(self, name: str) -> None:
-        """See whether a pod is gone."""
+        """Report a pod as ended if it no longer exists."""
         with suppress(ClusterError):
             pod = await asyncio.to_thread(self._api.get, "pod", name)
             if pod is None and name in self._workers:
@@ -214,7 +214,7 @@ class KubernetesDriver:
             self._listener.allocated(name, node)
 
     async def _end(self, name: str, reason: str) -> None:
-        """A pod that is wanted will not run, or not any more."""
+        """Record and report that a requested pod has terminated or cannot start."""
         del self._workers[name]
         async with self._has_ended:
             self._reasons[name] = reason

@@ -1,4 +1,4 @@
-"""What drivers tell, as events for the control plane."""
+"""Conversion of driver notifications into control plane events."""
 
 from __future__ import annotations
 
@@ -18,8 +18,8 @@ class WorkerEvents:
     """A `WorkerListener` that posts events.
 
     Args:
-        post: has an event handled.
-        now_ms: tells the time.
+        post: Posts an event to the control plane.
+        now_ms: Returns the current time.
     """
 
     def __init__(
@@ -31,14 +31,14 @@ class WorkerEvents:
         self._now_ms = now_ms
 
     def allocated(self, worker_id: str, host: str) -> None:
-        """See WorkerListener."""
+        """Post a `WorkerAllocated` event."""
         self._post(WorkerAllocated(worker_id, host, self._now_ms()))
 
     def ended(self, worker_id: str, reason: str) -> None:
-        """See WorkerListener."""
+        """Log the container's exit and post a `WorkerEnded` event."""
         logger.warning("TaskManager's container ended id=%s reason=%s", worker_id, reason)
         self._post(WorkerEnded(worker_id, reason, self._now_ms()))
 
     def waits(self, reason: str) -> None:
-        """See WorkerListener."""
+        """Post a `WorkersWait` event."""
         self._post(WorkersWait(reason))

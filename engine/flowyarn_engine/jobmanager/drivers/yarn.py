@@ -1,8 +1,8 @@
-"""TaskManagers in YARN's containers, through skein's ApplicationMaster; no decision is made here.
+"""The YARN driver, which runs TaskManagers in containers through skein's ApplicationMaster.
 
-skein's calls block, so all of them run on one thread of their own, in order. What becomes of
-containers is learnt by asking again and again: skein tells nothing by itself. The NodeManagers and
-the ResourceManager are asked over their REST interfaces (yarn_rest.py).
+The driver contains no policy. Calls to skein block, so they run in order on a dedicated thread.
+Container states are polled because skein sends no notifications. The NodeManagers and the
+ResourceManager are queried through their REST APIs (yarn_rest.py).
 """
 
 from __future__ import annotations
@@ -24,18 +24,19 @@ from flowyarn_engine.jobmanager.drivers.driver import WorkerListener
 
 logger = logging.getLogger(__name__)
 
-#: The service of skein's specification whose containers are TaskManagers.
+#: The name of the TaskManager service in the skein specification.
 SERVICE: Final = "taskmanager"
-#: How often the containers are checked (s): while some are being started, and otherwise.
+#: The container polling intervals in seconds: while containers are starting or stopping, and
+#: otherwise.
 POLL_BUSY_S: Final = 0.25
 POLL_QUIET_S: Final = 1.0
-#: How often YARN is asked why it gives no containers (s).
+#: The interval in seconds at which YARN is queried for the reason why requests are pending.
 REASON_EVERY_S: Final = 2.0
-#: A TaskManager that was told to end may take this long before its container is killed (s).
+#: The time in seconds that a TaskManager has to shut down before its container is killed.
 RELEASE_GRACE_S: Final = 5.0
-#: How long to wait for YARN to explain a broken connection, and the pause between two requests (s).
-#: A busy node takes seconds to notice a container's end; a TaskManager that is alive registers
-#: again meanwhile.
+#: The time to wait for YARN to report the cause of a disconnect, and the polling interval, in
+#: seconds. A busy node takes seconds to notice a container's exit. A live TaskManager registers
+#: again in the meantime.
 EXPLAIN_S: Final = 10.0
 EXPLAIN_PAUSE_S: Final = 0.1
 
@@ -49,10 +50,10 @@ T = TypeVar("T")
 
 
 class YarnApplication:
-    """This application, as skein's ApplicationMaster beside us lets us act on it.
+    """A client for the skein ApplicationMaster of the current YARN application.
 
     Raises:
-        ClusterError: from every method: skein does not answer, or refuses.
+        ClusterError: From any method, if skein does not respond or rejects the request.
     """
 
     def __init__(self) -> None:
@@ -60,32 +61,32 @@ class YarnApplication:
         self._client = _translated(skein.ApplicationClient.from_current)
 
     async def call(self, work: Callable[[], T]) -> T:
-        """Run something that blocks on skein's thread."""
+        """Run a blocking function on the skein thread."""
         loop = asyncio.get_running_loop()
         return await loop.run_in_executor(self._thread, partial(_translated, work))
 
     async def add_page(self, route: str, target: str, name: str) -> str:
-        """Have a page of ours proxied; gives its address behind the ResourceManager's proxy."""
-        with suppress(ClusterError):  # only a restarted JobManager finds a page
+        """Register a route with the ResourceManager's web proxy and return its proxied address."""
+        with suppress(ClusterError):  # the page exists only after a JobManager restart
             await self.call(partial(self._client.ui.remove_page, route))
         page = await self.call(partial(self._client.ui.add_page, route, target, name))
         return str(page.address)
 
     async def publish(self, key: str, value: str) -> None:
-        """Leave a value where skein's clients find it."""
+        """Store a value in skein's key-value store, where clients can read it."""
         await self.call(lambda: self._client.kv.__setitem__(key, value.encode()))
 
     async def end(self, status: str, diagnostics: str) -> None:
-        """End the application: its containers, its staging files, and at last this process.
+        """Shut down the application: its containers, its staging files and finally this process.
 
         Args:
             status: "SUCCEEDED", "FAILED" or "KILLED".
-            diagnostics: what YARN shows as the reason.
+            diagnostics: The reason that YARN displays.
         """
         await self.call(partial(self._client.shutdown, status, diagnostics))
 
     def add_container(self, environ: dict[str, str]) -> str:
-        """Ask for a TaskManager's container (blocks); gives skein's name of it."""
+        """Request a TaskManager container and return its skein ID. Blocks."""
         name = str(self._client.add_container(SERVICE, env=environ).id)
         self._client.kv[_WORKER_KEY + name] = environ["FLOW_TM_ID"].encode()
         return name
@@ -108,17 +109,20 @@ class YarnApplication:
         return survivors
 
     def kill_container(self, name: str) -> None:
-        """End a container, or take its request back (blocks)."""
+        """Kill a container or cancel its request. Blocks."""
         self._client.kill_container(name)
 
     def containers(self, *, ended: bool = False) -> list[Any]:
-        """The containers of TaskManagers that run or will; or all that ever ended in this attempt,
-        which may be many (blocks)."""
+        """Return the pending and running TaskManager containers. Blocks.
+
+        If `ended` is true, return all containers that have ended in this application attempt
+        instead. That list may be long.
+        """
         states = _ENDED if ended else _LIVE
         return list(self._client.get_containers(services=[SERVICE], states=states))
 
     def close(self) -> None:
-        """Let go of skein; what it does at this moment is not waited for."""
+        """Shut down the skein thread without waiting for the call in progress."""
         self._thread.shutdown(wait=False, cancel_futures=True)
 
 
@@ -132,18 +136,21 @@ class _Container:
     host: str = ""
     node_http: str = ""
     yarn_id: str = ""
-    #: The time (by the loop's clock) at which the container is killed if it is still alive; None
-    #: while it is wanted.
+    #: The event loop time at which the container is killed if it is still alive, or None until the
+    #: container is released.
     kill_at_s: float | None = None
 
 
 class YarnDriver:
-    """A WorkerDriver (see there).
+    """A `WorkerDriver` for YARN.
 
     Args:
-        application: to ask for containers through.
-        environ: what every TaskManager's container finds in its environment, beside its name.
-        memory_mib, application_id, resource_managers: for the reason why requests wait.
+        application: The application through which containers are requested.
+        environ: Environment variables for every TaskManager container, in addition to the worker
+            ID.
+        memory_mib: The container size, used to diagnose pending requests.
+        application_id: The YARN application ID, used to diagnose pending requests.
+        resource_managers: The REST addresses of YARN's ResourceManagers.
     """
 
     def __init__(
@@ -172,7 +179,7 @@ class YarnDriver:
         self._said = ""
 
     def start(self, listener: WorkerListener) -> None:
-        """See WorkerDriver."""
+        """Start polling container states and the reason for pending requests."""
         self._listener = listener
         self._spawn(self._watch())
         self._spawn(self._ask_why())
@@ -183,26 +190,26 @@ class YarnDriver:
             self._containers[worker_id] = _Container(worker_id, name)
 
     def request(self, worker_id: str) -> None:
-        """See WorkerDriver."""
+        """Request the worker's container in the background."""
         container = self._containers[worker_id] = _Container(worker_id)
         self._spawn(self._request(container))
 
     def release(self, worker_id: str) -> None:
-        """See WorkerDriver."""
+        """Schedule the worker's container to be killed, with a grace period if it is allocated."""
         container = self._containers.get(worker_id)
         if container is not None:
             grace_s = RELEASE_GRACE_S if container.yarn_id else 0.0
             container.kill_at_s = asyncio.get_running_loop().time() + grace_s
 
     async def explain(self, worker_id: str) -> str:
-        """See WorkerDriver."""
+        """Return the container's exit reason, or "" if none is reported within EXPLAIN_S."""
         container = self._containers.get(worker_id)
         if container is None:
             return ""
         loop = asyncio.get_running_loop()
         deadline = loop.time() + EXPLAIN_S
-        # The loop ends when skein reports the container's end first: `_ended` has logged the reason
-        # then.
+        # The loop also ends if skein reports the container's exit first. In that case, `_ended` has
+        # already logged the reason.
         while loop.time() < deadline and worker_id in self._containers:
             # YARN's id is known as soon as skein has reported that the container runs.
             if container.yarn_id:
@@ -213,20 +220,22 @@ class YarnDriver:
         return ""
 
     async def _how(self, container: _Container) -> str | None:
-        """How a container has ended, as its NodeManager says (see `yarn_rest.container_end`); skein
-        knows hardly more than that."""
+        """Return a container's exit reason from its NodeManager (see `yarn_rest.container_end`).
+
+        The exit message from skein contains little detail.
+        """
         if not container.yarn_id:
             return None
         node_url = f"{self._scheme}://{container.node_http}"
-        look = partial(yarn_rest.container_end, node_url, container.yarn_id)
-        return await asyncio.to_thread(look)
+        query = partial(yarn_rest.container_end, node_url, container.yarn_id)
+        return await asyncio.to_thread(query)
 
     async def close(self) -> None:
-        """See WorkerDriver."""
+        """Cancel the background tasks."""
         for task in list(self._tasks):
             task.cancel()
 
-    # ------------------------------------------------------------------ inside
+    # ----------------------------------------------------------------------------------- internals
 
     def _spawn(self, work: Any) -> None:
         task = asyncio.ensure_future(work)
@@ -243,25 +252,27 @@ class YarnDriver:
         container.name = name
 
     async def _watch(self) -> None:
-        """Look at all containers, again and again."""
+        """Poll the state of all containers until canceled."""
         while True:
             try:
-                seen = await self._seen()
+                reports = await self._seen()
                 for container in list(self._containers.values()):
-                    if container.name in seen:
-                        await self._look(container, seen[container.name])
+                    if container.name in reports:
+                        await self._look(container, reports[container.name])
             except ClusterError as error:
                 logger.warning("skein does not tell of containers: %s", error.message)
             busy = any(not c.yarn_id or c.kill_at_s for c in self._containers.values())
             await asyncio.sleep(POLL_BUSY_S if busy else POLL_QUIET_S)
 
     async def _seen(self) -> dict[str, Any]:
-        """skein's containers by its names of them, as far as they concern us."""
+        """Return skein's containers by ID, including ended containers only if needed."""
         names = {container.name for container in self._containers.values() if container.name}
-        seen = await self._application.call(self._application.containers)
-        if names - {one.id for one in seen}:
-            seen += await self._application.call(partial(self._application.containers, ended=True))
-        return {one.id: one for one in seen}
+        reports = await self._application.call(self._application.containers)
+        if names - {report.id for report in reports}:
+            reports += await self._application.call(
+                partial(self._application.containers, ended=True)
+            )
+        return {report.id: report for report in reports}
 
     async def _look(self, container: _Container, seen: Any) -> None:
         assert self._listener is not None, "started first"
@@ -294,18 +305,18 @@ class YarnDriver:
             self._listener.ended(container.worker_id, reason)
 
     async def _ask_why(self) -> None:
-        """Learn from the ResourceManager why requests are not met."""
+        """Poll YARN's ResourceManager for the reason why container requests are pending."""
         while True:
             await asyncio.sleep(REASON_EVERY_S)
             reason = ""
             if any(not c.yarn_id and not c.kill_at_s for c in self._containers.values()):
-                ask = partial(
+                query = partial(
                     yarn_rest.waiting_reason,
                     self._resource_managers,
                     self._application_id,
                     self._memory_mib,
                 )
-                reason = await asyncio.to_thread(ask)
+                reason = await asyncio.to_thread(query)
             if reason != self._said and self._listener is not None:
                 self._said = reason
                 if reason:
@@ -314,7 +325,7 @@ class YarnDriver:
 
 
 def _translated(work: Callable[[], T]) -> T:
-    """Call skein; its errors become ours."""
+    """Call skein and convert its errors to `ClusterError`."""
     try:
         return work()
     except (skein.exceptions.SkeinError, KeyError, ValueError, OSError) as error:

@@ -1,7 +1,7 @@
-"""What NodeManagers and ResourceManagers say over REST: how containers end, why they do not come.
+"""Queries to YARN's REST APIs that explain container exits and pending container requests.
 
-Everything here blocks, for TIMEOUT_S at most, and gives an empty answer rather than fail: it makes
-messages better, and nothing depends on it.
+Each request blocks for at most TIMEOUT_S. The functions return an empty result instead of raising
+an error, because the results mainly serve to improve messages.
 """
 
 from __future__ import annotations
@@ -22,12 +22,12 @@ from flowyarn.hadoop.security.gssapi import Keytab
 from flowyarn.hadoop.security.kerberos import cluster_opener
 from flowyarn.hadoop.security.tokens import RESOURCE_MANAGER_KIND, container_credentials
 
-#: How long YARN may take to answer (s).
+#: The timeout for a request to YARN, in seconds.
 TIMEOUT_S: Final = 2.0
-#: The last output of a container is cut to this length.
+#: The length to which a container's diagnostics are truncated.
 REASON_CHARS_MAX: Final = 600
 
-#: Exit statuses that YARN gives to containers (org.apache.hadoop.yarn.api.records).
+#: The exit statuses that YARN assigns to containers (org.apache.hadoop.yarn.api.records).
 _STATUSES: Final = {
     -100: "aborted by YARN, or its node was lost",
     -101: "the node's disks failed",
@@ -54,10 +54,10 @@ _opener = cluster_opener()
 
 
 def log_in(keytab: Keytab | None) -> None:
-    """Prove from now on who asks: by a keytab, else by the token that YARN has left here.
+    """Authenticate later requests with a keytab, or else with the container's delegation token.
 
-    Only ResourceManagers take that one: what NodeManagers know is not learnt then, if they want
-    Kerberos.
+    Only ResourceManagers accept the token. Without a keytab, NodeManagers that require Kerberos
+    cannot be queried.
     """
     global _opener
     _opener = cluster_opener(keytab)
@@ -67,18 +67,20 @@ def log_in(keytab: Keytab | None) -> None:
 
 
 def container_end(node_url: str, container_id: str) -> str | None:
-    """How a container has ended, or is about to, by its NodeManager.
+    """Return the reason why a container has exited or is about to, according to its NodeManager.
 
-    Empty while it just runs, or where nothing can be learnt now: a busy node answers late, and
-    forgets a container once the ResourceManager knows of its end. None: there is no NodeManager.
+    Returns:
+        The reason, or None if the NodeManager refuses the connection. The result is "" if the
+        container is still running or no information is available. A busy node responds slowly, and
+        it discards a container's record once the ResourceManager knows of the exit.
     """
     try:
-        said = _ask(f"{node_url}/ws/v1/node/containers/{container_id}")
+        response = _ask(f"{node_url}/ws/v1/node/containers/{container_id}")
     except urllib.error.URLError as error:
         return None if isinstance(error.reason, ConnectionRefusedError) else ""
     except (OSError, ValueError):
         return ""
-    container = said.get("container")
+    container = response.get("container")
     if not isinstance(container, dict):
         return ""
     diagnostics = str(container.get("diagnostics") or "")
@@ -88,26 +90,26 @@ def container_end(node_url: str, container_id: str) -> str | None:
 
 
 def end_reason(exit_status: int, diagnostics: str) -> str:
-    """YARN's exit status and the telling line of its diagnostics."""
+    """Describe a container's exit from its exit status and the relevant diagnostics."""
     memory = _MEMORY.search(diagnostics)
     if memory:
         return f"killed by YARN for using too much memory: {one_line(memory.group())}"
     if glibc := _GLIBC.search(diagnostics):
         return glibc.group()
-    what = _STATUSES.get(exit_status, _exit_text(exit_status))
+    description = _STATUSES.get(exit_status, _exit_text(exit_status))
     line = one_line(diagnostics)
-    return f"{what}: {line}" if line and exit_status in _STATUSES else what
+    return f"{description}: {line}" if line and exit_status in _STATUSES else description
 
 
 def _exit_text(exit_status: int) -> str:
-    """An exit code; 128 and a number is the shell's way to say that a signal ended a process."""
+    """Describe an exit code. By shell convention, 128 + N means termination by signal N."""
     if exit_status > 128 and exit_status - 128 in set(signal.Signals):
         return f"killed by {signal.Signals(exit_status - 128).name} (exit code {exit_status})"
     return f"exit code {exit_status}"
 
 
 def one_line(diagnostics: str) -> str:
-    """The telling part of a container's diagnostics, without YARN's time stamps."""
+    """Return the relevant part of a container's diagnostics as one line, without timestamps."""
     cause = _MEMORY.search(diagnostics) or _GLIBC.search(diagnostics)
     text = cause.group() if cause else diagnostics
     lines = [_STAMP.sub("", line).strip() for line in text.splitlines()]
@@ -115,7 +117,7 @@ def one_line(diagnostics: str) -> str:
 
 
 def has_ended(resource_managers: list[str], application_id: str) -> bool | None:
-    """Return whether an application has ended or is forgotten, or None if YARN does not answer."""
+    """Return whether an application has ended or is unknown, or None if YARN does not respond."""
     for address in resource_managers:
         try:
             report = _ask(f"{address}/ws/v1/cluster/apps/{application_id}")["app"]
@@ -129,7 +131,7 @@ def has_ended(resource_managers: list[str], application_id: str) -> bool | None:
 
 
 def waiting_reason(resource_managers: list[str], application_id: str, asked_mib: int) -> str:
-    """Why YARN gives no container of that size: "queue default is full: asked ..., ... free"."""
+    """Return the reason why YARN cannot allocate a container of `asked_mib`, or "" if unknown."""
     for address in resource_managers:
         app = _get(f"{address}/ws/v1/cluster/apps/{application_id}").get("app")
         scheduler = _get(f"{address}/ws/v1/cluster/scheduler").get("scheduler")
@@ -147,49 +149,50 @@ def _why(
     nodes: dict[str, Any],
     asked_mib: int,
 ) -> str:
-    found_queue = _find_queue(scheduler.get("schedulerInfo", {}), queue)
+    queue_info = _find_queue(scheduler.get("schedulerInfo", {}), queue)
     name = queue.rpartition(".")[2]
     total = int(metrics.get("totalMB", 0))
     free = int(metrics.get("availableMB", 0))
-    if found_queue is not None:
-        limit = found_queue.get("maxEffectiveCapacity", {}).get("memory")
+    if queue_info is not None:
+        limit = queue_info.get("maxEffectiveCapacity", {}).get("memory")
         if limit is None:
-            limit = total * float(found_queue.get("absoluteMaxCapacity", 100.0)) / 100
-        used = found_queue.get("resourcesUsed", found_queue.get("usedResources", {})).get(
-            "memory", 0
-        )
+            limit = total * float(queue_info.get("absoluteMaxCapacity", 100.0)) / 100
+        used = queue_info.get("resourcesUsed", queue_info.get("usedResources", {})).get("memory", 0)
         queue_free = max(0, int(limit) - int(used))
         if queue_free < asked_mib:
             return f"queue {name} is full: asked {asked_mib} MiB, {min(queue_free, free)} free"
     if free < asked_mib:
         return f"the cluster is full: asked {asked_mib} MiB, {free} free"
-    most = max((int(one.get("availMemoryMB", 0)) for one in nodes.get("node", [])), default=0)
-    if most < asked_mib:
-        return f"no node has room: asked {asked_mib} MiB, {most} free on the emptiest"
+    max_free = max((int(node.get("availMemoryMB", 0)) for node in nodes.get("node", [])), default=0)
+    if max_free < asked_mib:
+        return f"no node has room: asked {asked_mib} MiB, {max_free} free on the emptiest"
     return ""
 
 
 def _find_queue(info: dict[str, Any], queue: str) -> dict[str, Any] | None:
-    """A queue by its name or path, in the tree of the capacity or the fair scheduler."""
+    """Find a queue by name or path in the queue tree of the capacity or fair scheduler."""
     if queue in (info.get("queueName"), info.get("queuePath")) and "queues" not in info:
         return info
     children = info.get("queues") or info.get("childQueues") or info.get("rootQueue") or {}
     if isinstance(children, dict):
         children = children.get("queue", [children] if children else [])
     for child in children:
-        below = _find_queue(child, queue)
-        if below is not None:
-            return below
+        match = _find_queue(child, queue)
+        if match is not None:
+            return match
     return info if queue in (info.get("queueName"), info.get("queuePath")) else None
 
 
 def resource_managers(configuration_directory: str | None = None) -> list[str]:
-    """The addresses of the ResourceManagers' REST, by yarn-site.xml in `HADOOP_CONF_DIR`."""
+    """Return the ResourceManagers' REST addresses from yarn-site.xml.
+
+    The configuration directory defaults to `HADOOP_CONF_DIR`.
+    """
     directory = configuration_directory or os.environ.get("HADOOP_CONF_DIR") or ""
     values = read_site(Path(directory) / "yarn-site.xml") if directory else {}
     https = values.get("yarn.http.policy") == "HTTPS_ONLY"
     ids = [part.strip() for part in values.get("yarn.resourcemanager.ha.rm-ids", "").split(",")]
-    suffixes = [f".{one}" for one in ids if one] or [""]
+    suffixes = [f".{rm_id}" for rm_id in ids if rm_id] or [""]
     addresses = []
     for suffix in suffixes:
         key_end, port = ("https.address", 8090) if https else ("address", 8088)
@@ -203,7 +206,7 @@ def resource_managers(configuration_directory: str | None = None) -> list[str]:
 
 
 def read_site(path: Path) -> dict[str, str]:
-    """The properties of one of Hadoop's XML files; none where it cannot be read."""
+    """Return the properties in a Hadoop XML file, or an empty dict if it cannot be read."""
     try:
         return site_files.read(path)
     except ConfigurationError:
@@ -219,6 +222,6 @@ def _get(url: str) -> dict[str, Any]:
 
 def _ask(url: str) -> dict[str, Any]:
     request = urllib.request.Request(url, headers={"Accept": "application/json"})
-    with _opener.open(request, timeout=TIMEOUT_S) as answer:
-        said = json.load(answer)
-    return said if isinstance(said, dict) else {}
+    with _opener.open(request, timeout=TIMEOUT_S) as response:
+        body = json.load(response)
+    return body if isinstance(body, dict) else {}

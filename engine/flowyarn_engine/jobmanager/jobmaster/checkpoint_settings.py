@@ -1,8 +1,9 @@
-"""How a job takes checkpoints: by its options, those of the cluster, or neither.
+"""Resolution of a job's checkpoint settings from job options, cluster options and defaults.
 
-A job in BATCH mode has no state that could be gone on with, and begins anew after a failure. But if
-it may have to, it takes one checkpoint, when all tasks have processed all their input: that holds
-what its sinks are to commit. So results are shown once, whoever dies while that is done.
+A job in BATCH mode has no state to resume from, so it restarts from the beginning after a failure.
+If such a job can be restarted, it takes a single checkpoint after all tasks have processed their
+input. That checkpoint contains the sinks' committables, so results are committed exactly once even
+if a process fails during the commit.
 """
 
 from __future__ import annotations
@@ -26,11 +27,12 @@ from flowyarn_engine.checkpoint.files import PRIVATE
 from flowyarn_engine.graph import job_graph_pb2 as graph_pb
 from flowyarn_engine.graph.job_file import has_collect_sink
 
-#: The largest state that a task may send with its acknowledgement, whatever the option allows: it
-#: is one message (`rpc.frames.FRAME_BYTES_MAX`) with other things in it.
+#: The maximum state size that a task may send with its acknowledgment, regardless of the configured
+#: limit. The state must fit into one message (`rpc.frames.FRAME_BYTES_MAX`) along with other
+#: fields.
 JOBMANAGER_BYTES_MAX: Final = 32 << 20
-#: How often the only checkpoint of a job in BATCH mode may fail, with a second between two tries.
-#: It is high, since giving up would mean to do all the job's work again.
+#: The number of tolerated failures of a BATCH job's only checkpoint, with one second between
+#: attempts. The limit is high because exceeding it means rerunning the whole job.
 LAST_FAILURES_MAX: Final = 60
 #: The kind of operators that write to sinks of `connectors.base`.
 _SINK_KIND: Final = "SinkSpec"
@@ -39,14 +41,15 @@ DEAD_LETTERS: Final = "dead-letters"
 
 
 class DefaultStorage(Struct, frozen=True):
-    """Where checkpoints go if nobody has said where.
+    """The storage locations that are used if none are configured.
 
     Attributes:
-        directory: a path or URL that the JobManager reaches.
-        shared: TaskManagers reach it too.
-        among_others: it lies where other users may make directories too: it has to be this user's.
-        savepoints: the same for savepoints; "": there is no such place.
-        dead_letters: A durable directory for dead-letter records; "" if the cluster has none.
+        directory: A checkpoint path or URL that is accessible to the JobManager.
+        shared: Whether TaskManagers can also access the directory.
+        among_others: Whether other users can create directories in the same location. If so, the
+            directory must be owned by the current user.
+        savepoints: The default savepoint directory, or "" if there is none.
+        dead_letters: A durable directory for dead-letter records, or "" if the cluster has none.
     """
 
     directory: str
@@ -57,16 +60,17 @@ class DefaultStorage(Struct, frozen=True):
 
 
 def temporary_storage(configuration: Configuration, shared: bool) -> DefaultStorage:
-    """A directory of this user's among the temporary files; at home, if somebody else has taken
-    that.
+    """Return default storage in a per-user directory under the temporary directory.
+
+    If another user owns that path, a directory under the user's home is used instead.
 
     Args:
-        configuration: says where those are.
-        shared: all TaskManagers are on this machine.
+        configuration: Specifies the temporary directory.
+        shared: Whether all TaskManagers run on this machine.
     """
     directories = configuration.get(options.TMP_DIRS) or ""
-    place = re.split("[,:]", directories)[0].strip() or tempfile.gettempdir()
-    directory = join(place, f"flowyarn-checkpoints-{os.getuid()}")
+    temp_directory = re.split("[,:]", directories)[0].strip() or tempfile.gettempdir()
+    directory = join(temp_directory, f"flowyarn-checkpoints-{os.getuid()}")
     with suppress(OSError, RuntimeError):  # Path.home raises RuntimeError for a user without a home
         if Path(directory).lstat().st_uid != os.getuid():
             home = Path.home() / ".flowyarn"
@@ -76,24 +80,27 @@ def temporary_storage(configuration: Configuration, shared: bool) -> DefaultStor
 
 
 class JobCheckpointSettings(Struct, frozen=True):
-    """How one job takes checkpoints.
+    """The checkpoint settings of a job.
 
     Attributes:
-        schedule: when, and how many may fail; without an interval only those that are asked for,
-        at_end: or only one, at the end of all input.
-        exactly_once: inputs wait for each other's barriers.
-        directory: the job's own.
-        parent: the directory above it, if that has to be this user's alone; else "".
-        shared: tasks write their state there; else all of it travels to the JobManager.
-        inline_bytes_max: a task's state up to this size travels to the JobManager.
-        retained: how many complete ones are kept.
-        shown: how many are remembered one by one.
-        retention: which of them outlive the job.
-        savepoint: the checkpoint or savepoint that the job starts from; "" for none.
-        savepoints: where savepoints of it go if nobody says it; "" for nowhere.
-        incremental: files of state that never change are stored once for all checkpoints.
-        left_bytes_max: how much all jobs together may leave beside `directory`; None: no limit.
-        mode: The permissions of the directories of its checkpoints and savepoints.
+        schedule: The timing and the number of tolerated failures. Without an interval, checkpoints
+            are taken only on demand or as specified by `at_end`.
+        at_end: Whether a single checkpoint is taken at the end of the input.
+        exactly_once: Whether barriers are aligned across inputs.
+        directory: The job's checkpoint directory.
+        parent: The parent of `directory` if it must be private to the current user, or "".
+        shared: Whether tasks write their state to `directory`. Otherwise, they send all state to
+            the JobManager.
+        inline_bytes_max: The maximum size of task state that is sent to the JobManager.
+        retained: The number of completed checkpoints to retain.
+        shown: The number of checkpoints listed in the checkpoint history.
+        retention: The policy for retaining checkpoints after the job has ended.
+        savepoint: The checkpoint or savepoint to restore from, or "".
+        savepoints: The default savepoint directory, or "" if there is none.
+        incremental: Whether immutable state files are stored once and shared between checkpoints.
+        left_bytes_max: The maximum total size of the checkpoints that jobs leave in the parent of
+            `directory`, or None for no limit.
+        mode: The permissions of the job's checkpoint and savepoint directories.
     """
 
     schedule: CheckpointSettings
@@ -114,17 +121,17 @@ class JobCheckpointSettings(Struct, frozen=True):
 
     @property
     def on_demand(self) -> bool:
-        """Whether only those are taken that somebody asks for."""
+        """Whether checkpoints are taken only on request."""
         return self.schedule.on_demand
 
     @property
     def enabled(self) -> bool:
-        """Whether there can be checkpoints; if not, the job only starts from one."""
+        """Whether the job can take checkpoints. If false, it only restores from a snapshot."""
         return self.schedule.interval_ms > 0 or self.at_end or self.on_demand
 
 
 def committing_sinks(graph: graph_pb.JobGraph) -> set[str]:
-    """The operators that show results when a checkpoint is complete, or at the end of the job."""
+    """Return the IDs of the sinks that commit on checkpoint completion or at the end of the job."""
     operators = (operator for vertex in graph.vertices for operator in vertex.operators)
     return {
         operator.id
@@ -136,19 +143,19 @@ def committing_sinks(graph: graph_pb.JobGraph) -> set[str]:
 def checkpoint_settings(
     cluster: Configuration, graph: graph_pb.JobGraph, default: DefaultStorage, kept: bool = False
 ) -> JobCheckpointSettings | None:
-    """How a job takes checkpoints; None if it has nothing to do with any.
+    """Return a job's checkpoint settings, or None if it neither takes nor restores checkpoints.
 
     Args:
-        cluster: says where checkpoints are kept, and how many, of jobs that do not.
-        graph: the job.
-        default: where they are kept if neither says it.
-        kept: the job is to outlive its JobManager.
+        cluster: Provides the storage and retention options that the job does not set.
+        graph: The job graph.
+        default: The storage to use if neither the job nor the cluster configures any.
+        kept: Whether the job is persisted so that it survives a JobManager failure.
     """
     job = Configuration(dict(graph.configuration))
     interval = job.get(options.CHECKPOINT_INTERVAL)
-    both = Configuration(cluster)
-    both.add_all(job)
-    get = both.get
+    merged = Configuration(cluster)
+    merged.add_all(job)
+    get = merged.get
     at_end = False
     if graph.batch:
         interval = None
@@ -161,7 +168,9 @@ def checkpoint_settings(
     if directory:
         # The path is made absolute, since tasks have other working directories than the JobManager.
         directory = absolute(directory)
-    is_ours = directory in (None, "", absolute(default.directory)) and is_local(default.directory)
+    is_default_local = directory in (None, "", absolute(default.directory)) and is_local(
+        default.directory
+    )
     shared = get(options.CHECKPOINT_STORAGE) != "jobmanager" and (bool(directory) or default.shared)
     if shared:
         inline = get(options.CHECKPOINT_INLINE_BYTES)
@@ -189,7 +198,7 @@ def checkpoint_settings(
         savepoints=get(options.SAVEPOINT_DIR) or default.savepoints,
         at_end=at_end,
         incremental=get(options.CHECKPOINTS_INCREMENTAL),
-        left_bytes_max=get(options.CHECKPOINTS_LEFT_MAX) if is_ours else None,
+        left_bytes_max=get(options.CHECKPOINTS_LEFT_MAX) if is_default_local else None,
         mode=int(get(options.CHECKPOINT_PERMISSIONS), 8),
     )
 
@@ -205,9 +214,9 @@ def set_dead_letter_options(
     job = Configuration(dict(graph.configuration))
     if not job.get(options.FAILED_RECORDS):
         return
-    both = Configuration(cluster)
-    both.add_all(job)
-    directory = configured_dead_letter_directory(both) or default.dead_letters
+    merged = Configuration(cluster)
+    merged.add_all(job)
+    directory = configured_dead_letter_directory(merged) or default.dead_letters
     if not directory and default.shared and is_local(default.directory):
         directory = local_dead_letter_directory()
     if not directory:
@@ -217,7 +226,7 @@ def set_dead_letter_options(
         )
     graph.configuration[options.FAILED_RECORDS_DIR.key] = directory
     permissions = options.CHECKPOINT_PERMISSIONS
-    graph.configuration[permissions.key] = both.get(permissions)
+    graph.configuration[permissions.key] = merged.get(permissions)
 
 
 def configured_dead_letter_directory(configuration: Configuration) -> str | None:

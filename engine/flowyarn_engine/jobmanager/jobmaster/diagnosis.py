@@ -1,13 +1,14 @@
-"""What is wrong with a job, in words: a snapshot of figures in, lines for people out.
+"""Job diagnosis: rules that turn a snapshot of job metrics into human-readable findings.
 
-One function a rule. Each states its threshold, how long that has to hold, and what ends the line.
-A job that starts, works off a backlog, is rescaled or takes checkpoints under load is healthy: no
-rule may speak of it.
+Each rule is a function that documents its threshold, how long the condition must hold, and when the
+finding is cleared. No rule may report a job that is merely starting, processing a backlog,
+rescaling or checkpointing under load.
 
-Whoever may look at a job reads them: they quote neither records nor the texts of errors, which are
-for its owner.
+Findings are visible to everyone who can view the job. They must not contain records or error
+messages, which only the job's owner may see.
 
-Pure: `figures.py` takes the snapshots. Times are milliseconds since the epoch, shares 0 to 1.
+The functions are pure, and `health_monitor.py` takes the snapshots. Timestamps are in milliseconds
+since the epoch, and ratios range from 0 to 1.
 """
 
 from __future__ import annotations
@@ -24,67 +25,68 @@ from flowyarn.records.batch import MAX_WATERMARK
 
 _MINUTE: Final = 60_000
 
-#: A source whose event time stands still for this long, while that of others goes on, is reported.
+#: A source is reported if its watermark stalls for this long while other watermarks advance.
 STANDS_STILL_MS: Final = 1 * _MINUTE
-#: A vertex that has waited for room for this long is reported, with the vertex it waits for. Most
-#: backlogs are gone by then.
+#: A bottleneck is reported after it has caused backpressure for this long. Most backlogs have
+#: cleared by then.
 WAITS_MS: Final = 5 * _MINUTE
-#: The shares of a minute from which a subtask counts as waiting for room, and as busy.
+#: The fractions of a minute at which a subtask counts as backpressured and as busy.
 PRESSED: Final = 0.5
 BUSY: Final = 0.7
-#: Records count as unevenly spread if one subtask has this many times its fair share.
+#: Data counts as skewed if one subtask receives this multiple of the average number of records.
 SKEWED: Final = 1.5
-#: This many equal errors are reported, until the last of them is this old.
+#: An error is reported after ERRORS_MIN occurrences, until ERRORS_MS after the last occurrence.
 ERRORS_MIN: Final = 3
 ERRORS_MS: Final = 10 * _MINUTE
-#: A source is reported as falling behind if its backlog has grown for this long, and takes this
-#: many seconds of its input. Shorter peaks catch up by themselves.
+#: A source is reported as falling behind if its backlog has been above its minimum for BEHIND_MS
+#: and has grown by more than BEHIND_S seconds of input. Shorter peaks clear without intervention.
 BEHIND_MS: Final = 15 * _MINUTE
 BEHIND_S: Final = 60
-#: The size of state is sampled at this interval. State is reported as growing without end if each
-#: sample of a day is larger than the one before, the last is larger than the first by this factor,
-#: and it has a relevant size. By then every window of a day has ended once.
+#: The state size is sampled every SIZE_EVERY_MS. Unbounded growth is reported if SIZES consecutive
+#: samples increase, by a total factor of GROWN, to at least GROWN_BYTES. The samples span a day, so
+#: every daily window has closed once.
 SIZE_EVERY_MS: Final = 180 * _MINUTE
 SIZES: Final = 9
 GROWN: Final = 1.5
 GROWN_BYTES: Final = 64 << 20
-#: A checkpoint is reported as overdue if this many intervals, and at least a minute, have passed
-#: since the last one.
+#: A checkpoint is reported as overdue if this many intervals plus one minute have passed since the
+#: last completed checkpoint.
 MISSED: Final = 3
-#: Late records are reported when they have been dropped for this long, and are at least this share
-#: of what came meanwhile. A pause of the third length ends the count.
+#: Late records are reported if they have been dropped over LATE_MS and amount to at least
+#: LATE_SHARE of the input in that time. A gap of LATE_PAUSE_MS resets the count.
 LATE_MS: Final = 1 * _MINUTE
 LATE_SHARE: Final = 0.001
 LATE_PAUSE_MS: Final = 10 * _MINUTE
-#: A slot is reported when it has occupied this share of the memory that it may for this long.
+#: A slot is reported if it has used this fraction of its memory limit for MEMORY_MS.
 MEMORY_NEAR: Final = 0.9
 MEMORY_MS: Final = 1 * _MINUTE
-#: A bottleneck counts as waiting for the outside if its functions do so for this share of its work.
+#: A bottleneck counts as I/O-bound if its functions wait for this fraction of its busy time.
 MOSTLY_WAITS: Final = 0.7
 #: A call is reported as blocked after this long.
 BLOCKED_MS: Final = 1 * _MINUTE
 #: Broken checkpoint storage and implausible watermarks are reported after this long.
 CONFIRMED_MS: Final = 30_000
-#: September 2001 in seconds. As milliseconds, later times in seconds fall into January 1970.
+#: September 2001 in epoch seconds. Later values in seconds fall in January 1970 if they are
+#: interpreted as milliseconds.
 SECONDS_MIN: Final = 1_000_000_000
 #: A watermark is in the far future if it is this much ahead of the clock.
 FUTURE_MS: Final = 24 * 60 * _MINUTE
-#: The share of late records from which a stalled watermark counts as the result of an outlier.
+#: The fraction of late records at which a stalled watermark is attributed to an outlier.
 MOSTLY_LATE: Final = 0.5
-#: Memory is reported as growing if it has grown steadily for the first time span, and will reach
-#: the limit within the second one.
+#: Memory is reported as growing if it has grown steadily for GROWTH_MS and will reach the limit
+#: within GROWTH_HORIZON_MS.
 GROWTH_MS: Final = 1 * _MINUTE
 GROWTH_HORIZON_MS: Final = 20 * _MINUTE
 
 
 class Finding(Struct, frozen=True):
-    """One thing that is wrong.
+    """A problem detected in a job.
 
     Attributes:
-        rule: which rule found it, a word for programs.
-        sentence: what is wrong, and whose fault it is.
-        advice: what to do.
-        since_ms: since when.
+        rule: The machine-readable name of the rule that detected the problem.
+        sentence: A description of the problem and its cause.
+        advice: The suggested remedy.
+        since_ms: The time at which the problem began.
     """
 
     rule: str
@@ -93,15 +95,17 @@ class Finding(Struct, frozen=True):
     since_ms: int
 
 
-# ------------------------------------------------------------------------------------- figures
+# ----------------------------------------------------------------------------------------- metrics
 
 
 class LateStats(Struct, frozen=True):
-    """Records that a subtask has dropped as late, with no pause of LATE_PAUSE_MS between them.
+    """Statistics on the late records that a subtask has dropped without a gap of LATE_PAUSE_MS.
 
     Attributes:
-        dropped, taken: how many, and how many records came in that time.
-        first_ms, last_ms: when the first was seen, and the last.
+        dropped: The number of dropped records.
+        taken: The number of records received in the same period.
+        first_ms: The time at which the first drop was observed.
+        last_ms: The time at which the last drop was observed.
     """
 
     dropped: float
@@ -111,7 +115,7 @@ class LateStats(Struct, frozen=True):
 
 
 class MemoryStats(Struct, frozen=True):
-    """A slot that occupies MEMORY_NEAR of its limit or more, and since when."""
+    """The memory usage of a slot that has been at or above MEMORY_NEAR since `since_ms`."""
 
     used_bytes: int
     limit_bytes: int
@@ -133,7 +137,7 @@ class BlockedStats(Struct, frozen=True):
 
 
 class StorageStats(Struct, frozen=True):
-    """A checkpoint directory that cannot be "read" or "written", and since when."""
+    """A checkpoint directory that could not be "read" or "written" (`access`) since `since_ms`."""
 
     directory: str
     access: str
@@ -141,25 +145,28 @@ class StorageStats(Struct, frozen=True):
 
 
 class SubtaskStats(Struct, frozen=True):
-    """A subtask that runs, or has ended: then it has the last watermark, and nothing to do.
+    """The metrics of a subtask. A finished subtask has the maximum watermark and no load.
 
     Attributes:
-        busy, pressed: shares of the last minute in which it worked, and waited for room.
-        pressed_since_ms: since when `pressed` is not below PRESSED; None: it is.
-        records: what came in a second, in the last minute.
-        records_since_ms: when it last gave a record, or began.
-        watermark: what it sent last; None: none yet.
-        watermark_since_ms: when that was.
-        idle: it says itself that nobody is to wait for its event time.
-        awaits_event_time: it keeps timers or windows that end by a watermark.
-        catches_up: a source that has less before it than when it began to wait for room.
-        pending: how many records a source has not taken yet; None: it does not count them.
-        least_pending, least_pending_ms: the fewest since it runs, and when that was last.
-        waits: the part of `busy` in which its functions waited for the outside.
-        late: None: it drops no records as late.
-        memory: None: its slot has memory to spare, or no limit.
-        memory_samples: (time, bytes) of its slot over the last GROWTH_MS.
-        memory_limit: The slot's limit in bytes, or 0.
+        busy: The fraction of the last minute in which the subtask was busy.
+        pressed: The fraction of the last minute in which the subtask was backpressured.
+        pressed_since_ms: The time at which `pressed` reached PRESSED, or None if it is below that
+            threshold.
+        records: The input records per second over the last minute.
+        records_since_ms: The time at which the subtask last emitted a record, or its start time.
+        watermark: The last emitted watermark, or None if there has been none.
+        watermark_since_ms: The time at which the watermark last changed.
+        idle: Whether the subtask has marked itself as idle.
+        awaits_event_time: Whether the subtask has pending event-time timers or windows.
+        catches_up: Whether a source's backlog has shrunk since the backpressure began.
+        pending: The number of records that a source has not read yet, or None if unknown.
+        least_pending: The minimum of `pending` since the subtask started.
+        least_pending_ms: The time at which that minimum was last observed.
+        waits: The part of `busy` that user functions spent waiting for external systems.
+        late: The late-record statistics, or None if the subtask is not dropping late records.
+        memory: The slot's memory usage, or None if the slot has no limit or is well below it.
+        memory_samples: The slot's (time, bytes) samples over the last GROWTH_MS.
+        memory_limit: The slot's memory limit in bytes, or 0.
     """
 
     busy: float = 0.0
@@ -183,12 +190,13 @@ class SubtaskStats(Struct, frozen=True):
 
 
 class Input(Struct, frozen=True):
-    """An edge that a vertex reads.
+    """An input edge of a vertex.
 
     Attributes:
-        source: the id of the vertex at its other end.
-        keyed: records go where their key belongs.
-        direct: each subtask reads a part of the source's subtasks only.
+        source: The ID of the upstream vertex.
+        keyed: Whether records are partitioned by key.
+        direct: Whether the edge is pointwise, so that each subtask reads from only a subset of the
+            upstream subtasks.
     """
 
     source: str
@@ -197,7 +205,7 @@ class Input(Struct, frozen=True):
 
 
 class VertexStats(Struct, frozen=True):
-    """A vertex with all its subtasks."""
+    """The metrics of a vertex and its subtasks."""
 
     id: str
     name: str
@@ -206,11 +214,11 @@ class VertexStats(Struct, frozen=True):
 
 
 class ErrorStats(Struct, frozen=True):
-    """Why a job was restarted.
+    """An error that caused a job restart.
 
     Attributes:
-        what: its class and the user's line: "ValueError (job.py, line 12)".
-        record: what the user's function was called with, or empty.
+        what: The error class and its location in user code, such as "ValueError (job.py, line 12)".
+        record: The record that was passed to the user function, or "".
     """
 
     what: str
@@ -219,13 +227,14 @@ class ErrorStats(Struct, frozen=True):
 
 
 class CheckpointStats(Struct, frozen=True):
-    """How a job takes checkpoints.
+    """The checkpointing status of a job.
 
     Attributes:
-        interval_ms: how long after one the next is due.
-        last_ms: when the last was complete; 0: there was none.
-        waits_for: whom the one under way waits for; empty: none is under way.
-        failed: the last one failed, and none was complete after it.
+        interval_ms: The time from one checkpoint until the next is due.
+        last_ms: The completion time of the last checkpoint, or 0 if there is none.
+        waits_for: A description of what the pending checkpoint is waiting for, or "" if no
+            checkpoint is pending.
+        failed: Whether the last checkpoint failed and none has completed since.
     """
 
     interval_ms: int
@@ -235,17 +244,18 @@ class CheckpointStats(Struct, frozen=True):
 
 
 class JobStats(Struct, frozen=True):
-    """A job at one moment.
+    """A snapshot of a job's metrics.
 
     Attributes:
-        runs_since_ms: since when all its subtasks run; None: some do not. Then little can be said.
-        restarts: how many there were.
-        errors: why, the newest last; not all are remembered.
-        vertices: those before a vertex come before it.
-        checkpoints: None: it takes none by itself.
-        state_bytes: how large its state was, every SIZE_EVERY_MS, the newest last.
-        dead_letter: how many records are put aside because functions fail on them.
-        blocked: The calls that do not return.
+        runs_since_ms: The time since which all subtasks have been running. If None, some are not
+            running, and most rules are skipped.
+        restarts: The number of restarts.
+        errors: The causes of the most recent restarts, newest last.
+        vertices: The vertices in topological order.
+        checkpoints: The checkpointing status, or None without periodic checkpoints.
+        state_bytes: The state size sampled every SIZE_EVERY_MS, newest last.
+        dead_letter: The number of records that were dead-lettered because a function failed.
+        blocked: The calls that have not returned.
         storage: None if no request to the checkpoint storage is outstanding.
     """
 
@@ -262,13 +272,13 @@ class JobStats(Struct, frozen=True):
 
 
 def diagnose(job: JobStats) -> tuple[Finding, ...]:
-    """What is wrong with a job, the gravest first."""
+    """Return the findings for a job, most severe first."""
     stalls = [*_blocked(job), *_storage(job)]
     findings = [*stalls, *_same_error(job), *_dead_letter(job)]
     if job.runs_since_ms is None:
         return tuple(findings)
     findings += [*_memory(job)] or [*_memory_growth(job)]
-    # A cause replaces its symptoms.
+    # If a root cause is reported, its symptoms are omitted.
     if not stalls:
         timestamps = [*_seconds(job), *_future_timestamp(job)]
         findings += timestamps or [*_event_time(job), *_late(job)]
@@ -281,7 +291,7 @@ def diagnose(job: JobStats) -> tuple[Finding, ...]:
 
 
 def _blocked(job: JobStats) -> Iterator[Finding]:
-    """A call has not returned for BLOCKED_MS. Each location is reported once."""
+    """Report calls that have not returned for BLOCKED_MS, once per location."""
     calls = sorted(job.blocked, key=lambda call: (not call.task, -call.duration_ms))
     locations = set()
     for call in calls:
@@ -301,7 +311,7 @@ def _blocked(job: JobStats) -> Iterator[Finding]:
 
 
 def _storage(job: JobStats) -> Iterator[Finding]:
-    """The checkpoint storage has failed or not answered for CONFIRMED_MS."""
+    """Report checkpoint storage that has been failing or unresponsive for CONFIRMED_MS."""
     storage = job.storage
     if storage is not None and job.now_ms - storage.since_ms >= CONFIRMED_MS:
         yield Finding(
@@ -316,13 +326,15 @@ def _storage(job: JobStats) -> Iterator[Finding]:
 def _watermark_origins(job: JobStats, vertex: VertexStats) -> list[_Part]:
     """Return the subtask that generates the watermark of a vertex, as a list of at most one."""
     upstream = _parts_behind(vertex, {other.id: other for other in job.vertices})
-    own = [(vertex, min(vertex.subtasks, key=lambda subtask: _event_time_of((vertex, subtask))))]
-    parts = [*(level[0] for level in reversed(upstream)), *own]
+    slowest = [
+        (vertex, min(vertex.subtasks, key=lambda subtask: _event_time_of((vertex, subtask))))
+    ]
+    parts = [*(level[0] for level in reversed(upstream)), *slowest]
     return [part for part in parts if part[1].watermark not in (None, MAX_WATERMARK)][:1]
 
 
 def _seconds(job: JobStats) -> Iterator[Finding]:
-    """Windows or timers wait for a watermark that is a plausible time in seconds."""
+    """Report windows or timers that wait for a watermark that appears to be in seconds."""
     assert job.runs_since_ms is not None, "only running jobs have watermarks"
     if job.now_ms - job.runs_since_ms < CONFIRMED_MS:
         return
@@ -343,12 +355,12 @@ def _seconds(job: JobStats) -> Iterator[Finding]:
 
 
 def _future_timestamp(job: JobStats) -> Iterator[Finding]:
-    """A watermark has jumped ahead of the records, and has not moved for CONFIRMED_MS."""
+    """Report a watermark that has jumped ahead of the records and stalled for CONFIRMED_MS."""
     for vertex in job.vertices:
         late = [subtask.late for subtask in vertex.subtasks if subtask.late is not None]
-        dropped = sum(figures.dropped for figures in late)
+        dropped = sum(stats.dropped for stats in late)
         is_mostly_late = (
-            dropped >= MOSTLY_LATE * sum(figures.taken for figures in late)
+            dropped >= MOSTLY_LATE * sum(stats.taken for stats in late)
             and max((f.last_ms - f.first_ms for f in late), default=0) >= CONFIRMED_MS
         )
         if not (is_mostly_late or any(edge.keyed for edge in vertex.inputs)):
@@ -370,7 +382,7 @@ def _future_timestamp(job: JobStats) -> Iterator[Finding]:
 
 
 def _memory_growth(job: JobStats) -> Iterator[Finding]:
-    """A slot's memory grows steadily toward its limit. The first such slot is named."""
+    """Report the first slot whose memory usage is growing steadily toward its limit."""
     for vertex in job.vertices:
         for index, subtask in enumerate(vertex.subtasks):
             samples = subtask.memory_samples
@@ -378,7 +390,7 @@ def _memory_growth(job: JobStats) -> Iterator[Finding]:
                 continue
             (since_ms, first), (last_ms, used) = samples[0], samples[-1]
             thirds = [samples[part * (len(samples) - 1) // 3][1] for part in range(4)]
-            # A warm-up levels off, and a step grows only once.
+            # Require growth in every third of the period to exclude warm-ups and one-time jumps.
             if used <= first or any(5 * (b - a) < used - first for a, b in pairwise(thirds)):
                 continue
             bytes_per_ms = (used - first) / (last_ms - since_ms)
@@ -398,32 +410,32 @@ def _memory_growth(job: JobStats) -> Iterator[Finding]:
 
 
 def _same_error(job: JobStats) -> Iterator[Finding]:
-    """The job was restarted ERRORS_MIN times for one error.
+    """Report a job that has been restarted ERRORS_MIN times because of the same error.
 
-    Ends ERRORS_MS after the last of them, or with another error.
+    The finding is cleared ERRORS_MS after the last occurrence, or when a different error occurs.
     """
     if not job.errors or job.now_ms - job.errors[-1].at_ms > ERRORS_MS:
         return
     last = job.errors[-1]
-    same = [one for one in job.errors if one.what == last.what]
-    if len(same) < ERRORS_MIN:
+    repeats = [error for error in job.errors if error.what == last.what]
+    if len(repeats) < ERRORS_MIN:
         return
-    told = f"Restarted {job.restarts} times"
-    if len(same) < job.restarts:
-        told += f", {len(same)} of the last {len(job.errors)}"
-    told += f" for the same error: {last.what}"
+    sentence = f"Restarted {job.restarts} times"
+    if len(repeats) < job.restarts:
+        sentence += f", {len(repeats)} of the last {len(job.errors)}"
+    sentence += f" for the same error: {last.what}"
     advice = "its Exceptions and `flow logs` say more"
     if last.record:
-        if all(one.record == last.record for one in same):
-            told += ", with the same record each time"
+        if all(error.record == last.record for error in repeats):
+            sentence += ", with the same record each time"
             advice = "let the function take that record, or drop it: no restart helps"
         else:
             advice = "let the function take such records, or drop them"
-    yield Finding("same-error", told, advice, same[0].at_ms)
+    yield Finding("same-error", sentence, advice, repeats[0].at_ms)
 
 
 def _dead_letter(job: JobStats) -> Iterator[Finding]:
-    """Records are put aside. Does not end: somebody has to look at them."""
+    """Report dead-lettered records. The finding is never cleared, because they need review."""
     if job.dead_letter:
         records = "1 record is" if job.dead_letter == 1 else f"{job.dead_letter:,} records are"
         yield Finding(
@@ -435,29 +447,31 @@ def _dead_letter(job: JobStats) -> Iterator[Finding]:
 
 
 def _event_time(job: JobStats) -> Iterator[Finding]:
-    """Timers or windows wait for event time, which stands still for STANDS_STILL_MS.
+    """Report timers or windows that wait for a watermark that has stalled for STANDS_STILL_MS.
 
-    That of others must go on, or records come, and then it takes WAITS_MS: old files are not in
-    order. Else all are silent, as at night. One that waits for room itself is not to blame.
-    Ends when event time goes on, or nobody has to wait for whom it waited for.
+    That threshold applies if other watermarks are advancing. If they are not but the source still
+    emits records, the threshold is WAITS_MS, because historical files may be read out of order.
+    Nothing is reported if all sources are quiet, for example at night, or if the source is
+    backpressured. The finding is cleared when the watermark advances or the source no longer holds
+    it back.
     """
     by_id = {vertex.id: vertex for vertex in job.vertices}
-    told = set()
+    reported = set()
     for vertex in job.vertices:
-        if not any(one.awaits_event_time for one in vertex.subtasks):
+        if not any(candidate.awaits_event_time for candidate in vertex.subtasks):
             continue
         parts = _parts_behind(vertex, by_id)
         if not parts:
             continue
         source, subtask = parts[-1][0]
-        still_ms = job.now_ms - subtask.watermark_since_ms
-        others = [one for beside in parts for _, one in beside[1:]]
-        if any(job.now_ms - one.watermark_since_ms < STANDS_STILL_MS for one in others):
-            is_told = still_ms >= STANDS_STILL_MS
+        stalled_ms = job.now_ms - subtask.watermark_since_ms
+        others = [candidate for level in parts for _, candidate in level[1:]]
+        if any(job.now_ms - candidate.watermark_since_ms < STANDS_STILL_MS for candidate in others):
+            is_stalled = stalled_ms >= STANDS_STILL_MS
         else:
-            is_told = still_ms >= WAITS_MS and not _is_silent(job, subtask)
-        if is_told and subtask.pressed < PRESSED and source.id not in told:
-            told.add(source.id)
+            is_stalled = stalled_ms >= WAITS_MS and not _is_silent(job, subtask)
+        if is_stalled and subtask.pressed < PRESSED and source.id not in reported:
+            reported.add(source.id)
             yield _held_back(job, source, subtask)
 
 
@@ -465,37 +479,44 @@ _Part = tuple[VertexStats, SubtaskStats]
 
 
 def _parts_behind(vertex: VertexStats, by_id: dict[str, VertexStats]) -> list[list[_Part]]:
-    """The way from a vertex to the source that its event time waits for.
+    """Return the path from a vertex to the source that holds back its watermark.
 
-    Each step has those whose watermarks are combined, the one that is behind first.
+    Each element lists the subtasks whose watermarks are combined at that level, lowest watermark
+    first.
     """
-    way: list[list[_Part]] = []
+    path: list[list[_Part]] = []
     while parts := sorted(_parts(vertex, by_id), key=_event_time_of):
         vertex, subtask = parts[0]
-        if way and (subtask.watermark is None) != (way[-1][0][1].watermark is None):
-            break  # the next vertex makes watermarks of its own, by a WatermarkStrategy
-        way.append(parts)
-    return way
+        if path and (subtask.watermark is None) != (path[-1][0][1].watermark is None):
+            break  # the downstream vertex generates watermarks with a WatermarkStrategy
+        path.append(parts)
+    return path
 
 
 def _parts(vertex: VertexStats, by_id: dict[str, VertexStats]) -> list[_Part]:
-    """The subtasks whose watermarks a vertex combines; of a direct edge the one that is behind."""
-    found: list[_Part] = []
+    """Return the upstream subtasks whose watermarks a vertex combines.
+
+    For a pointwise edge, only the subtask with the lowest watermark is included.
+    """
+    parts: list[_Part] = []
     for edge in vertex.inputs:
         source = by_id[edge.source]
         counted = [
-            (source, one)
-            for one in source.subtasks
-            if one.watermark != MAX_WATERMARK and not one.idle
+            (source, subtask)
+            for subtask in source.subtasks
+            if subtask.watermark != MAX_WATERMARK and not subtask.idle
         ]
-        found += [min(counted, key=_event_time_of)] if edge.direct and counted else counted
-    return found
+        parts += [min(counted, key=_event_time_of)] if edge.direct and counted else counted
+    return parts
 
 
 def _event_time_of(part: _Part) -> tuple[int, int]:
-    """Its watermark; of equal ones the last that came there is behind."""
-    _, one = part
-    return NO_TIMESTAMP if one.watermark is None else one.watermark, -one.watermark_since_ms
+    """Return a sort key by watermark. Among equal watermarks, the most recent sorts first."""
+    _, subtask = part
+    return (
+        NO_TIMESTAMP if subtask.watermark is None else subtask.watermark,
+        -subtask.watermark_since_ms,
+    )
 
 
 def _is_silent(job: JobStats, subtask: SubtaskStats) -> bool:
@@ -504,49 +525,56 @@ def _is_silent(job: JobStats, subtask: SubtaskStats) -> bool:
 
 def _held_back(job: JobStats, source: VertexStats, subtask: SubtaskStats) -> Finding:
     since_ms = subtask.watermark_since_ms
-    told = f"Event time stands still for {_span(job.now_ms - since_ms)}: it waits for {source.name}"
+    sentence = (
+        f"Event time stands still for {_span(job.now_ms - since_ms)}: it waits for {source.name}"
+    )
     if len(source.subtasks) > 1:
-        told += f" ({source.subtasks.index(subtask) + 1}/{len(source.subtasks)})"
+        sentence += f" ({source.subtasks.index(subtask) + 1}/{len(source.subtasks)})"
     advice = "give its WatermarkStrategy `.with_idleness(...)`: then nobody waits for a silent one"
     if _is_silent(job, subtask):
-        told += ", which gives no records"
+        sentence += ", which gives no records"
     elif subtask.watermark is None:
-        told += ", which gives records and no watermarks"
+        sentence += ", which gives records and no watermarks"
         advice = "give it a WatermarkStrategy, `.with_idleness(...)` if a part of it may be silent"
     else:
-        told += ", whose records bring no later time (a part of it may give none)"
-    return Finding("event-time", told, advice, since_ms)
+        sentence += ", whose records bring no later time (a part of it may give none)"
+    return Finding("event-time", sentence, advice, since_ms)
 
 
 def _bottleneck(job: JobStats) -> Iterator[Finding]:
-    """A vertex waits for room for WAITS_MS, and one behind it is busy and does not wait itself.
+    """Report a busy vertex that has backpressured an upstream vertex for WAITS_MS.
 
-    Ends when the former waits no more. Not told while a source catches up.
+    The reported vertex is not backpressured itself. The finding is cleared when the backpressure
+    ends, and is suppressed while a source is catching up.
     """
-    if any(one.catches_up for vertex in job.vertices for one in vertex.subtasks):
+    if any(subtask.catches_up for vertex in job.vertices for subtask in vertex.subtasks):
         return
     pressed = {
         vertex.id: min(times)
         for vertex in job.vertices
-        if (times := [t for one in vertex.subtasks if (t := one.pressed_since_ms) is not None])
+        if (
+            times := [
+                t for subtask in vertex.subtasks if (t := subtask.pressed_since_ms) is not None
+            ]
+        )
     }
     for vertex in job.vertices:
         waiting = [pressed[edge.source] for edge in vertex.inputs if edge.source in pressed]
         if not waiting or vertex.id in pressed:
             continue
         since_ms = min(waiting)
-        busiest = max(vertex.subtasks, key=lambda one: one.busy)
+        busiest = max(vertex.subtasks, key=lambda subtask: subtask.busy)
         if busiest.busy < BUSY or job.now_ms - since_ms < WAITS_MS:
             continue
         share, advice = _skew(vertex, busiest)
-        told = f"{vertex.name} holds up all before it for {_span(job.now_ms - since_ms)}"
-        yield Finding("bottleneck", f"{told}: {share}", advice, since_ms)
+        sentence = f"{vertex.name} holds up all before it for {_span(job.now_ms - since_ms)}"
+        yield Finding("bottleneck", f"{sentence}: {share}", advice, since_ms)
 
 
 def _skew(vertex: VertexStats, busiest: SubtaskStats) -> tuple[str, str]:
-    """How the load is spread, and what helps."""
+    """Return a description of a vertex's load distribution and the matching advice."""
     number, total = vertex.subtasks.index(busiest) + 1, len(vertex.subtasks)
-    records = sum(one.records for one in vertex.subtasks)
+    records = sum(subtask.records for subtask in vertex.subtasks)
     busy = f"subtask {number}/{total} is {busiest.busy:.0%} busy"
     if total == 1 or not records or busiest.records * total < SKEWED * records:
         if busiest.waits >= MOSTLY_WAITS * busiest.busy:
@@ -566,25 +594,27 @@ def _skew(vertex: VertexStats, busiest: SubtaskStats) -> tuple[str, str]:
 
 
 def _falls_behind(job: JobStats) -> Iterator[Finding]:
-    """More waits for a source than ever in BEHIND_MS, by what comes in within BEHIND_S.
+    """Report a source whose backlog has been above its minimum for BEHIND_MS.
 
-    Ends when there is less again: a source that works off a backlog has the least all the time.
+    The excess must be more than BEHIND_S seconds of input. The finding is cleared when the backlog
+    shrinks again. A source that is catching up is always at its minimum, so it is not reported.
     """
     for vertex in job.vertices:
-        late = [
-            one
-            for one in vertex.subtasks
-            if one.pending is not None and job.now_ms - one.least_pending_ms >= BEHIND_MS
+        lagging = [
+            subtask
+            for subtask in vertex.subtasks
+            if subtask.pending is not None and job.now_ms - subtask.least_pending_ms >= BEHIND_MS
         ]
-        pending = sum(one.pending or 0.0 for one in late)
-        more = pending - sum(one.least_pending for one in late)
-        if not late or more <= BEHIND_S * sum(one.records for one in late):
+        pending = sum(subtask.pending or 0.0 for subtask in lagging)
+        increase = pending - sum(subtask.least_pending for subtask in lagging)
+        if not lagging or increase <= BEHIND_S * sum(subtask.records for subtask in lagging):
             continue
-        since_ms = min(one.least_pending_ms for one in late)
+        since_ms = min(subtask.least_pending_ms for subtask in lagging)
         span = _span(job.now_ms - since_ms)
         yield Finding(
             "falls-behind",
-            f"{vertex.name} falls behind for {span}: {pending:,.0f} records wait, {more:,.0f} more "
+            f"{vertex.name} falls behind for {span}: {pending:,.0f} records wait, {increase:,.0f} "
+            "more "
             "than then",
             "`flow rescale` gives it more subtasks, up to one a partition; or let the functions "
             "behind it do less per record",
@@ -593,22 +623,26 @@ def _falls_behind(job: JobStats) -> Iterator[Finding]:
 
 
 def _late(job: JobStats) -> Iterator[Finding]:
-    """A vertex has dropped LATE_SHARE of its records as late, over LATE_MS or more.
+    """Report a vertex that has dropped LATE_SHARE of its input as late over at least LATE_MS.
 
-    Ends LATE_PAUSE_MS after the last one, or when their share is smaller.
+    The finding is cleared LATE_PAUSE_MS after the last drop, or when the fraction falls below the
+    threshold.
     """
     for vertex in job.vertices:
-        late = [one.late for one in vertex.subtasks if one.late is not None]
+        late = [item.late for item in vertex.subtasks if item.late is not None]
         if not late:
             continue
-        dropped, taken = sum(one.dropped for one in late), sum(one.taken for one in late)
-        since_ms = min(one.first_ms for one in late)
-        if max(one.last_ms for one in late) - since_ms < LATE_MS or dropped < LATE_SHARE * taken:
+        dropped, received = sum(item.dropped for item in late), sum(item.taken for item in late)
+        since_ms = min(item.first_ms for item in late)
+        if (
+            max(item.last_ms for item in late) - since_ms < LATE_MS
+            or dropped < LATE_SHARE * received
+        ):
             continue
         yield Finding(
             "late-records",
             f"{vertex.name} drops records that come late: {dropped:,.0f} in "
-            f"{_span(job.now_ms - since_ms)}, {dropped / max(taken, dropped):.1%} of its input",
+            f"{_span(job.now_ms - since_ms)}, {dropped / max(received, dropped):.1%} of its input",
             "let the WatermarkStrategy allow more disorder, or keep them: `allowed_lateness`, "
             "`side_output_late_data`",
             since_ms,
@@ -616,15 +650,15 @@ def _late(job: JobStats) -> Iterator[Finding]:
 
 
 def _memory(job: JobStats) -> Iterator[Finding]:
-    """A slot has occupied MEMORY_NEAR of its limit for MEMORY_MS; the fullest one is named.
+    """Report the fullest slot that has used MEMORY_NEAR of its limit for MEMORY_MS.
 
-    Ends when it occupies less.
+    The finding is cleared when the usage falls below the threshold.
     """
     near = [
-        (one.memory, index)
+        (subtask.memory, index)
         for vertex in job.vertices
-        for index, one in enumerate(vertex.subtasks)
-        if one.memory is not None and job.now_ms - one.memory.since_ms >= MEMORY_MS
+        for index, subtask in enumerate(vertex.subtasks)
+        if subtask.memory is not None and job.now_ms - subtask.memory.since_ms >= MEMORY_MS
     ]
     if near:
         memory, index = max(near, key=lambda slot: slot[0].used_bytes / slot[0].limit_bytes)
@@ -640,14 +674,14 @@ def _memory(job: JobStats) -> Iterator[Finding]:
 
 
 def _state(job: JobStats) -> Iterator[Finding]:
-    """State has grown all day: it was more each time, and is GROWN times as much.
+    """Report state that has grown with every sample for a day, by a total factor of GROWN.
 
-    Ends with the first time that it is not more than before.
+    The finding is cleared by the first sample that is not larger than its predecessor.
     """
     sizes = job.state_bytes
     if len(sizes) < SIZES or sizes[-1] < max(GROWN_BYTES, GROWN * sizes[0]):
         return
-    if any(later <= before for before, later in pairwise(sizes)):
+    if any(current <= previous for previous, current in pairwise(sizes)):
         return
     since_ms = job.now_ms - (SIZES - 1) * SIZE_EVERY_MS
     yield Finding(
@@ -661,9 +695,9 @@ def _state(job: JobStats) -> Iterator[Finding]:
 
 
 def _checkpoint(job: JobStats, runs_since_ms: int) -> Iterator[Finding]:
-    """None was complete for a minute and the time in which MISSED are due.
+    """Report that no checkpoint has completed for MISSED intervals plus one minute.
 
-    Ends with the next one that is complete. A restart begins anew.
+    The finding is cleared by the next completed checkpoint. A restart resets the timer.
     """
     checkpoints = job.checkpoints
     if checkpoints is None:
@@ -672,13 +706,13 @@ def _checkpoint(job: JobStats, runs_since_ms: int) -> Iterator[Finding]:
     passed_ms = job.now_ms - since_ms
     if passed_ms < _MINUTE + MISSED * checkpoints.interval_ms:
         return
-    told = f"No checkpoint was complete for {_span(passed_ms)}"
+    sentence = f"No checkpoint was complete for {_span(passed_ms)}"
     if checkpoints.waits_for:
-        told += f": the next waits for {checkpoints.waits_for}"
+        sentence += f": the next waits for {checkpoints.waits_for}"
     elif checkpoints.failed:
-        told += ": the last one failed"
+        sentence += ": the last one failed"
     advice = "a restart would do all since then again: see what its Checkpoints say"
-    yield Finding("checkpoint", told, advice, since_ms)
+    yield Finding("checkpoint", sentence, advice, since_ms)
 
 
 def _date(timestamp_ms: int) -> str:
@@ -689,7 +723,7 @@ def _date(timestamp_ms: int) -> str:
 
 
 def _span(duration_ms: int) -> str:
-    """A duration in its largest unit: "42 s", "5 min"."""
+    """Format a duration in its largest whole unit, such as "42 s" or "5 min"."""
     for size, unit in ((86_400_000, "d"), (3_600_000, "h"), (60_000, "min")):
         if duration_ms >= size:
             return f"{duration_ms // size} {unit}"

@@ -1,8 +1,8 @@
-"""A job in parallel: its vertices, their subtasks, and the attempts at running them.
+"""The execution graph of a job: its vertices, their subtasks and the execution attempts.
 
-Keeps what is known about each attempt and decides which reports count: those about the current
-attempt of a subtask that the life cycle allows. It starts nothing and knows no slot but by the id
-of its allocation; the JobMaster asks it and acts.
+The graph tracks each attempt and validates state reports. A report is accepted only if it refers to
+a subtask's current attempt and is a valid state transition. The graph starts nothing and identifies
+slots only by allocation ID. The JobMaster queries it and acts on the result.
 """
 
 from __future__ import annotations
@@ -19,23 +19,24 @@ from flowyarn_engine.jobmanager.jobmaster.states import TERMINAL, ExecutionState
 from flowyarn_engine.rpc import control_pb2 as pb
 from flowyarn_engine.rpc.attempts import RUN_DIGITS, run_of
 
-#: The suffix of the metric by which sources report the records that they have not read yet.
+#: The name suffix of the metric with which sources report their number of unread records.
 _PENDING: Final = ".pendingRecords"
 
 
 class Execution(Struct, eq=False):
-    """One attempt at running a subtask.
+    """One execution attempt of a subtask.
 
     Attributes:
-        attempt: who it is, as it travels.
-        counts: of its vertex: how many current attempts are in each state.
-        timestamps: when each state was entered, milliseconds since the epoch.
-        allocation_id, resource_id, host: where it runs, once it is deployed.
-        metrics: the newest counters that its TaskManager sent.
-        values: the newest metrics of its operators, "<operator name>.<metric>".
-        blocked: The call in which its thread is stuck, if there is one.
-        has_run: it has come to its records, even if it was to be cancelled by then.
-        restored_id: the checkpoint of this job that it began with; 0: none.
+        attempt: The identity of the attempt, as sent in RPC messages.
+        counts: The number of current attempts in each state, shared with the vertex.
+        timestamps: The time at which each state was entered, in milliseconds since the epoch.
+        allocation_id, resource_id, host: The location of the attempt, set on deployment.
+        metrics: The latest I/O counters from the TaskManager.
+        values: The latest operator metrics, keyed by "<operator name>.<metric>".
+        blocked: The call in which the task's thread is stuck, if any.
+        has_run: Whether the attempt began to process records, even if it was already being
+            canceled.
+        restored_id: The ID of this job's checkpoint that the attempt restored, or 0 if none.
     """
 
     attempt: pb.ExecutionAttempt
@@ -53,24 +54,24 @@ class Execution(Struct, eq=False):
     restored_id: int = 0
 
     def enter(self, state: ExecutionState, at_ms: int) -> None:
-        """The one place where an execution changes state."""
+        """Transition to `state`. All state changes of an execution must use this method."""
         self.counts[self.state] -= 1
         self.state = move(self.state, state)
         self.counts[state] += 1
         self.timestamps[state] = at_ms
 
     def pending_records(self) -> float | None:
-        """How many records its source has not taken yet; None where that does not count them."""
+        """Return the source's number of unread records, or None if it is not reported."""
         pending = [value for name, value in self.values.items() if name.endswith(_PENDING)]
         return sum(pending) if pending else None
 
     def late_records(self) -> float:
-        """How many records its operators have dropped as late."""
+        """Return the number of late records that the task's operators have dropped."""
         return sum(value for name, value in self.values.items() if name.endswith(LATE_RECORDS))
 
 
 class ExecutionVertex(Struct, eq=False):
-    """A subtask: its current attempt and those before it."""
+    """A subtask with its current and previous execution attempts."""
 
     vertex: ExecutionJobVertex
     subtask_index: int
@@ -79,7 +80,7 @@ class ExecutionVertex(Struct, eq=False):
 
     @property
     def task_name(self) -> str:
-        """As tasks are named in logs and errors: "Map (2/4)#0"."""
+        """The task name used in logs and errors, such as "Map (2/4)#0"."""
         attempt = self.current.attempt.attempt_number
         total = self.vertex.parallelism
         return f"{self.vertex.name} ({self.subtask_index + 1}/{total})#{attempt}"
@@ -89,8 +90,8 @@ class ExecutionJobVertex(Struct, eq=False):
     """A vertex of the JobGraph with its subtasks.
 
     Attributes:
-        counts: how many subtasks are in each state. Whoever asks after every report whether all
-            are in one does not look at all of them.
+        counts: The number of subtasks in each state. It avoids scanning all subtasks after every
+            state report.
     """
 
     job_vertex: graph_pb.JobVertex
@@ -111,11 +112,11 @@ class ExecutionJobVertex(Struct, eq=False):
 
     @property
     def parallelism(self) -> int:
-        """How many subtasks it has."""
+        """The number of subtasks."""
         return self.job_vertex.parallelism
 
     def state(self) -> ExecutionState:
-        """One state for all subtasks, by Flink's rule."""
+        """Return the aggregate state of the subtasks, following Flink's rule."""
         counts = self.counts
         for state in (ExecutionState.FAILED, ExecutionState.CANCELED, ExecutionState.CANCELING):
             if counts[state]:
@@ -136,12 +137,11 @@ class ExecutionJobVertex(Struct, eq=False):
 
 
 class Report(Struct, frozen=True):
-    """What a report of a task's state came to.
+    """The result of an accepted task state report.
 
     Attributes:
-        subtask: whose it was.
-        state: the state that it has now: a task that fails, or finishes, while it is being
-            cancelled counts as cancelled.
+        subtask: The subtask that the report refers to.
+        state: The new state. A task that fails or finishes during cancellation becomes CANCELED.
     """
 
     subtask: ExecutionVertex
@@ -149,14 +149,15 @@ class Report(Struct, frozen=True):
 
 
 class ExecutionGraph:
-    """The executions of one job.
+    """The execution attempts of one job.
 
     Args:
-        graph: the job.
-        epoch: the leader epoch: makes attempt ids of two JobManagers differ.
-        at_ms: the time.
-        prior_attempts_max: how many attempts before the current one are kept for display.
-        attempt_number: of the first attempts here; earlier ones were another JobManager's.
+        graph: The job graph.
+        epoch: The leader epoch, which makes attempt IDs unique across JobManagers.
+        at_ms: The current time.
+        prior_attempts_max: The number of previous attempts to retain per subtask for display.
+        attempt_number: The number of the first attempts. Lower numbers were used by a previous
+            JobManager.
     """
 
     def __init__(
@@ -189,10 +190,10 @@ class ExecutionGraph:
     def _new_execution(
         self, vertex_id: str, index: int, number: int, at_ms: int, has_run: bool | None = None
     ) -> Execution:
-        text = f"{self._epoch}/{self.graph.job_id}/{vertex_id}/{index}/{number}"
+        identity = f"{self._epoch}/{self.graph.job_id}/{vertex_id}/{index}/{number}"
         run = run_of(self.graph.job_id, self._epoch, number)
         attempt = pb.ExecutionAttempt(
-            id=run + hashlib.sha256(text.encode()).hexdigest()[len(run) : 32],
+            id=run + hashlib.sha256(identity.encode()).hexdigest()[len(run) : 32],
             vertex_id=vertex_id,
             subtask_index=index,
             attempt_number=number,
@@ -203,24 +204,24 @@ class ExecutionGraph:
         execution.timestamps[ExecutionState.CREATED] = at_ms
         return execution
 
-    # ------------------------------------------------------------------ looking
+    # ------------------------------------------------------------------------------------- queries
 
     @property
     def run(self) -> str:
-        """What the ids of all current attempts begin with (see `run_of`)."""
+        """The common ID prefix of all current attempts (see `run_of`)."""
         return next(self.subtasks()).current.attempt.id[:RUN_DIGITS]
 
     def subtasks(self) -> Iterator[ExecutionVertex]:
-        """All subtasks, in the order of the graph: producers before consumers."""
+        """Yield all subtasks in topological order, producers before consumers."""
         for vertex in self.vertices.values():
             yield from vertex.subtasks
 
     def current(self, attempt_id: str) -> ExecutionVertex | None:
-        """The subtask whose current attempt this is; None for a dead or unknown attempt."""
+        """Return the subtask of a current attempt, or None for an outdated or unknown attempt."""
         return self._by_attempt.get(attempt_id)
 
     def of_operator(self, operator_id: str, index: int) -> ExecutionVertex | None:
-        """The subtask that runs that operator's instance."""
+        """Return the operator's subtask with this index, or None if it does not exist."""
         vertex_id = self._operator_vertex.get(operator_id)
         if vertex_id is None:
             return None
@@ -228,7 +229,7 @@ class ExecutionGraph:
         return subtasks[index] if 0 <= index < len(subtasks) else None
 
     def in_slot(self, allocation_id: str) -> list[ExecutionVertex]:
-        """The subtasks whose current attempt was deployed to that slot and is not over."""
+        """Return the subtasks whose current attempt is alive in the slot."""
         return [
             subtask
             for subtask in self._in_slot.get(allocation_id, ())
@@ -236,22 +237,22 @@ class ExecutionGraph:
         ]
 
     def all_in(self, *states: ExecutionState) -> bool:
-        """Whether every current attempt is in one of these states."""
+        """Return whether every current attempt is in one of `states`."""
         return all(
             sum(vertex.counts[state] for state in states) == len(vertex.subtasks)
             for vertex in self.vertices.values()
         )
 
     def all_terminal(self) -> bool:
-        """Whether every current attempt is over."""
+        """Return whether every current attempt is in a terminal state."""
         return self.all_in(*TERMINAL)
 
-    # ------------------------------------------------------------------ changing
+    # ------------------------------------------------------------------------------------- updates
 
     def place(
         self, subtask: ExecutionVertex, allocation_id: str, resource_id: str, host: str, at_ms: int
     ) -> None:
-        """The current attempt of a subtask is deployed to a slot."""
+        """Assign a subtask's current attempt to a slot and mark it as DEPLOYING."""
         execution = subtask.current
         execution.enter(ExecutionState.DEPLOYING, at_ms)
         execution.allocation_id = allocation_id
@@ -262,10 +263,10 @@ class ExecutionGraph:
     def report(
         self, attempt_id: str, state: ExecutionState, failure: pb.Failure | None, at_ms: int
     ) -> Report | None:
-        """Take note of what a TaskManager says; None where it does not count.
+        """Apply a state report from a TaskManager, or return None if it is ignored.
 
-        It does not when the attempt is not the current one, or is over, or when the news is older
-        than what is known (a RUNNING that crossed our cancelling).
+        A report is ignored if the attempt is not current, if the attempt has terminated, or if the
+        report is stale, such as a RUNNING report that raced with a cancellation.
         """
         subtask = self._by_attempt.get(attempt_id)
         if subtask is None:
@@ -278,35 +279,37 @@ class ExecutionGraph:
         if not execution.state.alive or not may_move(execution.state, state):
             return None
         if state is ExecutionState.CANCELING:
-            return None  # a task does not decide that it is cancelled, the job's master does
+            return None  # only the JobMaster can start a cancellation
         execution.enter(state, at_ms)
         if state is ExecutionState.FAILED:
             execution.failure = failure
         return Report(subtask, state)
 
     def cancel(self, subtasks: Iterable[ExecutionVertex], at_ms: int) -> list[ExecutionVertex]:
-        """Cancel current attempts; gives those whose TaskManager must be told.
+        """Cancel the current attempts and return the subtasks whose TaskManager must be notified.
 
-        What was not deployed yet is CANCELED at once; what is over or cancelled already stays.
+        Undeployed attempts become CANCELED immediately. Attempts that have terminated or are
+        already CANCELING do not change.
         """
-        to_tell = []
+        to_notify = []
         for subtask in subtasks:
             execution = subtask.current
             if execution.state.terminal or execution.state is ExecutionState.CANCELING:
                 continue
             if execution.state.alive:
                 execution.enter(ExecutionState.CANCELING, at_ms)
-                to_tell.append(subtask)
+                to_notify.append(subtask)
             else:
                 execution.enter(ExecutionState.CANCELED, at_ms)
-        return to_tell
+        return to_notify
 
     def slot_gone(
         self, allocation_id: str, failure: pb.Failure, at_ms: int
     ) -> list[ExecutionVertex]:
-        """A slot's process is gone: what ran in it is over; gives the subtasks that failed by it.
+        """Terminate the attempts in a lost slot and return the subtasks that failed.
 
-        Those that were being cancelled are CANCELED: that is how a task ends which did not answer.
+        Attempts that were CANCELING become CANCELED. This is how the cancellation of an
+        unresponsive task completes.
         """
         failed = []
         for subtask in self.in_slot(allocation_id):
@@ -320,7 +323,7 @@ class ExecutionGraph:
         return failed
 
     def reset(self, subtasks: Iterable[ExecutionVertex], number: int, at_ms: int) -> None:
-        """Give subtasks, whose current attempts are over, a new attempt of that number each."""
+        """Replace each subtask's terminated attempt with a new attempt numbered `number`."""
         for subtask in subtasks:
             old = subtask.current
             assert old.state.terminal, "a subtask has one live attempt at most"
@@ -341,7 +344,7 @@ class ExecutionGraph:
             self._by_attempt[new.attempt.id] = subtask
 
     def reshape(self, shape: Mapping[str, int], at_ms: int) -> None:
-        """Give vertices another parallelism; all attempts have just been made anew."""
+        """Change the parallelism of vertices. All attempts must have just been reset."""
         for vertex_id, parallelism in shape.items():
             vertex = self.vertices[vertex_id]
             vertex.job_vertex.parallelism = parallelism
@@ -349,7 +352,7 @@ class ExecutionGraph:
                 del self._by_attempt[subtask.current.attempt.id]
                 vertex.counts[subtask.current.state] -= 1
             del vertex.subtasks[parallelism:]
-            # Every restart gives all subtasks a new attempt, so this number was not used before.
+            # Every restart creates a new attempt for all subtasks, so this number is still unused.
             number = vertex.subtasks[0].current.attempt.attempt_number
             for index in range(len(vertex.subtasks), parallelism):
                 execution = self._new_execution(vertex_id, index, number, at_ms)
@@ -358,7 +361,7 @@ class ExecutionGraph:
                 self._by_attempt[execution.attempt.id] = subtask
 
     def show_ended(self, finished: bool, at_ms: int) -> None:
-        """Let all tasks look as over as a job is whose end an earlier JobManager has seen."""
+        """Mark all tasks as terminated, for a job that ended under a previous JobManager."""
         states = [ExecutionState.CANCELED]
         if finished:
             states = [ExecutionState.SCHEDULED, ExecutionState.DEPLOYING, ExecutionState.FINISHED]
@@ -367,9 +370,10 @@ class ExecutionGraph:
                 subtask.current.enter(state, at_ms)
 
     def record_metrics(self, metrics: pb.TaskMetrics) -> None:
-        """Keep the metrics of a current attempt; others are ignored.
+        """Store the metrics of a current attempt and ignore those of other attempts.
 
-        One that is over has sent its final counters with its state: these are older.
+        The I/O counters of a terminated attempt are not overwritten, because its final state report
+        contained newer values.
         """
         subtask = self._by_attempt.get(metrics.attempt_id)
         if subtask is not None:

@@ -1,4 +1,4 @@
-"""Which part of a job is connected: what has to restart when some of it fails."""
+"""Failover regions: the connected parts of a job that restart together."""
 
 from __future__ import annotations
 
@@ -13,32 +13,32 @@ from flowyarn_engine.jobmanager.jobmaster.scheduler import SlotKey, slot_of, sub
 def region_of(
     executions: ExecutionGraph, failed: Iterable[ExecutionVertex]
 ) -> list[ExecutionVertex] | None:
-    """What has to restart with subtasks that failed: all that is connected with them.
+    """Return the failover region of the failed subtasks: all subtasks connected to them.
 
-    Slots are restarted, not subtasks: a process that has run some begins no others. So what shares
-    a slot is connected too.
+    The unit of restart is the slot, because a process that has run subtasks is not reused for
+    others. Subtasks that share a slot therefore also count as connected.
 
     Returns:
-        None: the whole job.
+        The subtasks to restart, or None if the whole job must restart.
     """
     if any(edge.partitioner not in POINTWISE for edge in executions.graph.edges):
         return None
-    found = {slot_of(subtask) for subtask in failed}
-    waiting = list(found)
-    while waiting:
-        slot = waiting.pop()
+    region_slots = {slot_of(subtask) for subtask in failed}
+    unvisited = list(region_slots)
+    while unvisited:
+        slot = unvisited.pop()
         for edge in executions.graph.edges:
             for other in _joined(executions, edge, slot):
-                if other not in found:
-                    found.add(other)
-                    waiting.append(other)
-    region = [one for slot in sorted(found) for one in subtasks_of(executions, slot)]
-    everything = sum(vertex.parallelism for vertex in executions.vertices.values())
-    return region if 0 < len(region) < everything else None
+                if other not in region_slots:
+                    region_slots.add(other)
+                    unvisited.append(other)
+    region = [subtask for slot in sorted(region_slots) for subtask in subtasks_of(executions, slot)]
+    total_subtasks = sum(vertex.parallelism for vertex in executions.vertices.values())
+    return region if 0 < len(region) < total_subtasks else None
 
 
 def _joined(executions: ExecutionGraph, edge: graph_pb.JobEdge, slot: SlotKey) -> Iterator[SlotKey]:
-    """The slots with which a slot exchanges records over a pointwise edge."""
+    """Yield the slots that exchange records with `slot` over a pointwise edge."""
     source, target = executions.vertices[edge.source], executions.vertices[edge.target]
     widths = source.parallelism, target.parallelism
     for vertex, peer, peers_of in (

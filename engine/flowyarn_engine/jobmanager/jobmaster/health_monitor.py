@@ -1,7 +1,7 @@
-"""Snapshots of jobs for their diagnosis: what tasks report, and since when it is so.
+"""Job health monitoring: samples task metrics and tracks how long conditions persist.
 
-Taken on each tick of the heartbeat: whoever lists jobs reads what was found then, and asks nothing
-of their subtasks.
+Jobs are sampled on every heartbeat tick. Job listings read the findings of the last tick and do not
+query any subtasks.
 """
 
 from __future__ import annotations
@@ -42,12 +42,12 @@ _THERE: Final = (ExecutionState.RUNNING, ExecutionState.FINISHED)
 
 
 class _Past(Struct):
-    """What an attempt did when it was looked at last, and since when.
+    """An attempt's metrics at the previous sample, and the times at which they last changed.
 
     Attributes:
-        pending, from_watermark: how far a source had come when it began to wait for room.
-        least_pending, least_pending_ms: when the fewest records waited for a source, and how many.
-        dropped, taken: its totals of late records and of all that came.
+        pending, from_watermark: A source's backlog and watermark when backpressure began.
+        least_pending, least_pending_ms: A source's smallest backlog, and when it was last observed.
+        dropped, taken: The total numbers of late records and of input records.
     """
 
     records: int
@@ -67,26 +67,27 @@ class _Past(Struct):
 
 
 class JobHealthMonitor:
-    """Looks at jobs now and then, and leaves with each what is wrong (`JobMaster.findings`)."""
+    """Periodically diagnoses jobs and stores the results in `JobMaster.findings`."""
 
     def __init__(self) -> None:
-        #: Attempt id -> its earlier figures, for current attempts only.
+        #: Attempt ID -> previous metrics, for current attempts only.
         self._past: dict[str, _Past] = {}
-        #: Job ID -> `storage_successes` while a request is outstanding, and since when.
+        #: Job ID -> `storage_successes` and the start time of the wait, while a request is
+        #: outstanding.
         self._storage_waits: dict[str, tuple[int, int]] = {}
 
     def examine(self, jobs: Iterable[JobMaster], now_ms: int) -> None:
-        """Look at all jobs; those that neither run nor are restarted have nothing wrong."""
+        """Diagnose all jobs. Only running or restarting jobs can have findings."""
         before, self._past = self._past, {}
         waits, self._storage_waits = self._storage_waits, {}
         for master in jobs:
             if master.status in (JobStatus.RUNNING, JobStatus.RESTARTING):
-                figures = replace(
+                stats = replace(
                     self._figures(master, before, now_ms),
                     blocked=tuple(_blocked(master)),
                     storage=self._storage(master, waits.get(master.job_id), now_ms),
                 )
-                master.findings = diagnosis.diagnose(figures)
+                master.findings = diagnosis.diagnose(stats)
                 master.trend.add(master.executions, now_ms)
             else:
                 master.findings = ()
@@ -103,27 +104,27 @@ class JobHealthMonitor:
         return StorageStats(checkpoints.settings.directory, checkpoints.storage_waits, since_ms)
 
     def _figures(self, master: JobMaster, before: dict[str, _Past], now_ms: int) -> JobStats:
-        causes = [one for one in master.failures.restart_causes if not _is_rescaling(one)]
+        causes = [entry for entry in master.failures.restart_causes if not _is_rescaling(entry)]
         errors = tuple(map(_error, causes))
-        current = [one.current for one in master.executions.subtasks()]
-        if master.graph.batch or any(one.state not in _THERE for one in current):
+        current = [entry.current for entry in master.executions.subtasks()]
+        if master.graph.batch or any(entry.state not in _THERE for entry in current):
             return JobStats(now_ms, None, master.restarts, errors, dead_letter=master.dead_letter)
         edges: dict[str, list[Input]] = {}
         for edge in master.graph.edges:
-            read = Input(
+            edge_input = Input(
                 edge.source, edge.partitioner == graph_pb.HASH, edge.partitioner in _DIRECT
             )
-            edges.setdefault(edge.target, []).append(read)
+            edges.setdefault(edge.target, []).append(edge_input)
         vertices = tuple(
             VertexStats(
                 vertex.id,
                 shortened(vertex.name),
                 tuple(edges.get(vertex.id, ())),
-                tuple(self._subtask(one.current, before, now_ms) for one in vertex.subtasks),
+                tuple(self._subtask(entry.current, before, now_ms) for entry in vertex.subtasks),
             )
             for vertex in master.executions.vertices.values()
         )
-        runs_since_ms = max(one.timestamps.get(ExecutionState.RUNNING, 0) for one in current)
+        runs_since_ms = max(entry.timestamps.get(ExecutionState.RUNNING, 0) for entry in current)
         last = master.checkpoints and master.checkpoints.history.last_completed
         if last:
             master.trend.add_size(last.state_bytes, now_ms)
@@ -151,14 +152,14 @@ class JobHealthMonitor:
             past.records, past.records_since_ms = io.records_out, now_ms
         if watermark != past.watermark:
             past.watermark, past.watermark_since_ms = watermark, now_ms
-        left = execution.pending_records()
-        if left is not None and left <= past.least_pending:
-            past.least_pending, past.least_pending_ms = left, now_ms
-        pressed = values.get("backPressuredTimeMsPerSecond", 0) / 1000
-        if pressed < diagnosis.PRESSED:
+        pending = execution.pending_records()
+        if pending is not None and pending <= past.least_pending:
+            past.least_pending, past.least_pending_ms = pending, now_ms
+        backpressure = values.get("backPressuredTimeMsPerSecond", 0) / 1000
+        if backpressure < diagnosis.PRESSED:
             past.pressed_since_ms = None
         elif past.pressed_since_ms is None:
-            past.pressed_since_ms, past.pending, past.from_watermark = now_ms, left, watermark
+            past.pressed_since_ms, past.pending, past.from_watermark = now_ms, pending, watermark
         dropped = execution.late_records()
         past.late = _late(past.late, dropped - past.dropped, io.records_in - past.taken, now_ms)
         past.dropped, past.taken = dropped, io.records_in
@@ -167,7 +168,7 @@ class JobHealthMonitor:
             past.memory_samples = _last_minute((*past.memory_samples, (now_ms, used)))
         return SubtaskStats(
             busy=min(values.get("busyTimeMsPerSecond", 0) / 1000, 1.0),
-            pressed=pressed,
+            pressed=backpressure,
             pressed_since_ms=past.pressed_since_ms,
             records=values.get("numRecordsInPerSecond", 0),
             records_since_ms=past.records_since_ms,
@@ -175,8 +176,8 @@ class JobHealthMonitor:
             watermark_since_ms=past.watermark_since_ms,
             idle=io.output_idle,
             awaits_event_time=io.awaits_event_time,
-            catches_up=_catches_up(past, left, now_ms),
-            pending=left,
+            catches_up=_catches_up(past, pending, now_ms),
+            pending=pending,
             least_pending=past.least_pending,
             least_pending_ms=past.least_pending_ms,
             waits=values.get("busyWaitingTimeMsPerSecond", 0) / 1000,
@@ -193,7 +194,7 @@ def _blocked(master: JobMaster) -> Iterator[BlockedStats]:
         call = execution.blocked
         if call is None or not execution.state.alive:
             continue
-        # The engine's own long calls are normal while it restores state or sorts a batch input.
+        # Long calls in engine code are normal while restoring state or sorting a batch input.
         is_streaming = execution.state is ExecutionState.RUNNING and not master.graph.batch
         if call.user_frame or is_streaming:
             is_caller = call.attempt_id == execution.attempt.id
@@ -210,7 +211,7 @@ def _last_minute(samples: tuple[tuple[int, int], ...]) -> tuple[tuple[int, int],
 
 
 def _late(before: LateStats | None, dropped: float, taken: float, now_ms: int) -> LateStats | None:
-    """The late records so far, with those that were dropped and taken since the last look."""
+    """Update the late-record statistics with the counts since the previous sample."""
     if before is None or now_ms - before.last_ms > diagnosis.LATE_PAUSE_MS:
         return LateStats(dropped, taken, now_ms, now_ms) if dropped else None
     last_ms = now_ms if dropped else before.last_ms
@@ -220,7 +221,7 @@ def _late(before: LateStats | None, dropped: float, taken: float, now_ms: int) -
 def _memory(
     before: MemoryStats | None, values: Mapping[str, float], now_ms: int
 ) -> MemoryStats | None:
-    """What a task's slot occupies, if that is near its limit."""
+    """Return the memory usage of a task's slot if it is near the limit, otherwise None."""
     used, limit = values.get("slotMemoryUsed", 0), values.get("slotMemoryMax", 0)
     if limit <= 0 or used < diagnosis.MEMORY_NEAR * limit:
         return None
@@ -228,9 +229,10 @@ def _memory(
 
 
 def _catches_up(past: _Past, pending: float | None, now_ms: int) -> bool:
-    """Whether less is left than when it began to wait for room.
+    """Return whether the backlog has shrunk since backpressure began.
 
-    Where nobody counts what is left, event time tells it: it goes faster than the clock.
+    If the backlog is not reported, the task is catching up when its watermark advances faster than
+    the wall clock.
     """
     if past.pressed_since_ms is None:
         return False
@@ -249,8 +251,8 @@ def _error(record: FailureRecord) -> ErrorStats:
     failure = record.failure
     line = raised_at(failure)
     _, _, arguments = failure.detail.partition(", called with ")
-    what = f"{failure.error_class} ({line})" if line else failure.error_class
-    return ErrorStats(what, arguments, record.at_ms)
+    description = f"{failure.error_class} ({line})" if line else failure.error_class
+    return ErrorStats(description, arguments, record.at_ms)
 
 
 def _checkpoints(master: JobMaster) -> CheckpointStats | None:

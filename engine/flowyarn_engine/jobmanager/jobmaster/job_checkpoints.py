@@ -1,8 +1,8 @@
-"""A job's checkpoints as its master keeps them: the core that decides, and everybody it speaks to.
+"""The JobMaster's checkpoint handling: connects the checkpoint coordinator to the job.
 
-The core (`checkpoint.coordinator`) knows ids and names. Here its commands become messages to tasks,
-to the job's coordinators and to the storage, and what those say becomes its events. What a run
-begins with is here too.
+The checkpoint coordinator (`checkpoint.coordinator`) works only with IDs and names. This module
+translates its commands into messages for tasks, operator coordinators and the checkpoint storage,
+and translates their replies into events. It also holds the state that a run is restored from.
 """
 
 from __future__ import annotations
@@ -44,7 +44,7 @@ from flowyarn_engine.jobmanager.jobmaster.storage_messages import (
 from flowyarn_engine.rpc import control_pb2 as pb
 from flowyarn_engine.rpc.commands import StartTimer, StopTimer
 
-#: The results of handling an event; the last three are for the job's master itself.
+#: The results of handling an event. The JobMaster handles the last three itself.
 Outcome = (
     UseStorage
     | ToTaskManager
@@ -62,19 +62,19 @@ class JobCheckpoints:
     """The checkpoints of one job.
 
     Args:
-        executions: the job's executions; only read.
-        settings: how it takes them.
-        recovered: an earlier JobManager has begun with them.
+        executions: The job's execution graph, which is not modified.
+        settings: The checkpoint settings.
+        recovered: Whether the job was started by a previous JobManager.
 
     Attributes:
-        restored: what the current run began with; None: anew.
-        history: what became of them.
-        storage_waits: The access to the storage that has not succeeded yet, "read" or "written",
-            or "". A failed write counts until the next one succeeds. Savepoints do not count.
-        storage_successes: Changes whenever the storage has proven to work.
-        publishing: the storage has not said yet how the last publication ended.
-        has_storage: a run begins by asking the storage. That of a job whose checkpoints are taken
-            on demand is made with the first one: a job that never has any pays nothing.
+        restored: The state that the current run was restored from, or None for a fresh start.
+        history: The outcomes of the job's checkpoints.
+        storage_waits: The storage access that has not succeeded yet: "read", "written" or "" for
+            none. A failed write counts until the next write succeeds. Savepoints do not count.
+        storage_successes: A counter that increases whenever the storage is confirmed to work.
+        publishing: Whether the storage has yet to report the result of the last publication.
+        has_storage: Whether a run starts by opening the storage. With on-demand checkpoints, the
+            storage is created by the first checkpoint, so a job without any has no overhead.
     """
 
     def __init__(
@@ -93,36 +93,38 @@ class JobCheckpoints:
         self._recovered = recovered
         self._core: CheckpointCoordinator | None = None
         self._restore: Restore | None = None
-        #: Ids of attempts that have processed all of their input.
+        #: The IDs of the attempts that have processed all of their input.
         self._ended: set[str] = set()
-        #: The metadata of the checkpoint that is being published, whether it is a savepoint, and
-        #: the results that the client gets once it is complete.
+        #: The metadata of the checkpoint being published, whether it is a savepoint, and the
+        #: results to send to the client once it completes.
         self._metadata = CheckpointMetadata()
         self._is_savepoint = False
         self._collected: list[Collected] = []
-        #: The id of the newest complete checkpoint.
+        #: The ID of the latest completed checkpoint.
         self._complete_id = 0
         operators = [
             operator for vertex in executions.graph.vertices for operator in vertex.operators
         ]
-        self._coordinators = {one.id: one.name for one in operators if one.has_coordinator}
+        self._coordinators = {
+            operator.id: operator.name for operator in operators if operator.has_coordinator
+        }
         self._committing = committing_sinks(executions.graph)
         self._collects = has_collect_sink(executions.graph)
 
     @property
     def was_opened(self) -> bool:
-        """Whether this JobManager has found out what the job starts from."""
+        """Whether this JobManager has determined the state that the job starts from."""
         return self._core is not None
 
     @property
     def commits(self) -> bool:
-        """Whether checkpoints may hold results that sinks have not shown yet."""
+        """Whether checkpoints may contain results that sinks have not committed yet."""
         return self.settings.enabled and self.has_storage and bool(self._committing)
 
-    # ------------------------------------------------------------------ what a run begins with
+    # ------------------------------------------------------------------------------------- restore
 
     def begin_anew(self, at_ms: int) -> None:
-        """A run begins, and no checkpoint was ever taken."""
+        """Begin a run of a job that has never taken a checkpoint."""
         self._begin()
         self.opened(StorageOpened(self._run, None, 1), at_ms)
 
@@ -130,19 +132,19 @@ class JobCheckpoints:
         self._run += 1
 
     def open(self) -> UseStorage:
-        """A run begins: ask what with."""
+        """Begin a run and return the command that loads its initial state from the storage."""
         self._begin()
         return self._use(OpenStorage(self._run, first=self._run == 1 and not self._recovered))
 
     def is_current(self, run: int) -> bool:
-        """Whether an answer is for the current run."""
+        """Return whether `run` is the number of the current run."""
         return run == self._run
 
     def opened(self, event: StorageOpened, at_ms: int) -> None:
-        """Take what this run begins with.
+        """Apply the initial state that the storage loaded for this run.
 
         Raises:
-            StateError: it does not fit the job.
+            StateError: If the state is incompatible with the job.
         """
         self._storage_succeeded("read")
         if self._core is None:
@@ -159,7 +161,7 @@ class JobCheckpoints:
             self._restore = Restore(state.metadata, state.directory, self._executions.graph)
 
     def start_coordinators(self, specs: Iterable[pb.CoordinatorSpec]) -> pb.StartCoordinators:
-        """The job's coordinators, with what they and their subtasks had in the checkpoint."""
+        """Return the coordinators' start message, with their restored state and committables."""
         start = pb.StartCoordinators(coordinators=specs, recover=True)
         state, restore = self.restored, self._restore
         if state is None or restore is None:
@@ -176,14 +178,17 @@ class JobCheckpoints:
     def last_coordinators(
         self, event: StorageOpened, specs: Iterable[pb.CoordinatorSpec]
     ) -> pb.StartCoordinators:
-        """Those that commit, for a job that is to end while it has none."""
+        """Return the start message for the committing coordinators only.
+
+        This is used when a job is terminating and has no running coordinators.
+        """
         self._take(event.state)
         return self.start_coordinators(
             spec for spec in specs if spec.operator_id in self._committing
         )
 
     def add_to(self, task: pb.TaskDeployment) -> None:
-        """Add to a task's deployment how it takes part in checkpoints, and what it begins with."""
+        """Add the checkpoint settings and the state to restore to a task's deployment."""
         settings = self.settings
         if settings.enabled:
             task.checkpointing.directory = settings.directory if settings.shared else ""
@@ -196,10 +201,10 @@ class JobCheckpoints:
             if restore is not None:
                 task.restore = restore.SerializeToString()
 
-    # ------------------------------------------------------------------ while it runs
+    # --------------------------------------------------------------------------------- running job
 
     def started(self, at_ms: int) -> list[Outcome]:
-        """All tasks run: checkpoints can be taken."""
+        """Start checkpointing, now that all tasks are running."""
         if not self.settings.enabled:
             return []
         subtasks = list(self._executions.subtasks())
@@ -216,30 +221,30 @@ class JobCheckpoints:
 
     @property
     def restored_id(self) -> int:
-        """The checkpoint of this job that the run began with; 0: none."""
+        """The ID of this job's checkpoint that the run was restored from, or 0 if none."""
         state = self.restored
         if state is None or state.directory.rpartition("/")[0] != self.settings.directory:
             return 0
         return state.metadata.checkpoint_id
 
     def forget(self, subtasks: Iterable[ExecutionVertex]) -> None:
-        """These begin anew: they have input again."""
+        """Clear the end-of-input status of subtasks that are restarting."""
         self._ended.difference_update(subtask.current.attempt.id for subtask in subtasks)
 
     def stopped(self, reason: str, at_ms: int) -> list[Outcome]:
-        """Tasks fail, or are to end."""
+        """Stop checkpointing because tasks have failed or are about to terminate."""
         return self.handle(msg.Stopped(reason, at_ms))
 
     def heard(self, message: pb.FromSlot, at_ms: int) -> list[Outcome]:
-        """A task, or the job's coordinators, say something about a checkpoint."""
+        """Handle a checkpoint message from a task or from the job's coordinators."""
         match message.WhichOneof("message"):
             case "checkpoint_acknowledged":
-                told = message.checkpoint_acknowledged
-                snapshot = TaskSnapshot.FromString(told.snapshot)
+                ack = message.checkpoint_acknowledged
+                snapshot = TaskSnapshot.FromString(ack.snapshot)
                 acknowledged = msg.Acknowledged(
-                    told.checkpoint_id,
-                    told.attempt_id,
-                    msg.TaskAcknowledgement(snapshot, told.statistics),
+                    ack.checkpoint_id,
+                    ack.attempt_id,
+                    msg.TaskAcknowledgement(snapshot, ack.statistics),
                     at_ms,
                 )
                 return self.handle(acknowledged)
@@ -248,12 +253,16 @@ class JobCheckpoints:
                 reason = f"{declined.reason.task}: {declined.reason.message}"
                 return self.handle(msg.Declined(declined.checkpoint_id, reason, at_ms))
             case "coordinator_snapshot":
-                cut = message.coordinator_snapshot
+                coordinator_snapshot = message.coordinator_snapshot
                 return self.handle(
-                    msg.CoordinatorSnapshot(cut.checkpoint_id, cut.operator_id, cut.state)
+                    msg.CoordinatorSnapshot(
+                        coordinator_snapshot.checkpoint_id,
+                        coordinator_snapshot.operator_id,
+                        coordinator_snapshot.state,
+                    )
                 )
             case "coordinators_ready" if self.commits and self.restored is not None:
-                # A coordinator is ready only after it has committed what it restored.
+                # A coordinator is ready only after it has committed its restored committables.
                 if not self.restored.committed:
                     return [self._use(MarkCommitted(self.restored.metadata.checkpoint_id))]
             case "committed":
@@ -266,13 +275,15 @@ class JobCheckpoints:
         return []
 
     def ask(self, savepoint: msg.Savepoint, at_ms: int) -> list[Outcome]:
-        """Somebody wants a savepoint: `SavepointEnded` answers, once."""
+        """Request a savepoint. The request is answered by exactly one `SavepointEnded`."""
         if self._core is None:
             return [msg.SavepointEnded(savepoint, "the job's tasks do not all run")]
         return self.handle(msg.SavepointRequested(savepoint, at_ms))
 
     def _when_all_ended(self, at_ms: int) -> list[Outcome]:
-        """After the last task has processed its input, the job may end: with a last checkpoint."""
+        """End the job if all tasks have processed their input, with a final checkpoint if
+        needed.
+        """
         if len(self._ended) < sum(
             vertex.parallelism for vertex in self._executions.vertices.values()
         ):
@@ -283,7 +294,7 @@ class JobCheckpoints:
         return [*self.stopped("the job has ended", at_ms), msg.EndJob(0)]
 
     def handle(self, event: msg.Event) -> list[Outcome]:
-        """Let the core decide."""
+        """Pass an event to the checkpoint coordinator and translate the resulting commands."""
         if self._core is None:
             return []
         outcomes: list[Outcome] = []
@@ -299,10 +310,10 @@ class JobCheckpoints:
                     self.has_storage = True
                     outcomes.append(self._use(command))
                 case msg.SnapshotCoordinators(checkpoint_id, operator_ids):
-                    cut = pb.SnapshotCoordinators(
+                    request = pb.SnapshotCoordinators(
                         checkpoint_id=checkpoint_id, operator_ids=operator_ids
                     )
-                    outcomes.append(self._to_coordinators(pb.ToSlot(snapshot_coordinators=cut)))
+                    outcomes.append(self._to_coordinators(pb.ToSlot(snapshot_coordinators=request)))
                 case msg.EndSources():
                     outcomes += self._end_sources()
                 case msg.Trigger():
@@ -320,14 +331,15 @@ class JobCheckpoints:
                     outcomes += [self._use(DiscardSavepoint(savepoint.directory)), command]
                 case _:
                     outcomes.append(command)
-        # If the job has stopped meanwhile, it will be restored from this checkpoint, so it counts.
+        # The checkpoint counts even if the job has stopped in the meantime, because the job will be
+        # restored from it.
         if isinstance(event, msg.Published):
             self._complete_id = event.checkpoint_id
             outcomes += self._collected
         return outcomes
 
     def close_tasks(self) -> list[ToTaskManager]:
-        """All that the job did is safe: its tasks may end."""
+        """Return the messages that let the tasks finish, once all of the job's work is durable."""
 
         def close(attempt_ids: list[str]) -> pb.ToSlot:
             return pb.ToSlot(close_tasks=pb.CloseTasks(attempt_ids=attempt_ids))
@@ -335,10 +347,10 @@ class JobCheckpoints:
         return _to_tasks(self._executions.subtasks(), close)
 
     def close(self, status: JobStatus, keep: bool, unfinished: bool) -> UseStorage:
-        """The job is over."""
+        """Return the command that closes the storage after the job has terminated."""
         return self._use(close_storage(self._executions.graph, status, keep, unfinished))
 
-    # ------------------------------------------------------------------ the core's commands
+    # ------------------------------------------------------------------------- checkpoint commands
 
     def _trigger(self, command: msg.Trigger) -> list[ToTaskManager]:
         savepoint = command.savepoint
@@ -352,8 +364,8 @@ class JobCheckpoints:
         )
 
         def trigger(attempt_ids: list[str]) -> pb.ToSlot:
-            to = pb.TriggerCheckpoint(barrier=barrier, attempt_ids=attempt_ids)
-            return pb.ToSlot(trigger_checkpoint=to)
+            request = pb.TriggerCheckpoint(barrier=barrier, attempt_ids=attempt_ids)
+            return pb.ToSlot(trigger_checkpoint=request)
 
         return _to_tasks(self._executions.subtasks(), trigger)
 
@@ -369,15 +381,15 @@ class JobCheckpoints:
         return _to_tasks(sources, end)
 
     def _notify(self, command: msg.Notify) -> list[Outcome]:
-        """Tell everybody; coordinators also what there is to commit."""
+        """Notify tasks and coordinators of a checkpoint's result, and commit it if it completed."""
 
         def notify(attempt_ids: list[str]) -> pb.ToSlot:
-            to = pb.NotifyCheckpoint(
+            notification = pb.NotifyCheckpoint(
                 checkpoint_id=command.checkpoint_id,
                 completed=command.completed,
                 attempt_ids=attempt_ids,
             )
-            return pb.ToSlot(notify_checkpoint=to)
+            return pb.ToSlot(notify_checkpoint=notification)
 
         outcomes: list[Outcome] = [*_to_tasks(self._executions.subtasks(), notify)]
         if self._coordinators:
@@ -387,7 +399,7 @@ class JobCheckpoints:
         return outcomes
 
     def commit(self) -> list[ToCoordinators]:
-        """Have committed what the checkpoint holds that was published last."""
+        """Return the commands that commit the most recently published checkpoint."""
         if not self._committing:
             return []
         commit = pb.Commit(checkpoint_id=self._metadata.checkpoint_id, savepoint=self._is_savepoint)
@@ -398,7 +410,7 @@ class JobCheckpoints:
         return [self._to_coordinators(pb.ToSlot(commit=commit))]
 
     def _content(self, command: msg.Publish) -> CheckpointMetadata:
-        """What a checkpoint's `_metadata` says."""
+        """Build the content of a checkpoint's `_metadata` file."""
         graph = self._executions.graph
         content = CheckpointMetadata(
             job_id=graph.job_id,
@@ -426,7 +438,8 @@ class JobCheckpoints:
         return content
 
     def _storage_succeeded(self, access: str) -> None:
-        # A storage that is full or read-only can still be read.
+        # A successful read does not clear a pending write: full or read-only storage is still
+        # readable.
         if access == "written" or self.storage_waits == access:
             self.storage_waits = ""
             self.storage_successes += 1
@@ -445,7 +458,7 @@ class JobCheckpoints:
 def close_storage(
     graph: JobGraph, status: JobStatus, keep: bool, unfinished: bool = False
 ) -> CloseStorage:
-    """What becomes of the checkpoints of a job that has ended with `status`; see CloseStorage."""
+    """Return the `CloseStorage` action for a job that has terminated with `status`."""
     committed = status is JobStatus.FINISHED or not committing_sinks(graph)
     return CloseStorage(keep, committed, unfinished and not committed)
 
@@ -453,7 +466,7 @@ def close_storage(
 def _to_tasks(
     subtasks: Iterable[ExecutionVertex], make: Callable[[list[str]], pb.ToSlot]
 ) -> list[ToTaskManager]:
-    """A message to each slot with tasks among these that live; made of their attempt ids."""
+    """Return one message per slot for the live subtasks, built by `make` from the attempt IDs."""
     by_slot: dict[tuple[str, str], list[str]] = {}
     for subtask in subtasks:
         execution = subtask.current

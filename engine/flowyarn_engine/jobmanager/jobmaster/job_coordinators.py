@@ -1,4 +1,4 @@
-"""The coordinator process of one job, as its master has it; and what it does last."""
+"""The JobMaster's handle on a job's coordinator process, and the job's final commits."""
 
 from __future__ import annotations
 
@@ -22,21 +22,22 @@ from flowyarn_engine.jobmanager.jobmaster.storage_messages import (
 from flowyarn_engine.rpc import control_pb2 as pb
 from flowyarn_engine.rpc.commands import StartTimer
 
-#: How long a job that is ending waits to learn which of its checkpoints is complete (ms).
+#: The time in milliseconds that a terminating job waits for the storage to report the latest
+#: completed checkpoint.
 STORAGE_MS_MAX: Final = 10_000
 
 
 class JobCoordinators:
-    """Starts and ends the process.
+    """Starts and stops the coordinator process of a job.
 
     Attributes:
-        alive: there is one.
-        draining: it ends after its work, since the job has finished.
-        cancelled: it ends after its work, since the job will not finish.
-        keeps_checkpoints: the last checkpoint outlives the job, which will not finish.
-        unfinished: it ended before that last work was done: what is not shown yet is in the last
-            checkpoint only.
-        outlive: a part of the job may restart while they go on.
+        alive: Whether the process exists.
+        draining: Whether the process exits after its pending work because the job has finished.
+        cancelled: Whether the process exits after its pending work because the job will not finish.
+        keeps_checkpoints: Whether the last checkpoint is retained for a job that will not finish.
+        unfinished: Whether the process exited before completing its final work. Uncommitted results
+            then exist only in the last checkpoint.
+        outlive: Whether the coordinators can keep running while a failover region restarts.
     """
 
     def __init__(self, executions: ExecutionGraph) -> None:
@@ -46,7 +47,7 @@ class JobCoordinators:
         self._executions = executions
 
     def start(self, message: pb.StartCoordinators) -> list[JobCommand]:
-        """Start one with these coordinators, if there are any."""
+        """Start the process, unless `message` contains no coordinators."""
         self.draining = False
         if not message.coordinators:
             return []
@@ -55,14 +56,16 @@ class JobCoordinators:
         return [StartCoordinators(self._job_id, message)]
 
     def drain(self) -> list[JobCommand]:
-        """All tasks have finished: let it do so too."""
+        """Let the process complete its work and exit, after all tasks have finished."""
         if self.draining:
             return []
         self.draining = True
         return [StopCoordinators(self._job_id, drain=True)]
 
     def cancel(self) -> list[JobCommand]:
-        """The job will not finish: let it do what it was told so far."""
+        """Let the process complete its pending requests and exit, for a job that will not
+        finish.
+        """
         self.cancelled = True
         if not self.alive:
             return []
@@ -70,12 +73,12 @@ class JobCoordinators:
         return [StopCoordinators(self._job_id, True, cancelled=True, keeps_checkpoints=keeps)]
 
     def ended(self, well: bool) -> None:
-        """It is gone."""
+        """Record that the process has exited."""
         self.alive = False
         self.unfinished = self.cancelled and not well
 
     def end(self) -> list[JobCommand]:
-        """End it at once."""
+        """Stop the process immediately."""
         if not self.alive:
             return []
         self.alive = False
@@ -83,11 +86,12 @@ class JobCoordinators:
 
 
 class LastCommits:
-    """Has committed what is complete when all tasks of a job are over that will not finish.
+    """Commits the last completed checkpoint of a job that will not finish.
 
-    The storage may have to say first what that is. A job that waits for its restart has no
-    coordinators: new ones commit what the last run left. What cannot be committed now stays in the
-    last checkpoint, which the storage does not remove then.
+    The commit starts after all tasks have terminated, and may have to wait for the storage to
+    report which checkpoint is complete. A job that is waiting to restart has no coordinators, so
+    new ones are started to commit the results of the previous run. Results that cannot be committed
+    remain in the last checkpoint, which the storage then retains.
     """
 
     def __init__(
@@ -100,17 +104,17 @@ class LastCommits:
 
     @property
     def done(self) -> bool:
-        """Whether the job may end."""
+        """Whether the job may terminate."""
         coordinators, checkpoints = self._coordinators, self._checkpoints
         if checkpoints is None or not checkpoints.has_storage:
             return True
         return coordinators.cancelled and not coordinators.alive
 
     def begin(self, has_run: bool) -> list[JobCommand]:
-        """All tasks are over; it may be called again.
+        """Start the final commits after all tasks have terminated. Safe to call repeatedly.
 
         Args:
-            has_run: earlier runs may have left something.
+            has_run: Whether previous runs may have left uncommitted results.
         """
         checkpoints, alive = self._checkpoints, self._coordinators.alive
         if self.done or checkpoints is None or self._coordinators.cancelled or self._waits:
@@ -122,7 +126,7 @@ class LastCommits:
         return [timer] if alive else [timer, checkpoints.open()]
 
     def heard(self, answer: StorageAnswer) -> list[JobCommand]:
-        """The storage has done something for the run that has ended."""
+        """Handle a storage result for the run that has ended."""
         checkpoints = self._checkpoints
         if checkpoints is None or checkpoints.publishing or not self._coordinators.alive:
             return []
@@ -132,7 +136,7 @@ class LastCommits:
     def opened(
         self, answer: StorageOpened | StorageRefused, specs: Iterable[pb.CoordinatorSpec]
     ) -> list[JobCommand]:
-        """The storage says what the last run left."""
+        """Handle the result of loading the previous run's state from the storage."""
         commands: list[JobCommand] = []
         if self._checkpoints is None or not self._waits:
             return commands
@@ -145,7 +149,11 @@ class LastCommits:
         return [*commands, *self._coordinators.cancel()]
 
     def give_up(self) -> list[JobCommand]:
-        """The storage has had its time. Coordinators might remove what is complete: end them."""
+        """Stop waiting for the storage after the timeout.
+
+        The coordinators are stopped immediately, because they might otherwise discard the results
+        of a completed checkpoint.
+        """
         if not self._waits:
             return []
         self._coordinators.unfinished = True

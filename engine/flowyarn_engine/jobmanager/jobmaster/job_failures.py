@@ -1,7 +1,8 @@
-"""The failures of one job: which of them is the cause, and what is remembered for people.
+"""The exception history of a job and the selection of its root cause.
 
-A task that lost its peer says so, but the peer's own end explains more. So such a reason (see
-SECONDARY) is the cause only until a better one comes.
+A task that loses the connection to a peer reports a failure, but the peer's own failure is more
+informative. Such a secondary failure (see SECONDARY) is the root cause only until a primary failure
+is reported.
 """
 
 from __future__ import annotations
@@ -13,22 +14,22 @@ from flowyarn_engine.jobmanager.jobmaster.execution_graph import ExecutionVertex
 from flowyarn_engine.jobmanager.jobmaster.job_messages import FailureRecord
 from flowyarn_engine.rpc import control_pb2 as pb
 
-#: The error classes with which tasks fail that have lost the connection to another task. If no user
-#: code is involved, some other failure is the cause.
+#: The error classes of tasks that lost the connection to another task. Unless user code is
+#: involved, the root cause is another failure.
 SECONDARY = frozenset({"ClusterError"})
 
 
 class JobFailures:
-    """What went wrong with a job.
+    """The failures of one job.
 
     Args:
-        kept_max: how many failures, and causes of restarts, are kept.
+        kept_max: The maximum number of failures, and of restart causes, to retain.
 
     Attributes:
-        history: the last of them, the newest last.
-        root: what the job fails with, or has restarted for.
-        restart_causes: what the job was restarted for, the newest last.
-        late: attempts that the checkpoint waited for which made the job fail.
+        history: The most recent failures, oldest first.
+        root: The root cause of the job's failure or latest restart.
+        restart_causes: The failures that caused restarts, oldest first.
+        late: The IDs of the attempts that had not acknowledged the checkpoint that failed the job.
     """
 
     def __init__(self, kept_max: int) -> None:
@@ -39,19 +40,19 @@ class JobFailures:
         self._kept_max = kept_max
 
     def add(self, record: FailureRecord, status: JobStatus) -> None:
-        """Something failed while the job was in `status`: the cause, unless it ends already."""
+        """Record a failure, and make it the root cause unless the job is already terminating."""
         self.history.append(record)
         del self.history[: -self._kept_max]
         if status not in (JobStatus.FAILING, JobStatus.CANCELLING):
             self.root = record
 
     def restarts_for(self, record: FailureRecord) -> None:
-        """The job is restarted for a failure."""
+        """Record a failure as the cause of a restart."""
         self.restart_causes.append(record)
         del self.restart_causes[: -self._kept_max]
 
     def explain(self, record: FailureRecord, status: JobStatus) -> None:
-        """Take a failure for the cause if that so far is that a task lost its peer."""
+        """Make a primary failure the root cause if the current root cause is secondary."""
         root = self.root
         if status not in (JobStatus.FAILING, JobStatus.RESTARTING) or root is None:
             return
@@ -63,24 +64,24 @@ class JobFailures:
                 self.add(record, status)
 
     def interrupted(self, subtask: ExecutionVertex, where: pb.Failure) -> None:
-        """If a checkpoint waited for this task in vain, tell what it was busy with."""
+        """Add a task's stack trace to the root cause if the task blocked the failed checkpoint."""
         root = self.root
         if subtask.current.attempt.id in self.late and root and not root.failure.traceback:
-            # Drops the last line, which names the exception that interrupted the task.
+            # Drop the last line, which names the exception that interrupted the task.
             frames, _, _ = where.traceback.rstrip().rpartition("\n")
             root.failure.traceback = f"{frames}\n"
             task_name, _, _ = subtask.task_name.rpartition("#")
             root.failure.detail = f"{task_name} was busy {where.detail}"
 
     def advise(self, hint: str) -> None:
-        """Say what helps, too, where there is a cause."""
+        """Append a hint to the root cause, if any."""
         if self.root is not None:
             failure = self.root.failure
             failure.hint = "; ".join(filter(None, (failure.hint, hint)))
 
 
 def record_of(reason: pb.Failure, at_ms: int, subtask: ExecutionVertex | None) -> FailureRecord:
-    """An entry of the history: a failure, and the task that it struck."""
+    """Create an exception history entry for a failure and the affected subtask, if any."""
     if subtask is None:
         return FailureRecord(reason, at_ms, reason.task, host=reason.location)
     current = subtask.current
@@ -95,7 +96,7 @@ def record_of(reason: pb.Failure, at_ms: int, subtask: ExecutionVertex | None) -
 
 
 def raised_at(reason: pb.Failure) -> str:
-    """The user's innermost line: "job.py, line 12"; empty where there is none."""
+    """Return the innermost user frame, such as "job.py, line 12", or "" if there is none."""
     frames = re.findall(r'^  File "(?:.*/)?(.+)", line (\d+)', reason.traceback, re.M)
     return f"{frames[-1][0]}, line {frames[-1][1]}" if frames else ""
 

@@ -1,21 +1,23 @@
-"""One job, from its start to its end: joins the cores that decide parts of it.
+"""The JobMaster: the state machine that manages one job from start to termination.
 
-Events in, commands out; no clock, no I/O. What it promises:
-- every command of `handle` is to be carried out in order, before the next event is handled;
-- a job ends in FINISHED, FAILED, CANCELED or SUSPENDED, once; `JobEnded` is the last word about it;
-- the failure that a job ends with is the first that was a cause: a task that lost its peer says so,
-  but the peer's own end explains more (job_failures.py);
-- nothing that a dead attempt sends is acted upon.
+It combines the smaller state machines of this package. It receives events and returns commands, and
+uses no clock or I/O. Its contract is:
 
-Every failure restarts the job, if its restart strategy (failover.py) allows: its coordinators end
-at once, its tasks are cancelled; after a delay new coordinators start, then all tasks, in new
-processes. So nothing of the earlier try lives on. A job that is many independent lines restarts
-those that were struck (`region_of`), in the same way; the others go on, and its coordinators too if
-they can.
+- The caller must execute the commands from `handle` in order, before handling the next event.
+- A job terminates exactly once, as FINISHED, FAILED, CANCELED or SUSPENDED, with `JobEnded` last.
+- A job fails with its first primary failure, not with a resulting lost connection
+  (job_failures.py).
+- Messages from terminated attempts are ignored.
 
-A job with checkpoints begins each run with what its storage has, then its coordinators, and deploys
-no task before those are ready (job_checkpoints.py). One without an interval does so when somebody
-has asked for a checkpoint or savepoint.
+Every failure restarts the job if the restart strategy (failover.py) allows it. The coordinators are
+stopped immediately and the tasks are canceled. After a delay, new coordinators start, followed by
+all tasks. They run in new processes, so nothing from the previous attempt survives. If a job
+consists of independent pipelines, only the affected failover regions (`region_of`) restart in this
+way. The other regions keep running, and so do the coordinators if they support it.
+
+A job with checkpoints begins each run by loading its state from the storage. It then starts its
+coordinators and deploys tasks only after they are ready (job_checkpoints.py). A job without a
+checkpoint interval does the same once a checkpoint or savepoint has been requested.
 """
 
 from __future__ import annotations
@@ -84,48 +86,48 @@ from flowyarn_engine.jobmanager.jobmaster.storage_messages import StorageOpened,
 from flowyarn_engine.rpc import control_pb2 as pb
 from flowyarn_engine.rpc.commands import StartTimer, StopTimer, TimerKey, failure
 
-#: The first part of the key of the timer after which more tasks are deployed.
+#: The key prefix of the timer that triggers the next batch of task deployments.
 DEPLOYMENT_TIMER = "deployment"
-#: The first part of the key of the timer that ends the delay before a restart.
+#: The key prefix of the restart delay timer.
 RESTART_TIMER = "restart"
-#: The hint for a failure that a restart strategy would have survived.
+#: The hint for a job that fails although its restart strategy allows a restart.
 NO_RESTART_HINT = (
     "the job was not restarted: its client has begun to fetch its results, which would come again; "
     "write them to a sink instead"
 )
-#: The explanation for a failure that came again after every restart.
+#: The hint for a failure that recurred after every restart.
 HOPELESS: Final = "it came again after each restart, so the job has ended"
-#: The error and its hint if a job cannot go on because its client fetches results and some are
-#: lost.
+#: The error message and hint for a job that cannot resume because results for its client were lost.
 LOST_RESULTS: Final = "results on their way to the client were lost with the JobManager"
 LOST_RESULTS_HINT: Final = "start the job again, or write its results to a sink"
-#: The states of a job that will not finish, while its tasks are ending and its last results are
-#: shown.
+#: The states of a job that will not finish, while its tasks terminate and its last results are
+#: committed.
 _ENDING: Final = (JobStatus.FAILING, JobStatus.CANCELLING)
 
 
 class JobMaster:
-    """Decides for one job.
+    """The state machine that manages one job.
 
     Args:
-        graph: the job.
-        epoch: the leader epoch.
-        strategy: what to do on failures.
-        at_ms: the time.
-        checkpoints: how it takes checkpoints; None: it takes none, and starts from none.
-        prior_attempts_max, failures_max: how many earlier attempts of a subtask, and failures of
-            the job, are kept for display.
-        recovered: what is known of a job that an earlier JobManager led.
-        restarts_regions: only what is connected with a task that failed is restarted.
+        graph: The job graph.
+        epoch: The leader epoch.
+        strategy: The restart strategy.
+        at_ms: The current time.
+        checkpoints: The checkpoint settings, or None if the job neither takes nor restores
+            checkpoints.
+        prior_attempts_max, failures_max: The numbers of previous attempts per subtask and of job
+            failures to retain for display.
+        recovered: The recovery information, if the job was taken over from a previous JobManager.
+        restarts_regions: Whether to restart only the failover region of a failed task.
 
     Attributes:
-        failures: what went wrong.
-        restarts: how often the job was restarted, or is about to be.
-        checkpoints: its checkpoints; None: it has nothing to do with any.
-        recovered: what was known of it when this JobManager took it over.
-        findings: what is wrong with it, as `figures.Examiner` found when it looked last.
-        dead_letter: how many records it has put aside since functions fail on them.
-        trend: its last hour.
+        failures: The job's exception history and root cause.
+        restarts: The number of restarts, including a pending restart.
+        checkpoints: The job's checkpoints, or None if it does not use any.
+        recovered: The recovery information from when this JobManager took over the job.
+        findings: The problems found by the latest run of `JobHealthMonitor`.
+        dead_letter: The number of records that were dead-lettered because functions failed on them.
+        trend: The job's metric history for the last hour.
     """
 
     def __init__(
@@ -167,7 +169,7 @@ class JobMaster:
         self._repetition = RepeatedFailureDetector()
         self._restart_due = False
         self._fails_without_checkpoint: pb.Failure | None = None
-        #: The final status of a job that is ending.
+        #: The final status of a job that is terminating.
         self._ends_as = JobStatus.FAILED
         self._restarts_regions = restarts_regions
         #: The subtasks that restart while the job is RESTARTING; None if all of them do.
@@ -175,8 +177,7 @@ class JobMaster:
         self._collected = False
         self._join(self.executions)
         self._rescaling = Rescaling(graph)
-        #: Whether everything that tasks need beside their slots is ready (storage and
-        #: coordinators).
+        #: Whether the storage and the coordinators are ready, so that tasks need only their slots.
         self._ready = False
         self._commands: list[JobCommand] = []
 
@@ -188,13 +189,13 @@ class JobMaster:
         self._last_commits = LastCommits(self.job_id, self.checkpoints, self._coordinators)
 
     def rest(self) -> None:
-        """The job is over, and somebody has kept how its tasks ended: let go of them."""
+        """Release the execution graph of a terminated job after its task results are archived."""
         assert self.status.is_terminal_state()
         self.checkpoints = None
         self._join(ExecutionGraph(graph_pb.JobGraph(job_id=self.job_id), self._epoch, 0))
 
     def handle(self, event: JobEvent) -> list[JobCommand]:
-        """What follows from an event. Nothing any more once the job has ended."""
+        """Handle an event and return the resulting commands. A terminated job ignores events."""
         if self.status.is_terminal_state():
             return []
         match event:
@@ -244,7 +245,7 @@ class JobMaster:
         return commands
 
     def job_information(self) -> pb.JobInformation:
-        """What every slot of the job is told."""
+        """Return the job information that is sent to each of the job's slots."""
         graph = self.graph
         return pb.JobInformation(
             job_id=graph.job_id,
@@ -256,10 +257,10 @@ class JobMaster:
             blobs=graph.blobs,
         )
 
-    # ------------------------------------------------------------------ start and end
+    # ----------------------------------------------------------------------- start and termination
 
     def _recover(self, recovered: Recovered, at_ms: int) -> None:
-        """Begin where an earlier JobManager has left the job: to its client that is a restart."""
+        """Take over the job from a previous JobManager. The client sees this as a restart."""
         end = recovered.end
         self.restarts = recovered.restarts
         if end is None:
@@ -277,7 +278,7 @@ class JobMaster:
         self.timestamps = {JobStatus.INITIALIZING: end.started_ms, end.status: end.ended_ms}
 
     def _enter(self, status: JobStatus, at_ms: int) -> None:
-        """The one place where the job changes state."""
+        """Transition to `status`. The status of an active job changes only in this method."""
         self.status = move(self.status, status)
         self.timestamps[status] = at_ms
         self._commands.append(StatusChanged(self.job_id, status))
@@ -301,11 +302,15 @@ class JobMaster:
         self._run(at_ms)
 
     def _why_not_recovered(self) -> pb.Failure | None:
-        """Ask the restart strategy whether a recovered job without checkpoints starts over."""
+        """Return a failure if the restart strategy forbids rerunning a recovered job, else None.
+
+        The strategy applies only to jobs without periodic checkpoints.
+        """
         has_interval = self.checkpoints and self.checkpoints.settings.schedule.interval_ms > 0
         if self.recovered is None or not self.recovered.is_failure or has_interval:
             return None
-        # The strategy is new, so it learns the earlier failures first. The last one is this loss.
+        # The strategy is new, so replay the earlier failures. The last one is the loss of the
+        # JobManager.
         causes = [c for c in self.failures.restart_causes if c.failure.error_class != RESCALING]
         decision = [self._strategy.handle(TaskFailed(cause.at_ms)) for cause in causes][-1]
         if not isinstance(decision, RestartLimitReached):
@@ -318,11 +323,11 @@ class JobMaster:
         )
 
     def _run(self, at_ms: int, region: list[ExecutionVertex] | None = None) -> None:
-        """Start everything, coordinators first; they need to know what the job begins with.
+        """Begin a run: load the initial state, start the coordinators and schedule the tasks.
 
         Args:
-            at_ms: the time.
-            region: if only a part of the job is to start: its subtasks.
+            at_ms: The current time.
+            region: The subtasks to start, or None for the whole job.
         """
         self._ready = False
         if self.checkpoints is not None and self.checkpoints.has_storage:
@@ -385,7 +390,7 @@ class JobMaster:
         self._settle(at_ms)
 
     def _settle(self, at_ms: int) -> None:
-        """Take the next step if the tasks are where it needs them."""
+        """Terminate or restart the job if its tasks have reached the required states."""
         status = self.status
         if status is JobStatus.RUNNING and self.executions.all_in(ExecutionState.FINISHED):
             if self._coordinators.alive:
@@ -422,8 +427,8 @@ class JobMaster:
                 continue
             in_slot = self.executions.in_slot(allocation_id)
             if in_slot:
-                struck = record_of(event.reason, event.at_ms, in_slot[0])
-                self.failures.explain(struck, self.status)
+                record = record_of(event.reason, event.at_ms, in_slot[0])
+                self.failures.explain(record, self.status)
             for subtask in in_slot:
                 self._commands += self._operator_events.take_back(subtask)
             failed += self._slots.lost(allocation_id, event.reason, event.at_ms)
@@ -466,7 +471,10 @@ class JobMaster:
         self._settle(event.at_ms)
 
     def _let_go_on(self, resource_id: str, allocation_id: str) -> None:
-        """A slot stood still. Is it lost by now, it gets no answer, and its TaskManager ends it."""
+        """Allow a slot to resume after its process was paused.
+
+        A slot that is already considered lost receives no reply, and its TaskManager terminates it.
+        """
         if self._slots.owns(allocation_id):
             go_on = pb.ForSlot(allocation_id=allocation_id, message=pb.ToSlot(go_on=pb.GoOn()))
             answer = pb.ToTaskManager(for_slot=go_on)
@@ -475,18 +483,21 @@ class JobMaster:
     def _operator_event(self, said: SlotMessageReceived) -> None:
         event = said.message.operator_event
         if self.status is JobStatus.RESTARTING and self._region is None:
-            return  # the whole job restarts, so its new tasks will send the event again
+            return  # the whole job is restarting, so its new tasks will resend the event
         if self._operator_events.wants_checkpoint(event) and self.checkpoints is not None:
             self._checkpoint(self.checkpoints.handle(CheckpointRequested(said.at_ms)), said.at_ms)
             return
-        passed_on = self._operator_events.from_task(said.resource_id, event)
-        self._collected |= any(isinstance(one, Collected) for one in passed_on)
-        self._commands += passed_on
+        forwarded = self._operator_events.from_task(said.resource_id, event)
+        self._collected |= any(isinstance(command, Collected) for command in forwarded)
+        self._commands += forwarded
 
     # ------------------------------------------------------------------ failures and restarts
 
     def _failed(self, record: FailureRecord, tasks: Iterable[ExecutionVertex] = ()) -> None:
-        """Something failed that a restart may mend: these tasks, or what belongs to all."""
+        """Restart or fail the job after a failure that may be recoverable.
+
+        `tasks` contains the failed subtasks, and is empty for a global failure.
+        """
         rescaling = self._rescaling.former is not None
         runs = self.status is JobStatus.RUNNING or (
             self.status is JobStatus.RESTARTING and self._region is not None
@@ -503,7 +514,7 @@ class JobMaster:
         if isinstance(decision, RestartLimitReached):
             self._fail(record)
             return
-        if self._collected:  # after a restart the client would get the same results again
+        if self._collected:  # a restart would send duplicate results to the client
             record.failure.hint = record.failure.hint or NO_RESTART_HINT
             self._fail(record)
             return
@@ -511,7 +522,7 @@ class JobMaster:
         self._begin_restart(record, decision.delay_ms, self._struck(tasks))
 
     def _struck(self, tasks: Iterable[ExecutionVertex]) -> list[ExecutionVertex] | None:
-        """What restarts because these tasks failed; None: all."""
+        """Return the subtasks to restart after `tasks` failed, or None for the whole job."""
         coordinators, checkpoints = self._coordinators, self.checkpoints
         vertices = self.executions.vertices.values()
         finished = any(vertex.counts[ExecutionState.FINISHED] for vertex in vertices)
@@ -519,13 +530,13 @@ class JobMaster:
             not self._restarts_regions
             or self._operator_events.collects
             or (coordinators.alive and not coordinators.outlive)
-            # With checkpoints all tasks end together, after the last one, and that was about to
-            # happen.
+            # With checkpointing, all tasks finish together after the final checkpoint, so the whole
+            # job was about to finish.
             or (finished and checkpoints is not None and checkpoints.settings.enabled)
         ):
             return None
-        before = [] if self.status is JobStatus.RUNNING else self._region or []
-        return region_of(self.executions, [*before, *tasks]) if tasks else None
+        restarting = [] if self.status is JobStatus.RUNNING else self._region or []
+        return region_of(self.executions, [*restarting, *tasks]) if tasks else None
 
     def _begin_restart(
         self, record: FailureRecord, delay_ms: int, region: list[ExecutionVertex] | None = None
@@ -584,8 +595,8 @@ class JobMaster:
         settings = self.checkpoints.settings if self.checkpoints is not None else None
         checkpointed = settings is not None and settings.enabled and not settings.on_demand
         if event.reason is not None and coordinators.draining and not checkpointed:
-            # All tasks have finished, and their results are visible: a restart would produce them
-            # again.
+            # All tasks have finished and their results are visible, so a restart would duplicate
+            # them.
             self._fail(record_of(event.reason, event.at_ms, None))
         elif event.reason is not None:
             self._failed(record_of(event.reason, event.at_ms, None))
@@ -621,7 +632,7 @@ class JobMaster:
             self._opened(checkpoints, answer, event.at_ms)
 
     def _opened(self, checkpoints: JobCheckpoints, answer: StorageOpened, at_ms: int) -> None:
-        """It is known what a run begins with."""
+        """Continue starting a run after the storage has loaded its initial state."""
         try:
             checkpoints.opened(answer, at_ms)
         except StateError as error:
@@ -641,7 +652,7 @@ class JobMaster:
         self._deploy_when_ready(at_ms, ready=not start.coordinators)
 
     def _checkpoint(self, outcomes: list[Outcome], at_ms: int) -> None:
-        """Do what comes of an event of the job's checkpoints."""
+        """Apply the outcomes of a checkpoint event."""
         for outcome in outcomes:
             match outcome:
                 case SavepointEnded(savepoint) if savepoint is self._rescaling.wish:
@@ -671,11 +682,11 @@ class JobMaster:
 
     def _savepoint_wanted(self, event: SavepointWanted) -> None:
         savepoint = event.savepoint
-        refusal = "" if self.checkpoints is not None else "the job takes no checkpoints"
-        if savepoint.parallelism and not refusal:
-            refusal = self._rescaling.ask(savepoint, event.free_slots)
-        if refusal:
-            answer = SavepointEnded(savepoint, refusal)
+        rejection = "" if self.checkpoints is not None else "the job takes no checkpoints"
+        if savepoint.parallelism and not rejection:
+            rejection = self._rescaling.ask(savepoint, event.free_slots)
+        if rejection:
+            answer = SavepointEnded(savepoint, rejection)
             self._commands.append(SavepointAnswered(self.job_id, answer))
         elif savepoint.parallelism and self.waits_for_slots:
             self._rescaling.next = rescaled(self.graph, savepoint.parallelism)
@@ -683,29 +694,32 @@ class JobMaster:
         elif self.checkpoints is not None:
             self._checkpoint(self.checkpoints.ask(savepoint, event.at_ms), event.at_ms)
 
-    # ------------------------------------------------------------------ another parallelism
+    # ----------------------------------------------------------------------------------- rescaling
 
     @property
     def waits_for_slots(self) -> bool:
-        """Whether it would run if there were more slots."""
+        """Whether the job is RUNNING but does not have all of its slots yet."""
         return self.status is JobStatus.RUNNING and not self._slots.complete
 
     def _change_parallelism(self, wish: Savepoint, at_ms: int) -> None:
-        """No task runs, or all hold still behind a complete checkpoint: start them anew."""
-        why = wish.reason or f"parallelism {wish.parallelism} was asked for"
-        reason = failure(RESCALING, why)
+        """Restart the tasks with the new parallelism.
+
+        Either no task is running, or all tasks are paused after a completed checkpoint.
+        """
+        message = wish.reason or f"parallelism {wish.parallelism} was asked for"
+        reason = failure(RESCALING, message)
         self._begin_restart(record_of(reason, at_ms, None), 0)
         self._settle(at_ms)
 
     def _go_back(self, record: FailureRecord) -> None:
-        """The job does not start with its new parallelism: it goes on as it was."""
+        """Restart with the previous parallelism after the job failed to start with the new one."""
         self._rescaling.go_back()
         self._answer_rescaling(f"{record.failure.message}; it goes on as it was")
         self._begin_restart(record, 0)
         self._settle(record.at_ms)
 
     def _answer_rescaling(self, why_not: str = "") -> None:
-        """Answer who wanted another parallelism, if somebody did."""
+        """Reply to the pending rescaling request, if any."""
         answer = self._rescaling.ended(why_not)
         if answer is not None:
             self._commands.append(SavepointAnswered(self.job_id, answer))

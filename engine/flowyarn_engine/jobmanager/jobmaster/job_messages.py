@@ -1,4 +1,4 @@
-"""What a JobMaster hears and says: its events and commands, and what it remembers of failures."""
+"""The events and commands of a JobMaster, and its failure and recovery records."""
 
 from __future__ import annotations
 
@@ -23,27 +23,30 @@ class Start(Struct, frozen=True):
 
 
 class Cancel(Struct, frozen=True):
-    """Somebody wants the job to end."""
+    """A request to cancel the job."""
 
     at_ms: int
 
 
 class Suspend(Struct, frozen=True):
-    """What the job lives in ends: its cluster, its program or its client. Nobody wanted its end."""
+    """Suspend the job because its cluster, program or client is terminating.
+
+    Unlike a cancellation, a suspension was not requested by the user.
+    """
 
     reason: pb.Failure
     at_ms: int
 
 
 class Fail(Struct, frozen=True):
-    """Something beside its tasks makes the job fail for good."""
+    """Fail the job permanently for a reason outside its tasks."""
 
     reason: pb.Failure
     at_ms: int
 
 
 class SlotArrived(Struct, frozen=True):
-    """The ResourceManager has a slot for the job."""
+    """The ResourceManager has offered a slot to the job."""
 
     resource_id: str
     host: str
@@ -52,7 +55,7 @@ class SlotArrived(Struct, frozen=True):
 
 
 class SlotsLost(Struct, frozen=True):
-    """Slots are gone for one reason, or were refused."""
+    """One or more slots were lost or rejected for the same reason."""
 
     allocation_ids: tuple[str, ...]
     reason: pb.Failure
@@ -60,7 +63,7 @@ class SlotsLost(Struct, frozen=True):
 
 
 class TaskReported(Struct, frozen=True):
-    """A TaskManager says where an attempt stands."""
+    """A TaskManager has reported the state of an execution attempt."""
 
     resource_id: str
     state: pb.TaskState
@@ -68,7 +71,7 @@ class TaskReported(Struct, frozen=True):
 
 
 class SlotMessageReceived(Struct, frozen=True):
-    """A slot has a message for the job that its TaskManager does not open."""
+    """A slot has sent a message to the job, which its TaskManager forwarded as is."""
 
     resource_id: str
     message: pb.FromSlot
@@ -76,26 +79,27 @@ class SlotMessageReceived(Struct, frozen=True):
 
 
 class CoordinatorNotification(Struct, frozen=True):
-    """The job's coordinators have something to say about starting, or about a checkpoint."""
+    """A message from the job's coordinators about their startup or a checkpoint."""
 
     message: pb.FromSlot
     at_ms: int
 
 
 class StorageResult(Struct, frozen=True):
-    """Something was done where the job's checkpoints are kept."""
+    """The result of an operation on the job's checkpoint storage."""
 
     answer: StorageAnswer
     at_ms: int
 
 
 class SavepointWanted(Struct, frozen=True):
-    """Somebody wants a savepoint, a checkpoint now, or another parallelism behind one.
+    """A request for a savepoint, an immediate checkpoint, or rescaling after a checkpoint.
 
-    `SavepointAnswered` answers, once.
+    The request is answered by exactly one `SavepointAnswered`.
 
     Attributes:
-        free_slots: how many slots the job could have beside its own; None: more would come.
+        free_slots: The number of additional slots available to the job, or None if more slots can
+            be allocated on demand.
     """
 
     savepoint: Savepoint
@@ -104,26 +108,28 @@ class SavepointWanted(Struct, frozen=True):
 
 
 class CheckpointDue(Struct, frozen=True):
-    """The timer of the job's checkpoints fired."""
+    """The job's checkpoint timer fired."""
 
     at_ms: int
 
 
 class CoordinatorEvent(Struct, frozen=True):
-    """A coordinator sends an event to a subtask; so does the client's side of a collect sink."""
+    """An event for a subtask from a coordinator or from the client side of a collect sink."""
 
     event: pb.OperatorEvent
 
 
 class CoordinatorsEnded(Struct, frozen=True):
-    """The coordinator process is gone: as it was told to, or with a failure."""
+    """The coordinator process has exited, either on request (`reason` is None) or with a
+    failure.
+    """
 
     reason: pb.Failure | None
     at_ms: int
 
 
 class DeploymentDue(Struct, frozen=True):
-    """Others were heard meanwhile: the next tasks may be deployed."""
+    """The JobManager has handled other events, so the next batch of tasks can be deployed."""
 
     at_ms: int
 
@@ -160,7 +166,8 @@ class ToTaskManager(Struct, frozen=True):
     """Send a message to a TaskManager.
 
     Attributes:
-        if_leader: only when it is proved that no other JobManager has the job by now.
+        if_leader: Whether to send only after confirming that this JobManager is still the job's
+            leader.
     """
 
     resource_id: str
@@ -176,13 +183,13 @@ class StatusChanged(Struct, frozen=True):
 
 
 class JobEnded(Struct, frozen=True):
-    """The job is over, and holds nothing any more."""
+    """The job has terminated and released all of its resources."""
 
     job_id: str
 
 
 class StartCoordinators(Struct, frozen=True):
-    """Start the job's coordinator process; the message says with which coordinators."""
+    """Start the job's coordinator process with the coordinators listed in `message`."""
 
     job_id: str
     message: pb.StartCoordinators
@@ -196,14 +203,15 @@ class ToCoordinators(Struct, frozen=True):
 
 
 class StopCoordinators(Struct, frozen=True):
-    """End the coordinator process: after its work where `drain`, at once otherwise.
+    """Stop the coordinator process, either after draining its work or immediately.
 
-    A drained one is answered by CoordinatorsEnded.
+    If `drain` is true, `CoordinatorsEnded` reports the exit of the process.
 
     Attributes:
-        cancelled: the job does not finish: what is in complete checkpoints is committed, if that
-            does not take long.
-        keeps_checkpoints: somebody may go on from the last one, and needs what it refers to.
+        cancelled: Whether the job will not finish. Completed checkpoints are still committed if
+            that does not take long.
+        keeps_checkpoints: Whether a job may be restored from the last checkpoint, so that the data
+            it references must be retained.
     """
 
     job_id: str
@@ -213,14 +221,14 @@ class StopCoordinators(Struct, frozen=True):
 
 
 class UseStorage(Struct, frozen=True):
-    """Have something done where the job's checkpoints are kept, after all before it."""
+    """Execute an action on the job's checkpoint storage, after all previous actions."""
 
     job_id: str
     action: StorageAction
 
 
 class SavepointAnswered(Struct, frozen=True):
-    """What came of a wish for a savepoint."""
+    """The result of a savepoint request."""
 
     job_id: str
     answer: SavepointEnded
@@ -252,13 +260,13 @@ JobCommand = (
 
 
 class JobEnd(Struct, frozen=True):
-    """How a job ended.
+    """The final outcome of a job.
 
     Attributes:
         status: FINISHED, FAILED, CANCELED or SUSPENDED.
-        started_ms, ended_ms: milliseconds since the epoch.
-        failure: why it failed, or was suspended.
-        retained: its last checkpoints stay.
+        started_ms, ended_ms: The start and end times, in milliseconds since the epoch.
+        failure: The cause of the failure or suspension.
+        retained: Whether the job's last checkpoints are retained.
     """
 
     status: JobStatus
@@ -280,11 +288,11 @@ class FailureRecord(Struct, frozen=True):
 
 
 class JobPast(Struct, frozen=True):
-    """What people want to know of a job's time under earlier JobManagers.
+    """The history of a job under previous JobManagers, retained for display.
 
     Attributes:
-        started_ms: milliseconds since the epoch; 0: nobody has kept that.
-        failures, restart_causes: see `JobFailures`.
+        started_ms: The start time in milliseconds since the epoch, or 0 if it was not recorded.
+        failures, restart_causes: See `JobFailures`.
     """
 
     started_ms: int = 0
@@ -296,14 +304,14 @@ NO_PAST: Final = JobPast()
 
 
 class Recovered(Struct, frozen=True):
-    """What is known of a job that an earlier JobManager led.
+    """The recovery information for a job that was taken over from a previous JobManager.
 
     Attributes:
-        restarts: how often it has been restarted; where it goes on, this time included.
-        end: how it ended; None: it goes on.
-        past: what it has behind it, where it goes on.
-        is_failure: Whether the restart strategy of a job without periodic checkpoints decides.
-            Otherwise the job always runs again.
+        restarts: The number of restarts, including this recovery if the job resumes.
+        end: The job's final outcome, or None if the job resumes.
+        past: The job's history, if the job resumes.
+        is_failure: Whether the restart strategy decides if a job without periodic checkpoints is
+            rerun. If false, the job is always rerun.
     """
 
     restarts: int

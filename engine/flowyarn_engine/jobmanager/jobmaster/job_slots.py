@@ -1,4 +1,4 @@
-"""The slots of one job, from the request to the deployment of its tasks."""
+"""Slot allocation and task deployment for one job."""
 
 from __future__ import annotations
 
@@ -28,21 +28,22 @@ from flowyarn_engine.jobmanager.jobmaster.states import ExecutionState
 from flowyarn_engine.rpc import control_pb2 as pb
 from flowyarn_engine.rpc.slot_addresses import pack
 
-#: One event deploys at most this many subtasks: a tenth of a second of the JobManager's time.
+#: The number of subtasks after which one event stops deploying to further TaskManagers. It
+#: corresponds to about 0.1 s of JobManager time.
 DEPLOYED_AT_ONCE = 1000
 
 
 class JobSlots:
-    """Asks for what a job needs, and puts its tasks there.
+    """Requests the slots that a job needs and deploys its tasks to them.
 
     Args:
-        executions: the job's executions.
-        epoch: the leader epoch.
-        checkpoints: add to each task what it begins with.
+        executions: The job's execution graph.
+        epoch: The leader epoch.
+        checkpoints: The job's checkpoints, which provide the state that each task restores.
 
     Attributes:
-        complete: all slots are there that the job needs.
-        deploying: some tasks are deployed, others still wait for it.
+        complete: Whether the job has all the slots that it needs.
+        deploying: Whether some tasks are deployed while others are still waiting.
     """
 
     def __init__(
@@ -56,25 +57,27 @@ class JobSlots:
         self._pool = SlotPool(executions.graph.job_id, epoch)
 
     def require(self, part: Iterable[ExecutionVertex] | None = None) -> list[JobCommand]:
-        """The job (re)starts, or a part of it: ask for its slots."""
+        """Request the slots for starting or restarting the whole job, or only `part` of it."""
         self.complete = False
         if part is None:
-            wanted = SlotsRequired(tuple(required_slots(self._executions.graph)))
+            requirement = SlotsRequired(tuple(required_slots(self._executions.graph)))
         else:
-            wanted = SlotsRequired(tuple(sorted({slot_of(one) for one in part})), part=True)
-        return self._take(self._pool.handle(wanted))
+            requirement = SlotsRequired(
+                tuple(sorted({slot_of(subtask) for subtask in part})), part=True
+            )
+        return self._take(self._pool.handle(requirement))
 
     def arrived(self, event: SlotArrived) -> list[JobCommand]:
-        """A slot is there."""
+        """Add an offered slot to the pool."""
         offered = SlotOffered(event.offer.allocation_id, event.resource_id, event.host, event.offer)
         return self._take(self._pool.handle(offered))
 
     def owns(self, allocation_id: str) -> bool:
-        """Whether a slot is one of this job's."""
+        """Return whether the slot belongs to this job."""
         return self._pool.owns(allocation_id)
 
     def lost(self, allocation_id: str, reason: pb.Failure, at_ms: int) -> list[ExecutionVertex]:
-        """A slot of the job is gone; gives the subtasks that failed by it, or waited for it."""
+        """Remove a lost slot and return the subtasks that failed, including scheduled subtasks."""
         failed = self._executions.slot_gone(allocation_id, reason, at_ms)
         key = self._pool.key(allocation_id)
         for subtask in subtasks_of(self._executions, key):
@@ -85,17 +88,17 @@ class JobSlots:
         return failed
 
     def release(self) -> list[JobCommand]:
-        """The job has ended: give all back."""
+        """Release all slots after the job has terminated."""
         return self._take(self._pool.handle(SlotsNotNeeded()))
 
     def _take(self, commands: list[PoolCommand]) -> list[JobCommand]:
-        passed_on: list[JobCommand] = []
+        forwarded: list[JobCommand] = []
         for command in commands:
             if isinstance(command, SlotsComplete):
                 self.complete = True
             else:
-                passed_on.append(command)
-        return passed_on
+                forwarded.append(command)
+        return forwarded
 
     def cancel_tasks(
         self, at_ms: int, part: Iterable[ExecutionVertex] | None = None
@@ -120,10 +123,10 @@ class JobSlots:
         ]
 
     def deploy(self, at_ms: int) -> list[JobCommand]:
-        """Deploy tasks that wait for that, with one message to each slot.
+        """Deploy a batch of scheduled tasks, with one message per slot.
 
-        The JobManager hears nobody meanwhile, so this takes some TaskManagers at a time.
-        `deploying` says whether tasks of others still wait.
+        Deployment blocks the JobManager, so each call serves a limited number of TaskManagers.
+        Afterward, `deploying` indicates whether more tasks are waiting.
         """
         waiting: dict[str, list[ExecutionVertex]] = {}
         for subtask in self._executions.subtasks():
@@ -167,27 +170,28 @@ class JobSlots:
         return task
 
     def _addresses(self, deployed: Mapping[str, Iterable[ExecutionVertex]]) -> list[JobCommand]:
-        """Tell TaskManagers where the slots are from which theirs read.
+        """Send each TaskManager the addresses of the slots that its subtasks read from.
 
-        In an exchange each reads from all. They all get the same message then, which is made once:
-        what is made for each subtask, or for each slot, would grow with the square of the job.
+        In an all-to-all exchange, every subtask reads from every slot, so one message is built and
+        shared by all TaskManagers. Building a message per subtask or per slot would have quadratic
+        cost.
 
         Args:
-            deployed: the subtasks of each TaskManager.
+            deployed: The subtasks to deploy, grouped by TaskManager.
         """
-        everywhere = self._pool.addresses()
+        all_addresses = self._pool.addresses()
         job_id = self._executions.graph.job_id
-        if len(everywhere) == 1:
+        if len(all_addresses) == 1:
             return []
         if self._deployments.exchanges:
-            to_all = _located(job_id, everywhere)
-            return [ToTaskManager(resource_id, to_all) for resource_id in deployed]
+            shared_message = _located(job_id, all_addresses)
+            return [ToTaskManager(resource_id, shared_message) for resource_id in deployed]
         commands: list[JobCommand] = []
         for resource_id, subtasks in deployed.items():
             slots = self._deployments.read_by(subtasks)
             if slots:
-                read = {slot: everywhere[slot] for slot in sorted(slots)}
-                commands.append(ToTaskManager(resource_id, _located(job_id, read)))
+                input_addresses = {slot: all_addresses[slot] for slot in sorted(slots)}
+                commands.append(ToTaskManager(resource_id, _located(job_id, input_addresses)))
         return commands
 
 

@@ -1,7 +1,7 @@
-"""The last hour of a job, for its charts: a point with every other heartbeat or so.
+"""The last hour of a job's metrics, sampled about every second heartbeat, for charts.
 
-Of each vertex it has the records that came in a second, and the shares of time in which its worst
-subtask was busy and waited for room.
+For each vertex, a point holds the input records per second and the highest busy and backpressured
+time ratios among its subtasks.
 """
 
 from __future__ import annotations
@@ -14,13 +14,13 @@ from msgspec import Struct
 from flowyarn_engine.jobmanager.jobmaster.diagnosis import SIZE_EVERY_MS, SIZES
 from flowyarn_engine.jobmanager.jobmaster.execution_graph import ExecutionGraph, ExecutionJobVertex
 
-#: The length of the recorded history, and the least distance of two points in it (ms).
+#: The length of the recorded history and the minimum interval between two points (ms).
 SPAN_MS: Final = 3_600_000
 STEP_MS: Final = 20_000
 
 
 class VertexPoint(Struct, frozen=True):
-    """What a vertex did at one moment."""
+    """The input rate and the busy and backpressured ratios of a vertex at one point in time."""
 
     records: float
     busy: float
@@ -28,18 +28,18 @@ class VertexPoint(Struct, frozen=True):
 
 
 class Point(Struct, frozen=True):
-    """What a job did at one moment, by vertex."""
+    """The metrics of a job at one point in time, by vertex ID."""
 
     at_ms: int
     vertices: dict[str, VertexPoint]
 
 
 class Trend:
-    """What a job did lately.
+    """The recent metric history of a job.
 
     Attributes:
-        points: its last hour, the newest last.
-        state_bytes: how large its state was, every SIZE_EVERY_MS of the last day.
+        points: The samples of the last hour, oldest first.
+        state_bytes: The state sizes of the last day, sampled every `SIZE_EVERY_MS`.
     """
 
     def __init__(self) -> None:
@@ -48,25 +48,25 @@ class Trend:
         self._size_due_ms = 0
 
     def add_size(self, state_bytes: int, now_ms: int) -> None:
-        """Note how large the job's state is, unless that was done lately."""
+        """Record the job's state size, at most once per `SIZE_EVERY_MS`."""
         if now_ms >= self._size_due_ms:
             self.state_bytes.append(state_bytes)
             self._size_due_ms = now_ms + SIZE_EVERY_MS
 
     def add(self, executions: ExecutionGraph, now_ms: int) -> None:
-        """Take a point, unless the last one is too new."""
+        """Record a point, at most once per `STEP_MS`."""
         if self.points and now_ms - self.points[-1].at_ms < STEP_MS:
             return
-        now = {vertex.id: _point(vertex) for vertex in executions.vertices.values()}
-        self.points.append(Point(now_ms, now))
+        vertex_points = {vertex.id: _point(vertex) for vertex in executions.vertices.values()}
+        self.points.append(Point(now_ms, vertex_points))
 
 
 def _point(vertex: ExecutionJobVertex) -> VertexPoint:
-    """Of the newest rates, which are those of a minute."""
+    """Aggregate the latest one-minute rates of a vertex's live subtasks."""
     alive = [subtask.current.values for subtask in vertex.subtasks if subtask.current.state.alive]
 
     def worst(name: str) -> float:
-        return min(max((one.get(name, 0.0) for one in alive), default=0.0) / 1000, 1.0)
+        return min(max((metrics.get(name, 0.0) for metrics in alive), default=0.0) / 1000, 1.0)
 
-    records = sum(one.get("numRecordsInPerSecond", 0.0) for one in alive)
+    records = sum(metrics.get("numRecordsInPerSecond", 0.0) for metrics in alive)
     return VertexPoint(records, worst("busyTimeMsPerSecond"), worst("backPressuredTimeMsPerSecond"))

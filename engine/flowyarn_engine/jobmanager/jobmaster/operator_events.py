@@ -1,7 +1,8 @@
-"""Events between a job's operators and their coordinators, or its collecting sinks and the client.
+"""Routing of events between operators and coordinators, or collect sinks and the client.
 
-Decides which events count, and when a coordinator learns of an attempt: it knows one attempt of a
-subtask at a time, introduced before its first event and taken back when it is dead.
+Events of stale attempts are dropped. A coordinator knows one attempt of a subtask at a time. It is
+notified that the attempt is ready before the attempt's first event, and notified again when the
+attempt has failed.
 """
 
 from __future__ import annotations
@@ -18,16 +19,17 @@ from flowyarn_engine.jobmanager.jobmaster.job_messages import (
 )
 from flowyarn_engine.rpc import control_pb2 as pb
 
-#: The event of a collecting sink that takes no more records until the next checkpoint is complete.
+#: The event that a collect sink sends when it accepts no more records until the next checkpoint
+#: completes.
 WANTS_CHECKPOINT = b"full"
 
 
 def collected(
     executions: ExecutionGraph, metadata: CheckpointMetadata, previous_id: int
 ) -> Iterator[Collected]:
-    """What a checkpoint has for the client, and the complete one before it had not.
+    """Yield the results that a checkpoint adds since the previous completed checkpoint.
 
-    That is in the chunks of collecting sinks, see `CollectSpec`.
+    The results are the chunks that collect sinks store for the client. See `CollectSpec`.
     """
     job_id = executions.graph.job_id
     for operator in metadata.operators:
@@ -53,7 +55,7 @@ class OperatorEvents:
     """Routes the operator events of one job.
 
     Args:
-        executions: the job's executions; only read.
+        executions: The job's execution graph, which this class does not modify.
     """
 
     def __init__(self, executions: ExecutionGraph) -> None:
@@ -75,7 +77,7 @@ class OperatorEvents:
         return bool(self._collecting)
 
     def coordinators(self) -> Iterable[pb.CoordinatorSpec]:
-        """What the job's coordinator process is to run; nothing: it needs none."""
+        """Yield the specs for the job's coordinator process; none if it needs no such process."""
         for vertex in self._executions.graph.vertices:
             for operator in vertex.operators:
                 if operator.id in self._coordinated.get(vertex.id, ()):
@@ -87,7 +89,7 @@ class OperatorEvents:
                     )
 
     def introduce(self, subtask: ExecutionVertex) -> list[ToCoordinators]:
-        """The current attempt of `subtask` can be sent events from now on; says so once."""
+        """Notify the coordinators, once, that the subtask's current attempt can receive events."""
         attempt = subtask.current.attempt
         if attempt.id in self._introduced:
             return []
@@ -105,7 +107,7 @@ class OperatorEvents:
         ]
 
     def take_back(self, subtask: ExecutionVertex) -> list[ToCoordinators]:
-        """The current attempt of `subtask` is dead; says so once, to those who know it."""
+        """Notify the coordinators, once, that an attempt announced as ready has failed."""
         attempt = subtask.current.attempt
         if attempt.id not in self._introduced:
             return []
@@ -124,7 +126,7 @@ class OperatorEvents:
     def from_task(
         self, resource_id: str, event: pb.OperatorEvent
     ) -> list[ToCoordinators | Collected]:
-        """An operator sent an event from that TaskManager."""
+        """Route an event that an operator sent from the TaskManager `resource_id`."""
         subtask = self._live(event)
         if subtask is None or subtask.current.resource_id != resource_id:
             return []
@@ -135,11 +137,11 @@ class OperatorEvents:
         return []
 
     def wants_checkpoint(self, event: pb.OperatorEvent) -> bool:
-        """Whether an event says that a sink waits for the next checkpoint."""
+        """Return whether the event reports that a collect sink awaits the next checkpoint."""
         return event.operator_id in self._collecting and event.payload == WANTS_CHECKPOINT
 
     def to_task(self, event: pb.OperatorEvent) -> list[ToTaskManager]:
-        """A coordinator, or the client's side of a collecting sink, answers a subtask."""
+        """Route an event from a coordinator or a collect sink's client to its subtask."""
         subtask = self._live(event)
         if subtask is None:
             return []
@@ -148,7 +150,7 @@ class OperatorEvents:
         return [ToTaskManager(current.resource_id, pb.ToTaskManager(for_slot=envelope))]
 
     def _live(self, event: pb.OperatorEvent) -> ExecutionVertex | None:
-        """The subtask whose live attempt an event is from or for; None: drop the event."""
+        """Return the event's subtask, or None if the event is not for its live attempt."""
         subtask = self._executions.of_operator(event.operator_id, event.subtask_index)
         if subtask is None:
             return None

@@ -1,7 +1,8 @@
-"""Another parallelism for a job that runs: which of its vertices take it, and who wants it.
+"""Rescaling of a running job: tracks the request and selects the vertices to rescale.
 
-The program does not run again, so what it has said stays: a vertex keeps its parallelism if one of
-its operators was given it, and so do those that are joined to it one to one.
+The program is not run again, so its explicit settings still apply. A vertex keeps its parallelism
+if the program set it on one of the vertex's operators. Vertices connected to such a vertex by
+forward edges also keep their parallelism.
 """
 
 from __future__ import annotations
@@ -13,20 +14,20 @@ from flowyarn_engine.checkpoint.messages import Savepoint, SavepointEnded
 from flowyarn_engine.graph.job_graph_pb2 import FORWARD, JobGraph
 from flowyarn_engine.jobmanager.jobmaster.scheduler import required_slots
 
-#: The "error class" in a job's history of a restart that changes its parallelism.
+#: The error class that marks a rescaling restart in a job's failure history.
 RESCALING: Final = "Rescaling"
 
-#: Vertex id -> its parallelism.
+#: Maps each vertex ID to its parallelism.
 Shape = dict[str, int]
 
 
 class Rescaling:
-    """A job's change to another parallelism: from the wish until all tasks run with it.
+    """The state of a rescaling, from the request until all tasks run with the new parallelism.
 
     Attributes:
-        wish: who wants it; None: nobody, or he has his answer.
-        former: what the job goes back to if it does not start with another one.
-        next: what it restarts with; None: as it is.
+        wish: The pending request, or None if there is none or it has been answered.
+        former: The parallelism to roll back to if the rescaled job fails to start.
+        next: The parallelism to apply at the next restart, or None for no change.
     """
 
     def __init__(self, graph: JobGraph) -> None:
@@ -36,11 +37,12 @@ class Rescaling:
         self._graph = graph
 
     def ask(self, wish: Savepoint, free_slots: int | None) -> str:
-        """Take a wish; gives why the job cannot have it, "" if it can.
+        """Accept a rescaling request and return "", or return the reason for rejecting it.
 
         Args:
-            wish: for that parallelism.
-            free_slots: how many slots the job could have beside its own; None: more would come.
+            wish: The savepoint request that specifies the new parallelism.
+            free_slots: The number of slots available in addition to the job's own, or None if more
+                slots can be acquired on demand.
         """
         if self.wish is not None:
             return "its parallelism is being changed"
@@ -48,37 +50,37 @@ class Rescaling:
             shape = rescaled(self._graph, wish.parallelism)
         except StateError as error:
             return str(error)
-        more = _slots_more(self._graph, shape)
-        if free_slots is not None and more > free_slots:
-            return f"more slots are needed: {more}, and free are {free_slots}"
+        extra_slots = _slots_more(self._graph, shape)
+        if free_slots is not None and extra_slots > free_slots:
+            return f"more slots are needed: {extra_slots}, and free are {free_slots}"
         self.wish = wish
         return ""
 
     def change(self, parallelism: int) -> None:
-        """The job restarts, and gets it."""
+        """Apply `parallelism` at the next restart, and save the current values for a rollback."""
         self.former = shape_of(self._graph)
         self.next = rescaled(self._graph, parallelism)
 
     def go_back(self) -> None:
-        """The job does not start with it: it restarts as it was."""
+        """Restore the previous parallelism at the next restart, after a failed start."""
         self.next = self.former
 
     def ended(self, why_not: str = "") -> SavepointEnded | None:
-        """The change is done, or off; gives the answer, if somebody waits for one."""
-        wish, self.wish, self.former = self.wish, None, None
-        return SavepointEnded(wish, why_not) if wish is not None else None
+        """Finish or abort the rescaling, and return the response if a request is pending."""
+        request, self.wish, self.former = self.wish, None, None
+        return SavepointEnded(request, why_not) if request is not None else None
 
 
 def shape_of(graph: JobGraph) -> Shape:
-    """The parallelism that a job's vertices have."""
+    """Return the current parallelism of each vertex."""
     return {vertex.id: vertex.parallelism for vertex in graph.vertices}
 
 
 def rescaled(graph: JobGraph, parallelism: int) -> Shape:
-    """What a job's vertices would have with another parallelism.
+    """Return the parallelism that each vertex would have after rescaling to `parallelism`.
 
     Raises:
-        StateError: nothing would change, or a vertex has fewer key groups.
+        StateError: If nothing would change, or a vertex has too few key groups.
     """
     fixed = _fixed(graph)
     shape = _shape(graph, fixed, parallelism)
@@ -101,7 +103,7 @@ def rescaled(graph: JobGraph, parallelism: int) -> Shape:
 
 
 def slots_more(graph: JobGraph, parallelism: int) -> int:
-    """How many slots a job needs more with another parallelism; 0 if it cannot have that."""
+    """Return the number of additional slots that rescaling needs, or 0 if it is impossible."""
     try:
         return _slots_more(graph, rescaled(graph, parallelism))
     except StateError:
@@ -113,7 +115,7 @@ def _slots_more(graph: JobGraph, shape: Shape) -> int:
 
 
 def parallelism_of(graph: JobGraph) -> int:
-    """The parallelism of the vertices that can have another one; 0 if there are none."""
+    """Return the highest parallelism among the rescalable vertices, or 0 if there are none."""
     fixed = _fixed(graph)
     return max(
         [vertex.parallelism for vertex in graph.vertices if vertex.id not in fixed], default=0
@@ -121,16 +123,20 @@ def parallelism_of(graph: JobGraph) -> int:
 
 
 def parallelism_for(graph: JobGraph, slots: int | None) -> int:
-    """The greatest parallelism for which there are slots and key groups; 0 if there is none.
+    """Return the highest parallelism that the slots and key groups allow, or 0 if none fits.
 
-    slots: that the job can have; None: as many as it likes.
+    Args:
+        graph: The job graph.
+        slots: The number of slots that the job can use, or None for no limit.
     """
     fixed = _fixed(graph)
-    free = [vertex for vertex in graph.vertices if vertex.id not in fixed]
-    most = min([max(one.max_parallelism, one.parallelism) for one in free], default=0)
+    rescalable = [vertex for vertex in graph.vertices if vertex.id not in fixed]
+    limit = min(
+        [max(vertex.max_parallelism, vertex.parallelism) for vertex in rescalable], default=0
+    )
     if slots is None:
-        return most
-    for parallelism in range(min(most, slots), 0, -1):
+        return limit
+    for parallelism in range(min(limit, slots), 0, -1):
         if len(required_slots(graph, _shape(graph, fixed, parallelism))) <= slots:
             return parallelism
     return 0

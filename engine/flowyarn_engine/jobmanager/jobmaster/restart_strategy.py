@@ -1,7 +1,7 @@
-"""What to do when a job fails: give it up, or restart it, and when.
+"""Restart strategies, which decide whether and when a failed job is restarted.
 
-A restart strategy is asked once for every failure, in order; it remembers what it needs to.
-Defaults and meaning are Flink's. Randomness (jitter) and the time come from outside.
+A strategy is called once per failure, in order, and tracks its own state. The defaults and
+semantics match Flink's. The caller supplies the time and the random source for jitter.
 """
 
 from __future__ import annotations
@@ -28,7 +28,7 @@ class Restart(Struct, frozen=True):
 
 
 class RestartLimitReached(Struct, frozen=True):
-    """Fail the job; says which limit was reached."""
+    """The decision to fail the job, with a description of the limit that was reached."""
 
     why: str
 
@@ -37,22 +37,25 @@ Decision = Restart | RestartLimitReached
 
 
 class RestartStrategy(Protocol):
-    """Decides on each failure of a job."""
+    """Decides whether to restart a job after each failure."""
 
     def handle(self, event: TaskFailed) -> Decision:
-        """Called once for each failure that is not the consequence of one already handled."""
+        """Return the decision for a failure.
+
+        Called once per failure, except for failures caused by one that was already handled.
+        """
         ...
 
 
 class RepeatedFailureDetector:
-    """Finds out that no restart helps.
+    """Detects failures that a restart cannot fix.
 
-    A failure that comes of the program itself (`Failure.persists`) may pass once. If it comes again
-    and again, and no checkpoint is complete in between, it always will.
+    A failure caused by the program itself (`Failure.persists`) may be transient. It is considered
+    permanent if it recurs with no checkpoint completing in between.
     """
 
-    #: The job is given up after this many failures of its program in a row, over at least this time
-    #: (ms): a broker that is starting needs a while.
+    #: The job fails permanently after `COUNT` consecutive program failures that span at least
+    #: `MS_MIN` milliseconds. The minimum span allows time for a broker to start.
     COUNT: Final = 3
     MS_MIN: Final = 5_000
 
@@ -61,11 +64,11 @@ class RepeatedFailureDetector:
         self._completed = -1
 
     def is_hopeless(self, at_ms: int, completed: int) -> bool:
-        """Called for each such failure.
+        """Record a program failure and return whether to stop restarting the job.
 
         Args:
-            at_ms: the time.
-            completed: how many checkpoints of the job are complete.
+            at_ms: The time of the failure.
+            completed: The number of checkpoints that the job has completed.
         """
         if completed != self._completed:
             self._completed, self._first_ms, self._count = completed, at_ms, 0
@@ -77,15 +80,15 @@ class RepeatedFailureDetector:
 
 
 class NoRestart:
-    """Fails the job at once: the default of a job without checkpoints."""
+    """Fails the job immediately. This is the default for jobs without checkpointing."""
 
     def handle(self, event: TaskFailed) -> Decision:
-        """See RestartStrategy."""
+        """Fail the job."""
         return RestartLimitReached("restart-strategy.type is none")
 
 
 class FixedDelay:
-    """A number of attempts, a fixed time apart."""
+    """Restarts the job a limited number of times, with a fixed delay."""
 
     def __init__(self, attempts: int = 1, delay_ms: int = 1_000) -> None:
         self._attempts = attempts
@@ -93,7 +96,7 @@ class FixedDelay:
         self._used = 0
 
     def handle(self, event: TaskFailed) -> Decision:
-        """See RestartStrategy."""
+        """Restart after the fixed delay, or fail the job if no attempts remain."""
         if self._used >= self._attempts:
             return RestartLimitReached(
                 f"restarted {self._used} times (restart-strategy.fixed-delay.attempts)"
@@ -114,7 +117,7 @@ class FailureRate:
         self._failures: deque[int] = deque()
 
     def handle(self, event: TaskFailed) -> Decision:
-        """See RestartStrategy."""
+        """Restart after the delay, or fail the job if the failure rate is exceeded."""
         self._failures.append(event.at_ms)
         while self._failures[0] <= event.at_ms - self._interval_ms:
             self._failures.popleft()
@@ -127,7 +130,10 @@ class FailureRate:
 
 
 class ExponentialDelay:
-    """Restarts for ever, ever later; from the start again after a quiet time."""
+    """Restarts with exponential backoff, indefinitely by default.
+
+    The backoff is reset after `reset_ms` without a failure.
+    """
 
     def __init__(
         self,
@@ -151,7 +157,7 @@ class ExponentialDelay:
         self._quiet_until_ms: int | None = None
 
     def handle(self, event: TaskFailed) -> Decision:
-        """See RestartStrategy."""
+        """Restart after the current backoff, or fail the job if no attempts remain."""
         if self._quiet_until_ms is not None and event.at_ms >= self._quiet_until_ms:
             self._backoff_ms = float(self._initial_ms)
             self._used = 0

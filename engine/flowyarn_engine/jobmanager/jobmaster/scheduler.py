@@ -1,7 +1,8 @@
-"""Which subtask goes into which slot, and what it needs to know to run there.
+"""Assignment of subtasks to slots, and creation of their deployment descriptors.
 
-Plain functions of the JobGraph: no state, no time. A slot holds subtask i of each vertex of its
-slot sharing group that has one, so a group needs as many slots as its widest vertex has subtasks.
+The results depend only on the JobGraph, not on state or time. Slot i of a slot sharing group holds
+subtask i of every vertex in the group that has such a subtask. The number of slots that a group
+needs is therefore the highest parallelism among its vertices.
 """
 
 from __future__ import annotations
@@ -18,19 +19,19 @@ from flowyarn_engine.rpc import control_pb2 as pb
 
 
 class SlotKey(Struct, frozen=True, order=True):
-    """A slot that a job needs: the `index`-th one of a slot sharing group."""
+    """Identifies a required slot by its slot sharing group and its index in that group."""
 
     group: str
     index: int
 
 
 def slot_of(subtask: ExecutionVertex) -> SlotKey:
-    """The slot that a subtask runs in."""
+    """Return the slot that a subtask runs in."""
     return SlotKey(subtask.vertex.job_vertex.slot_sharing_group, subtask.subtask_index)
 
 
 def subtasks_of(executions: ExecutionGraph, slot: SlotKey) -> list[ExecutionVertex]:
-    """The subtasks that run in a slot."""
+    """Return the subtasks that run in a slot."""
     return [
         vertex.subtasks[slot.index]
         for vertex in executions.vertices.values()
@@ -41,25 +42,25 @@ def subtasks_of(executions: ExecutionGraph, slot: SlotKey) -> list[ExecutionVert
 def required_slots(
     graph: graph_pb.JobGraph, parallelism: Mapping[str, int] = MappingProxyType({})
 ) -> list[SlotKey]:
-    """All slots that a job needs, in a fixed order.
+    """Return all slots that a job needs, in a deterministic order.
 
     Args:
-        graph: the job.
-        parallelism: of vertices that are to have another one, by id.
+        graph: The job graph.
+        parallelism: Parallelism overrides by vertex ID.
     """
-    widest: dict[str, int] = {}
+    group_sizes: dict[str, int] = {}
     for vertex in graph.vertices:
         group = vertex.slot_sharing_group
-        wide = parallelism.get(vertex.id, vertex.parallelism)
-        widest[group] = max(widest.get(group, 0), wide)
-    return [SlotKey(group, index) for group, width in widest.items() for index in range(width)]
+        vertex_parallelism = parallelism.get(vertex.id, vertex.parallelism)
+        group_sizes[group] = max(group_sizes.get(group, 0), vertex_parallelism)
+    return [SlotKey(group, index) for group, width in group_sizes.items() for index in range(width)]
 
 
 class TaskDeploymentDescriptorFactory:
-    """Builds the descriptors that tasks are deployed with.
+    """Builds task deployment descriptors.
 
     Args:
-        graph: the job's executions; the current attempts are wired to each other.
+        graph: The job's execution graph. The descriptors connect its current attempts.
     """
 
     def __init__(self, graph: ExecutionGraph) -> None:
@@ -67,13 +68,13 @@ class TaskDeploymentDescriptorFactory:
         edges = graph.graph.edges
         self._in = {v: [e for e in edges if e.target == v] for v in graph.vertices}
         self._out = {v: [e for e in edges if e.source == v] for v in graph.vertices}
-        #: Whether some subtask reads from all subtasks of another vertex.
+        #: Whether the job has an all-to-all edge.
         self.exchanges = any(edge.partitioner not in POINTWISE for edge in edges)
 
     def of(self, subtask: ExecutionVertex) -> pb.TaskDeployment:
-        """What a slot must know to run the current attempt of a subtask.
+        """Return the deployment descriptor for the current attempt of a subtask.
 
-        Its length does not depend on how many producers or consumers there are.
+        The descriptor's size is independent of the number of producers and consumers.
         """
         inputs, outputs = self._in[subtask.vertex.id], self._out[subtask.vertex.id]
         return pb.TaskDeployment(
@@ -85,17 +86,19 @@ class TaskDeploymentDescriptorFactory:
         )
 
     def read_by(self, subtasks: Iterable[ExecutionVertex]) -> set[SlotKey]:
-        """The other slots from which subtasks read, over edges that join them with a few."""
+        """Return the other slots that `subtasks` read from over pointwise edges."""
         slots: set[SlotKey] = set()
         for subtask in subtasks:
-            own = slot_of(subtask)
+            consumer_slot = slot_of(subtask)
             for edge in self._in[subtask.vertex.id]:
                 if edge.partitioner not in POINTWISE:
                     continue
                 source = self._executions.vertices[edge.source]
-                width = subtask.vertex.parallelism
-                read = producers_of(own.index, source.parallelism, width, pointwise=True)
-                slots |= {slot_of(source.subtasks[index]) for index in read} - {own}
+                parallelism = subtask.vertex.parallelism
+                producers = producers_of(
+                    consumer_slot.index, source.parallelism, parallelism, pointwise=True
+                )
+                slots |= {slot_of(source.subtasks[index]) for index in producers} - {consumer_slot}
         return slots
 
     def _gate(self, edge: graph_pb.JobEdge) -> pb.InputGate:

@@ -1,9 +1,10 @@
-"""The slots of one job: which it needs, has asked for, and has.
+"""The slot pool, which tracks the required, requested and allocated slots of one job.
 
-The ResourceManager decides where a slot comes from; this decides when the job has what it needs.
-An allocation is named once and never again: a slot that is lost is asked for under a new name, so
-late news of the old one cannot be mistaken for news of the new one. A restarted job keeps its
-allocations, and gets a new process in each: an old one has threads and module globals of its past.
+The ResourceManager places slots, and the pool decides when the job has all the slots it needs.
+Allocation IDs are never reused. A lost slot is requested under a new ID, so a late message about
+the old slot cannot be mistaken for a message about the new slot. A restarted job keeps its
+allocations but gets a new process in each, because the old process still has threads and module
+globals from the previous run.
 """
 
 from __future__ import annotations
@@ -21,9 +22,9 @@ from flowyarn_engine.rpc import control_pb2 as pb
 
 
 class SlotsRequired(Struct, frozen=True):
-    """The job (re)starts and needs these slots, each with a process that ran nothing before.
+    """The job starts or restarts and needs these slots, each with a fresh process.
 
-    Others that it had are given back, or stay as they are if only a `part` of it restarts.
+    The job's other slots are released, unless `part` is true, which indicates a partial restart.
     """
 
     keys: tuple[SlotKey, ...]
@@ -31,7 +32,7 @@ class SlotsRequired(Struct, frozen=True):
 
 
 class SlotOffered(Struct, frozen=True):
-    """A slot process is there."""
+    """A slot process is ready."""
 
     allocation_id: str
     resource_id: str
@@ -40,13 +41,13 @@ class SlotOffered(Struct, frozen=True):
 
 
 class SlotGone(Struct, frozen=True):
-    """A slot was refused, or its process or TaskManager is gone."""
+    """A slot request was rejected, or the slot's process or TaskManager was lost."""
 
     allocation_id: str
 
 
 class SlotsNotNeeded(Struct, frozen=True):
-    """The job needs no slot any more."""
+    """The job no longer needs any slots."""
 
 
 # ----------------------------------------------------------------------------------- commands
@@ -60,29 +61,29 @@ class RequestSlots(Struct, frozen=True):
 
 
 class RenewSlots(Struct, frozen=True):
-    """Have the processes of slots that the job has replaced by new ones."""
+    """Replace the processes of slots that the job already holds."""
 
     allocation_ids: tuple[str, ...]
 
 
 class ReleaseSlots(Struct, frozen=True):
-    """Give slots, or requests for slots, back to the ResourceManager."""
+    """Release slots or cancel pending slot requests at the ResourceManager."""
 
     allocation_ids: tuple[str, ...]
 
 
 class SlotsComplete(Struct, frozen=True):
-    """Every slot that is needed is there: deploy."""
+    """All required slots are available, so the tasks can be deployed."""
 
 
 PoolEvent = SlotsRequired | SlotOffered | SlotGone | SlotsNotNeeded
 PoolCommand = RequestSlots | RenewSlots | ReleaseSlots | SlotsComplete
 
-# ------------------------------------------------------------------------------------ the core
+# --------------------------------------------------------------------------------------- slot pool
 
 
 class SlotState(Enum):
-    """Where one allocation stands."""
+    """The state of an allocation in the slot pool."""
 
     REQUESTED = "REQUESTED"
     ACTIVE = "ACTIVE"
@@ -97,7 +98,7 @@ SLOT_MOVES: dict[SlotState, frozenset[SlotState]] = {
 
 
 class PooledSlot(Struct, eq=False):
-    """A slot that the job asked for."""
+    """A slot that the job has requested."""
 
     key: SlotKey
     allocation_id: str
@@ -107,32 +108,32 @@ class PooledSlot(Struct, eq=False):
     address: pb.DataAddress | None = None
 
     def enter(self, state: SlotState) -> None:
-        """The one place where an allocation changes state."""
+        """Transition to `state`. All state changes must use this method."""
         assert state in SLOT_MOVES[self.state], f"{self.state.name} -> {state.name}"
         self.state = state
 
 
 class SlotPool:
-    """Decides what to ask for, and when everything is there.
+    """Decides which slots to request, and detects when all required slots are available.
 
     Args:
-        job_id: whose slots they are.
-        epoch: the leader epoch; makes allocation ids of two JobManagers differ.
+        job_id: The job that owns the slots.
+        epoch: The leader epoch, which keeps allocation IDs unique across JobManagers.
     """
 
     def __init__(self, job_id: str, epoch: str) -> None:
         self._job_id = job_id
         self._epoch = epoch
         self._named = 0
-        #: The slots that the job, or a restarting part of it, needs to start; and those of them
-        #: that are still missing.
+        #: The slots that the job or a restarting region needs in order to start, and the subset
+        #: that is still missing.
         self._required: set[SlotKey] = set()
         self._awaited: set[SlotKey] = set()
         self._slots: dict[SlotKey, PooledSlot] = {}
         self._by_allocation: dict[str, PooledSlot] = {}
 
     def handle(self, event: PoolEvent) -> list[PoolCommand]:
-        """What follows from an event; the caller carries the commands out in order."""
+        """Process an event and return the commands that the caller must execute in order."""
         match event:
             case SlotsRequired():
                 return self._require(event)
@@ -148,20 +149,20 @@ class SlotPool:
                 return self._release(list(self._slots.values()))
 
     def slot(self, key: SlotKey) -> PooledSlot | None:
-        """The slot that is there for `key`, or None."""
+        """Return the active slot for `key`, or None."""
         slot = self._slots.get(key)
         return slot if slot is not None and slot.state is SlotState.ACTIVE else None
 
     def addresses(self) -> dict[SlotKey, pb.DataAddress]:
-        """Where the slots that are there listen."""
+        """Return the data addresses of the active slots."""
         return {k: s.address for k, s in self._slots.items() if s.address is not None}
 
     def owns(self, allocation_id: str) -> bool:
-        """Whether the allocation is one of ours that is asked for or there."""
+        """Return whether the allocation is requested or active in this pool."""
         return allocation_id in self._by_allocation
 
     def key(self, allocation_id: str) -> SlotKey:
-        """Which slot an allocation of ours is for."""
+        """Return the slot key of an allocation in this pool."""
         return self._by_allocation[allocation_id].key
 
     def _require(self, event: SlotsRequired) -> list[PoolCommand]:
@@ -173,13 +174,13 @@ class SlotPool:
             self._required, self._awaited = set(keys), set(keys)
             others = [slot for key, slot in self._slots.items() if key not in self._required]
             commands = self._release(others)
-        known = [self._slots[key] for key in keys if key in self._slots]
-        used = [slot for slot in known if slot.state is SlotState.ACTIVE]
-        for slot in used:
+        existing = [self._slots[key] for key in keys if key in self._slots]
+        active = [slot for slot in existing if slot.state is SlotState.ACTIVE]
+        for slot in active:
             slot.enter(SlotState.REQUESTED)
             slot.address = None
-        if used:
-            commands.append(RenewSlots(tuple(slot.allocation_id for slot in used)))
+        if active:
+            commands.append(RenewSlots(tuple(slot.allocation_id for slot in active)))
         missing = [self._name(key) for key in keys if key not in self._slots]
         if missing:
             commands.append(RequestSlots(self._job_id, tuple(missing)))
@@ -187,8 +188,8 @@ class SlotPool:
 
     def _name(self, key: SlotKey) -> str:
         self._named += 1
-        text = f"{self._epoch}/{self._job_id}/slot/{self._named}"
-        slot = PooledSlot(key, hashlib.sha256(text.encode()).hexdigest()[:32])
+        seed = f"{self._epoch}/{self._job_id}/slot/{self._named}"
+        slot = PooledSlot(key, hashlib.sha256(seed.encode()).hexdigest()[:32])
         self._slots[key] = slot
         self._by_allocation[slot.allocation_id] = slot
         return slot.allocation_id

@@ -1,8 +1,8 @@
-"""The life cycles of jobs and of executions: states, and the moves between them.
+"""The states of jobs and executions, and the allowed transitions between them.
 
-The tables are the law: `move` refuses what they do not list, and the diagrams in the docs are made
-from them. Spelled as Flink spells them; yes, a job is CANCELLING and an execution CANCELING: REST
-clients depend on it.
+The transition tables are authoritative. `move` rejects unlisted transitions, and the diagrams in
+the documentation are generated from the tables. State names use Flink's spelling (CANCELLING for a
+job, CANCELING for an execution) because REST clients depend on it.
 """
 
 from __future__ import annotations
@@ -14,7 +14,7 @@ from flowyarn.common.job_status import JobStatus
 
 
 class ExecutionState(Enum):
-    """Where one attempt at running a subtask stands. Names are those of `control.proto`."""
+    """The state of an execution attempt. The names match `control.proto`."""
 
     CREATED = "CREATED"
     SCHEDULED = "SCHEDULED"
@@ -29,12 +29,12 @@ class ExecutionState(Enum):
 
     @property
     def terminal(self) -> bool:
-        """The attempt is over."""
+        """Whether the attempt has ended."""
         return self in TERMINAL
 
     @property
     def alive(self) -> bool:
-        """The attempt is, or may be, in a slot."""
+        """Whether the attempt is, or may be, running in a slot."""
         return self in _ALIVE
 
 
@@ -77,13 +77,13 @@ S = TypeVar("S", JobStatus, ExecutionState)
 
 
 def may_move(before: S, after: S) -> bool:
-    """Whether the tables list that move."""
+    """Return whether the transition is allowed."""
     if isinstance(before, JobStatus):
         return after in JOB_MOVES[before]
     return after in EXECUTION_MOVES[before]
 
 
 def move(before: S, after: S) -> S:
-    """The new state; a move that the tables do not list is a bug of ours."""
+    """Assert that the transition is allowed and return the new state."""
     assert may_move(before, after), f"{before.name} does not become {after.name}"
     return after

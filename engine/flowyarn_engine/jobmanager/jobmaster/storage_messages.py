@@ -1,6 +1,6 @@
-"""What a JobMaster has done where its checkpoints are kept, and what it hears of that.
+"""Requests from a JobMaster to its checkpoint storage, and the responses.
 
-The storage of a job does one thing after the other, however long each takes.
+A job's storage executes requests sequentially, no matter how long each takes.
 """
 
 from __future__ import annotations
@@ -19,15 +19,15 @@ from flowyarn_engine.checkpoint.messages import (
 from flowyarn_engine.checkpoint.metadata_pb2 import CheckpointMetadata
 from flowyarn_engine.rpc import control_pb2 as pb
 
-# ------------------------------------------------------------------------- what it is to do
+# ---------------------------------------------------------------------------------------- requests
 
 
 class OpenStorage(Struct, frozen=True):
-    """Find out what a run of the job begins with; `StorageOpened` or `StorageRefused` answers.
+    """Look up the state to restore. The response is `StorageOpened` or `StorageRefused`.
 
     Attributes:
-        run: comes back in the answer.
-        first: the job has not run yet: its directories are made.
+        run: Identifies the run of the job, and is echoed in the response.
+        first: Whether this is the job's first run, in which case its directories are created.
     """
 
     run: int
@@ -35,10 +35,10 @@ class OpenStorage(Struct, frozen=True):
 
 
 class PublishMetadata(Struct, frozen=True):
-    """Make a checkpoint complete; `Published` or `NotPublished` answers, however late.
+    """Complete a checkpoint. The response, `Published` or `NotPublished`, may arrive late.
 
     Attributes:
-        savepoint: who asked for it: he may want a copy.
+        savepoint: The savepoint request that triggered the checkpoint, which may require a copy.
     """
 
     checkpoint_id: int
@@ -47,24 +47,25 @@ class PublishMetadata(Struct, frozen=True):
 
 
 class DiscardSavepoint(Struct, frozen=True):
-    """Remove what there is of a savepoint that failed."""
+    """Delete the files of a failed savepoint."""
 
     directory: str
 
 
 class MarkCommitted(Struct, frozen=True):
-    """Note that all that a checkpoint was to commit is committed."""
+    """Record that all committables of a checkpoint have been committed."""
 
     checkpoint_id: int
 
 
 class CloseStorage(Struct, frozen=True):
-    """The job is over: remove its checkpoints, or `keep` those that are complete.
+    """Delete the checkpoints of a terminated job, or retain completed ones if `keep` is set.
 
     Attributes:
-        committed: nothing in them waits to be committed. Else one that is not marked so stays in
-            any case: with it results would be lost.
-        unfinished: sinks were kept from their last work, to show what they had open: it stays, too.
+        committed: Whether all committables have been committed. If false, a checkpoint that is not
+            marked as committed is always retained, because deleting it would lose results.
+        unfinished: Whether sinks were prevented from committing their open output at the end. The
+            checkpoint is retained in this case too.
     """
 
     keep: bool
@@ -82,15 +83,15 @@ StorageAction = (
     | CloseStorage
 )
 
-# --------------------------------------------------------------------------- what it answers
+# --------------------------------------------------------------------------------------- responses
 
 
 class RestoredState(Struct, frozen=True):
-    """The checkpoint that a run begins with.
+    """The checkpoint that a run is restored from.
 
     Attributes:
-        directory: where it is; its files are relative to that.
-        committed: all that it was to commit is committed.
+        directory: The checkpoint's directory. Its file paths are relative to this directory.
+        committed: Whether all of its committables have been committed.
     """
 
     metadata: CheckpointMetadata
@@ -99,11 +100,11 @@ class RestoredState(Struct, frozen=True):
 
 
 class StorageOpened(Struct, frozen=True):
-    """All is known that a run begins with.
+    """The storage is open, and the initial state of the run is known.
 
     Attributes:
-        state: None: the job begins anew.
-        next_id: the first checkpoint id that is free.
+        state: The state to restore, or None if the job starts without state.
+        next_id: The first unused checkpoint ID.
     """
 
     run: int
@@ -112,7 +113,7 @@ class StorageOpened(Struct, frozen=True):
 
 
 class StorageRefused(Struct, frozen=True):
-    """The job cannot begin, or go on."""
+    """The storage reports that the job cannot start or resume."""
 
     run: int
     reason: pb.Failure

@@ -1,4 +1,4 @@
-"""A job that has ended, as REST told of it then: the archive that Flink's history server reads.
+"""Archives of a completed job's final REST responses, in Flink's history server format.
 
 {"archive": [{"path": "/jobs/overview", "json": "{...}"}, {"path": "/jobs/<id>", ...}, ...]}
 """
@@ -51,11 +51,11 @@ class _Overview(Struct, rename="kebab"):
 
 
 class Archive(Struct, frozen=True):
-    """The archive of one job; small, since there may be many.
+    """The archive of one job, compressed because many archives may be held in memory.
 
     Attributes:
-        overview: the job in a list of jobs.
-        packed: all of it.
+        overview: The job's entry in the job list.
+        packed: The whole archive as zlib-compressed JSON.
     """
 
     overview: Json
@@ -63,34 +63,34 @@ class Archive(Struct, frozen=True):
 
     @property
     def job_id(self) -> str:
-        """Whose archive it is."""
+        """The ID of the archived job."""
         return str(self.overview["jid"])
 
     def answer(self, path: str) -> Any:
-        """What REST told at a path; None: nothing is known of that."""
-        for one in json.loads(zlib.decompress(self.packed))["archive"]:
-            if one["path"] == path:
-                return json.loads(one["json"])
+        """Return the archived REST response for `path`, or None if there is none."""
+        for entry in json.loads(zlib.decompress(self.packed))["archive"]:
+            if entry["path"] == path:
+                return json.loads(entry["json"])
         return None
 
 
 def written(answers: Mapping[str, Any]) -> str:
-    """An archive's text, of what REST tells by path."""
-    entries = [{"path": path, "json": json.dumps(answer)} for path, answer in answers.items()]
+    """Serialize REST responses, keyed by path, as a JSON archive."""
+    entries = [{"path": path, "json": json.dumps(response)} for path, response in answers.items()]
     return json.dumps({"archive": entries})
 
 
 def read(text: str | bytes) -> Archive:
-    """The archive that `written` made, or Flink.
+    """Parse an archive created by `written` or by Flink.
 
     Raises:
-        StateError: it is none.
+        StateError: If `text` is not a valid job archive.
     """
     data = text.encode() if isinstance(text, str) else text
     try:
         entries = msgspec.json.decode(data, type=_File).archive
-        answers = {entry.path: _parsed(entry.json) for entry in entries}
-        [overview] = answers[OVERVIEW]["jobs"]
+        responses = {entry.path: _parsed(entry.json) for entry in entries}
+        [overview] = responses[OVERVIEW]["jobs"]
         msgspec.convert(overview, _Overview)
         # The overview is part of every job list, so it must not be able to break one.
         json.dumps(overview, allow_nan=False, ensure_ascii=False).encode()
@@ -101,8 +101,8 @@ def read(text: str | bytes) -> Archive:
 
 def _parsed(text: str) -> Any:
     """Parse a REST response that is shallow enough to be serialized again."""
-    answer = json.loads(text)
-    level = [answer]
+    response = json.loads(text)
+    level = [response]
     for _ in range(_DEPTH_MAX):
         level = [
             child
@@ -111,5 +111,5 @@ def _parsed(text: str) -> Any:
             for child in (value.values() if isinstance(value, dict) else value)
         ]
         if not level:
-            return answer
+            return response
     raise ValueError(f"a response is nested more than {_DEPTH_MAX} levels deep")

@@ -1,4 +1,4 @@
-"""Writes down what there is to say of jobs that have ended, for those who ask when all is gone."""
+"""Archiving of completed jobs, so that they can be inspected after the cluster has stopped."""
 
 from __future__ import annotations
 
@@ -22,27 +22,31 @@ from flowyarn_engine.jobmanager.monitoring.views import JobView
 logger = logging.getLogger(__name__)
 
 
-#: The number of archives that are read at the same time: HDFS takes a moment for each, however
-#: small it is.
+#: The number of archives to read concurrently. HDFS adds latency to each read, even of a small
+#: file.
 READS_MAX: Final = 8
 ARCHIVE_BYTES_MAX: Final = 256 << 20
-#: How long the end of a cluster waits for archives that are being written (s). Without them nothing
-#: is left of its jobs.
+#: How long cluster shutdown waits for pending archive writes, in seconds. The archives are the only
+#: record of the cluster's jobs afterward.
 PUBLISH_S: Final = 6.0
 
 
 def archive_directories(configuration: Configuration) -> list[str]:
-    """Where archives of jobs are: for the history server, else where clusters leave them."""
-    beside = configuration.get(options.ARCHIVE_DIRECTORY)
-    named = configuration.get(options.HISTORY_DIRECTORIES) or beside or ""
-    return [absolute(one.strip()) for one in named.split(",") if one.strip()]
+    """Return the history server's directories, or the cluster's archive directory if unset."""
+    archive_directory = configuration.get(options.ARCHIVE_DIRECTORY)
+    directories = configuration.get(options.HISTORY_DIRECTORIES) or archive_directory or ""
+    return [
+        absolute(directory.strip()) for directory in directories.split(",") if directory.strip()
+    ]
 
 
 def archived_jobs(directory: str, known: Mapping[str, Archive]) -> dict[str, Archive]:
-    """The archives in a directory, by job; those that are known are not read again (blocks).
+    """Return the archives in a directory by job ID, without rereading those in `known`.
+
+    This function blocks.
 
     Raises:
-        FlowyarnError: the directory cannot be read.
+        FlowyarnError: If the directory cannot be read.
     """
     files = files_of(directory)
 
@@ -51,13 +55,15 @@ def archived_jobs(directory: str, known: Mapping[str, Archive]) -> dict[str, Arc
         try:
             return known.get(job_id) or _read_archive(files, path, job_id)
         except FlowyarnError as error:
-            # The archive was deleted meanwhile, or the file is no archive.
+            # The archive was deleted in the meantime, or the file is not an archive.
             logger.warning("%s: %s", path, error)
             return None
 
     with ThreadPoolExecutor(READS_MAX, "flowyarn-archives") as threads:
-        found = threads.map(archive_of, filter(is_id, files.names(directory)))
-        return {one.job_id: one for one in found if one is not None}
+        archives = threads.map(archive_of, filter(is_id, files.names(directory)))
+        return {
+            job_archive.job_id: job_archive for job_archive in archives if job_archive is not None
+        }
 
 
 def _read_archive(files: Files, path: str, job_id: str) -> Archive:
@@ -75,12 +81,12 @@ def _read_archive(files: Files, path: str, job_id: str) -> Archive:
 
 
 class Archivist:
-    """Archives jobs, on a thread of its own.
+    """Archives jobs on a dedicated thread.
 
     Args:
-        answers: gives all that REST tells of a job that is over, by path.
-        directory: where history servers look for archives (`jobmanager.archive.fs.dir`); None:
-            nowhere.
+        answers: Returns all REST responses for a completed job, keyed by path.
+        directory: The directory that history servers read (`jobmanager.archive.fs.dir`), or None to
+            write no archives.
     """
 
     def __init__(
@@ -91,11 +97,11 @@ class Archivist:
         self._thread = ThreadPoolExecutor(1, "flowyarn-archive")
 
     def archive(self, job: JobView) -> str:
-        """The archive of a job."""
+        """Return the archive of a job as JSON."""
         return archive.written(self._answers(job))
 
     def publish(self, job: JobView) -> None:
-        """Put a job's archive into the directory, if there is one; returns at once."""
+        """Write a job's archive in the background if an archive directory is configured."""
         if self._directory is not None:
             self._thread.submit(self._publish, job, self._directory)
 
@@ -114,6 +120,6 @@ class Archivist:
             logger.warning("job is not archived job=%s cause=%s", job.id, error)
 
     async def close(self) -> None:
-        """Write what is still to be written, for PUBLISH_S at most."""
+        """Wait up to `PUBLISH_S` seconds for pending archives to be written."""
         with contextlib.suppress(TimeoutError):
             await asyncio.wait_for(asyncio.to_thread(self._thread.shutdown), PUBLISH_S)

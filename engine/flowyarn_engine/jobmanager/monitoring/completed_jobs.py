@@ -1,7 +1,7 @@
-"""How jobs were when they ended: their views, as bytes.
+"""The final views of completed jobs, stored as compressed bytes.
 
-A hundred jobs are remembered for an hour. Each of their subtasks would take some kilobytes as long
-as it is an object, with its attempts, counters, and part in each checkpoint.
+Up to 100 jobs are retained for an hour. As an object, each subtask would take several kilobytes for
+its attempts, counters and per-checkpoint statistics.
 """
 
 from __future__ import annotations
@@ -16,36 +16,36 @@ from flowyarn_engine.jobmanager.monitoring.views import JobSummary, JobView
 
 
 class CompletedJobs:
-    """Gives the views of jobs that are over."""
+    """Stores and returns the views of completed jobs."""
 
     def __init__(self) -> None:
         self._jobs: dict[str, tuple[JobSummary, bytes]] = {}
 
     def add(self, summary: JobSummary, view: JobView) -> None:
-        """Keep a job's last views; nothing of them changes any more but the time."""
+        """Store a job's final views. Only their `now_ms` changes afterward."""
         packed = zlib.compress(pickle.dumps(view, pickle.HIGHEST_PROTOCOL), 1)
         self._jobs[view.id] = (_without_tasks(summary), packed)
 
     def forget(self, job_id: str) -> None:
-        """Nobody is told of a job any more."""
+        """Remove a job from the store."""
         self._jobs.pop(job_id, None)
 
     def summary(self, job_id: str, now_ms: int) -> JobSummary | None:
-        """A job in a line; None if it is not among these."""
-        kept = self._jobs.get(job_id)
-        return None if kept is None else replace(kept[0], now_ms=now_ms)
+        """Return a job's summary, or None if the job is not stored."""
+        entry = self._jobs.get(job_id)
+        return None if entry is None else replace(entry[0], now_ms=now_ms)
 
     def view(self, job_id: str, now_ms: int) -> JobView | None:
-        """All about a job; None if it is not among these."""
-        kept = self._jobs.get(job_id)
-        if kept is None:
+        """Return a job's full view, or None if the job is not stored."""
+        entry = self._jobs.get(job_id)
+        if entry is None:
             return None
-        view: JobView = pickle.loads(zlib.decompress(kept[1]))
+        view: JobView = pickle.loads(zlib.decompress(entry[1]))
         return replace(view, now_ms=now_ms)
 
 
 def _without_tasks(summary: JobSummary) -> JobSummary:
-    """The same, of whose checkpoints only the last one is told."""
+    """Return the summary with only the last completed checkpoint, without per-task details."""
     if summary.checkpoints is None:
         return summary
     history = CheckpointHistory()

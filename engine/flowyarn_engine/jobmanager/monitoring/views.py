@@ -1,6 +1,7 @@
-"""What the REST server shows: plain values, taken from the control plane at one moment.
+"""Point-in-time views of the control plane, as plain values for the REST server.
 
-Times are milliseconds since the epoch, durations milliseconds; -1: not yet.
+Times are in milliseconds since the epoch, and durations are in milliseconds. A value of -1 means
+that the event has not happened yet.
 """
 
 from __future__ import annotations
@@ -35,7 +36,7 @@ from flowyarn_engine.jobmanager.jobmaster.rescaling import RESCALING
 from flowyarn_engine.jobmanager.jobmaster.states import ExecutionState
 from flowyarn_engine.rpc import control_pb2 as pb
 
-#: The order of events in a job's life that have the same time.
+#: The order of state transitions that have the same timestamp.
 _ORDER = {state: position for position, state in enumerate(ExecutionState)}
 
 
@@ -52,17 +53,19 @@ class IoView(Struct, frozen=True):
 
 
 class AttemptView(Struct, frozen=True):
-    """One attempt at running a subtask.
+    """One execution attempt of a subtask.
 
     Attributes:
-        timestamps: when each state was entered; 0: never.
-        status_durations: how long it was, or has been, in each state it was in.
-        start_ms: when it was deployed. end_ms: when it was over.
-        input_watermark: the least of its inputs; None where there is none yet, as below.
-        input_watermarks: that of each, where there are two.
-        output_watermark: what it sent last.
-        counted: its counters are known.
-        complete: they are final.
+        timestamps: The time at which each state was entered, or 0 if it never was.
+        status_durations: The time spent so far in each non-terminal state that was entered.
+        start_ms: The time of deployment.
+        end_ms: The time at which the attempt ended.
+        input_watermark: The minimum watermark of all inputs. Each watermark field is None until
+            there is a watermark.
+        input_watermarks: The watermark of each input, for a task with two inputs.
+        output_watermark: The last emitted watermark.
+        counted: Whether the counters are known.
+        complete: Whether the counters are final.
     """
 
     attempt_id: str
@@ -87,7 +90,7 @@ class AttemptView(Struct, frozen=True):
 
 
 class SubtaskView(Struct, frozen=True):
-    """A subtask: its current attempt and those before, the oldest first."""
+    """A subtask with its current attempt and its prior attempts, oldest first."""
 
     index: int
     current: AttemptView
@@ -114,7 +117,7 @@ class VertexView(Struct, frozen=True):
 
 
 class FailureView(Struct, frozen=True):
-    """A failure in a job's life; `task` and what follows are empty where no task was involved."""
+    """A job failure. `task` and the fields after it are empty or -1 if no task was involved."""
 
     failure: pb.Failure
     at_ms: int
@@ -125,24 +128,26 @@ class FailureView(Struct, frozen=True):
     attempt: int
 
     def in_a_line(self) -> str:
-        """What went wrong and where: "ValueError: bad in Map (2/4) (job.py, line 12)"."""
+        """Return a one-line summary, such as "ValueError: bad in Map (2/4) (job.py, line 12)"."""
         lines = self.failure.message.strip().splitlines()
         text = f"{self.failure.error_class}: {lines[0]}" if lines else self.failure.error_class
-        where = re.sub(r"#\d+$", "", self.task)
-        text = f"{text} in {where}" if where else text
+        task_name = re.sub(r"#\d+$", "", self.task)
+        text = f"{text} in {task_name}" if task_name else text
         line = raised_at(self.failure)
         return f"{text} ({line})" if line else text
 
 
 class CheckpointsView(Struct, frozen=True):
-    """The checkpoints of a job, and how it takes them.
+    """The checkpoint history and checkpoint settings of a job.
 
     Attributes:
-        history: the job's own: it changes with the next event.
-        schedule: when they are taken; without an interval, the job only began with one.
-        shared: tasks write their state to `directory`; else the JobManager gets it.
-        directory: the job's own.
-        removed: the job is over, and has left no checkpoint.
+        history: The job's live history, not a copy. The next event may change it.
+        schedule: The checkpoint schedule. If it has no interval, the job was only restored from a
+            checkpoint.
+        shared: Whether tasks write their state to `directory` instead of sending it to the
+            JobManager.
+        directory: The job's own checkpoint directory.
+        removed: Whether the job has ended without retaining a checkpoint.
     """
 
     history: CheckpointHistory
@@ -159,23 +164,24 @@ class CheckpointsView(Struct, frozen=True):
         return self.history.has_complete(self.directory) and not self.removed
 
     def path(self, record: CheckpointRecord) -> str:
-        """Where a checkpoint is, or was: what `flow run -s` takes."""
+        """Return a checkpoint's path for `flow run -s`. The checkpoint may no longer exist."""
         if record.savepoint is not None:
             return record.savepoint.directory
         return join(self.directory, f"chk-{record.checkpoint_id}")
 
 
 class JobSummary(Struct, frozen=True):
-    """A job in a line of a list: what costs next to nothing, however many subtasks it has.
+    """A job's entry in the job list, which stays small regardless of the number of subtasks.
 
     Attributes:
-        timestamps: when each status was entered; 0: never.
-        counts: how many subtasks are in each state.
-        restarts: how often it was restarted, or is about to be.
-        rescaled: why it has another parallelism than it was started with, or than before; or empty.
-        checkpoints: None: it has nothing to do with any.
-        findings: what was wrong with it when it was looked at last, a few seconds ago.
-        applied: the entry of a jobs.yaml that it runs for, and in which version, as JSON; or empty.
+        timestamps: The time at which each status was entered, or 0 if it never was.
+        counts: The number of subtasks in each state.
+        restarts: The number of restarts, including a pending restart.
+        rescaled: The reason for the most recent rescaling, or an empty string.
+        checkpoints: The checkpoint view, or None if the job neither takes nor restores checkpoints.
+        findings: The problems detected by the latest diagnosis, which is a few seconds old.
+        applied: The jobs.yaml entry that the job runs for and its version, as JSON, or an empty
+            string.
     """
 
     id: str
@@ -196,15 +202,15 @@ class JobSummary(Struct, frozen=True):
 
 
 class JobView(JobSummary, frozen=True):
-    """All about a job.
+    """The full details of a job.
 
     Attributes:
-        root_failure: what made it fail, or restart last.
-        failures: its history, the oldest first.
-        last_restarts: the newest last.
-        waiting: what it waits for, in one line, or empty.
-        plan_json: REST's "plan".
-        trend: its last hour, the newest point last.
+        root_failure: The failure that caused the job to fail or to restart most recently.
+        failures: The failure history, oldest first.
+        last_restarts: The most recent restarts, oldest first.
+        waiting: A one-line description of what the job is waiting for, or an empty string.
+        plan_json: The "plan" field of the REST response.
+        trend: The metric samples of the last hour, oldest first.
     """
 
     batch: bool
@@ -220,14 +226,14 @@ class JobView(JobSummary, frozen=True):
 
 
 class TaskManagerView(Struct, frozen=True):
-    """A TaskManager.
+    """A registered TaskManager.
 
     Attributes:
-        last_heartbeat_ms: when it was last heard of.
-        resident_bytes: of its process tree; 0 until the first heartbeat.
-        log_file: the name of its log in its log directory, or empty.
-        jobs: the job of each slot that is in use.
-        slot_pids: the process of each slot that is in use, 0 while it starts.
+        last_heartbeat_ms: The time of the last heartbeat.
+        resident_bytes: The resident memory of its process tree, or 0 before the first heartbeat.
+        log_file: The name of its log file in its log directory, or an empty string.
+        jobs: The job ID of each allocated slot.
+        slot_pids: The process ID of each allocated slot, or 0 while the process is starting.
     """
 
     id: str
@@ -248,7 +254,7 @@ class TaskManagerView(Struct, frozen=True):
 
 
 class ClusterView(Struct, frozen=True):
-    """The cluster in numbers."""
+    """The TaskManager, slot and job counts of the cluster."""
 
     task_managers: int
     slots_total: int
@@ -259,15 +265,22 @@ class ClusterView(Struct, frozen=True):
     jobs_failed: int
 
 
-# -------------------------------------------------------------------------------------- taking
+# ----------------------------------------------------------------------------------- view builders
 
 
 def cluster_view(plane: ControlPlane) -> ClusterView:
-    """The cluster now."""
+    """Return the current view of the cluster."""
     statuses = [master.status for master in plane.dispatcher.jobs()]
-    over = (JobStatus.FINISHED, JobStatus.CANCELED, JobStatus.SUSPENDED, JobStatus.FAILED)
-    finished, cancelled, suspended, failed = (statuses.count(status) for status in over)
-    # Flink's overview has no number of suspended jobs, so they count as cancelled.
+    terminal_statuses = (
+        JobStatus.FINISHED,
+        JobStatus.CANCELED,
+        JobStatus.SUSPENDED,
+        JobStatus.FAILED,
+    )
+    finished, cancelled, suspended, failed = (
+        statuses.count(status) for status in terminal_statuses
+    )
+    # Flink's overview has no count of suspended jobs, so they are counted as canceled.
     cancelled += suspended
     return ClusterView(
         task_managers=len(plane.resources.task_managers),
@@ -281,10 +294,10 @@ def cluster_view(plane: ControlPlane) -> ClusterView:
 
 
 def task_manager_views(plane: ControlPlane) -> list[TaskManagerView]:
-    """All registered TaskManagers, in the order in which they came."""
+    """Return views of all registered TaskManagers, in registration order."""
     views = []
     for resource_id, manager in plane.resources.task_managers.items():
-        info, beat = manager.info, plane.statistics.get(resource_id)
+        info, heartbeat = manager.info, plane.statistics.get(resource_id)
         used = list(manager.allocations.values())
         views.append(
             TaskManagerView(
@@ -295,7 +308,7 @@ def task_manager_views(plane: ControlPlane) -> list[TaskManagerView]:
                 slots=info.slots,
                 free_slots=manager.free,
                 memory_bytes=info.memory_bytes,
-                resident_bytes=beat.resident_bytes if beat else 0,
+                resident_bytes=heartbeat.resident_bytes if heartbeat else 0,
                 cpu_cores=info.cpu_cores,
                 version=info.version,
                 python=info.python,
@@ -309,10 +322,10 @@ def task_manager_views(plane: ControlPlane) -> list[TaskManagerView]:
 
 
 def job_summary(master: JobMaster, now_ms: int) -> JobSummary:
-    """A job now, in a line."""
-    over = master.status.is_terminal_state()
+    """Return the current summary of a job."""
+    is_terminal = master.status.is_terminal_state()
     start = master.timestamps[JobStatus.INITIALIZING]
-    end = master.timestamps[master.status] if over else -1
+    end = master.timestamps[master.status] if is_terminal else -1
     current = [s.current for v in master.executions.vertices.values() for s in v.subtasks]
     states = [execution.state for execution in current]
     changes = [at_ms for execution in current for at_ms in execution.timestamps.values()]
@@ -325,7 +338,7 @@ def job_summary(master: JobMaster, now_ms: int) -> JobSummary:
         now_ms=now_ms,
         start_ms=start,
         end_ms=end,
-        duration_ms=(end if over else now_ms) - start,
+        duration_ms=(end if is_terminal else now_ms) - start,
         last_modification_ms=max([*master.timestamps.values(), *changes]),
         counts={state: states.count(state) for state in ExecutionState},
         restarts=master.restarts,
@@ -333,7 +346,7 @@ def job_summary(master: JobMaster, now_ms: int) -> JobSummary:
             (cause.message for cause in reversed(causes) if cause.error_class == RESCALING), ""
         ),
         checkpoints=_checkpoints(master),
-        findings=() if over else master.findings,
+        findings=() if is_terminal else master.findings,
         applied=master.graph.configuration.get(APPLIED, ""),
     )
 
@@ -356,7 +369,7 @@ def _checkpoints(master: JobMaster) -> CheckpointsView | None:
 
 
 def job_view(plane: ControlPlane, master: JobMaster, now_ms: int) -> JobView:
-    """All about a job now."""
+    """Return the current full view of a job."""
     graph, root = master.graph, master.failures.root
     summary = job_summary(master, now_ms)
     restores = summary.checkpoints.history.restores if summary.checkpoints else ()
@@ -376,18 +389,22 @@ def job_view(plane: ControlPlane, master: JobMaster, now_ms: int) -> JobView:
 
 
 def last_restarts(master: JobMaster, restores: Iterable[Restored]) -> tuple[Restart, ...]:
-    """A job's last restarts, given its last restores.
+    """Return a job's recent restarts, each matched with its checkpoint from `restores`.
 
-    The n-th restart made attempt n of each subtask that restarted, the first attempt being 0.
+    Restart n creates attempt n of each restarted subtask. The first attempt is 0.
     """
     attempts = {
-        one.attempt.attempt_number: one
+        execution.attempt.attempt_number: execution
         for subtask in master.executions.subtasks()
-        for one in (*subtask.prior, subtask.current)
+        for execution in (*subtask.prior, subtask.current)
     }
 
     def begun_with(number: int) -> int | None:
-        """The newest checkpoint that had been restored when the attempt was deployed."""
+        """Return the last checkpoint restored before an attempt was deployed.
+
+        The result is 0 if no checkpoint was restored, and None if the attempt is unknown or was not
+        deployed.
+        """
         attempt = attempts.get(number)
         if attempt is None or ExecutionState.DEPLOYING not in attempt.timestamps:
             return None
@@ -421,9 +438,9 @@ def _vertex(vertex: ExecutionJobVertex, now_ms: int) -> VertexView:
     subtasks = tuple(_subtask(subtask, now_ms) for subtask in vertex.subtasks)
     currents = [subtask.current for subtask in subtasks]
     starts = [current.start_ms for current in currents if current.start_ms >= 0]
-    over = all(current.status.terminal for current in currents)
+    is_terminal = all(current.status.terminal for current in currents)
     start = min(starts, default=-1)
-    end = max(current.end_ms for current in currents) if over else -1
+    end = max(current.end_ms for current in currents) if is_terminal else -1
     return VertexView(
         id=vertex.id,
         name=vertex.name,
@@ -434,9 +451,9 @@ def _vertex(vertex: ExecutionJobVertex, now_ms: int) -> VertexView:
         counts=vertex.counts.copy(),
         start_ms=start,
         end_ms=end,
-        duration_ms=(end if over else now_ms) - start if start >= 0 else -1,
+        duration_ms=(end if is_terminal else now_ms) - start if start >= 0 else -1,
         io=_sum([current.io for current in currents]),
-        complete=over,
+        complete=is_terminal,
         subtasks=subtasks,
         operators=tuple((op.id, op.name) for op in vertex.job_vertex.operators),
     )
@@ -493,7 +510,7 @@ def _watermark(timestamp_ms: int) -> int | None:
 
 
 def _durations(execution: Execution, now_ms: int) -> dict[ExecutionState, int]:
-    """How long the attempt was in each state that is not its end."""
+    """Return the time that the attempt spent in each non-terminal state."""
     moves = sorted(execution.timestamps.items(), key=lambda move: (move[1], _ORDER[move[0]]))
     durations = {}
     for (state, since), (_, until) in zip(moves, [*moves[1:], (None, now_ms)], strict=True):

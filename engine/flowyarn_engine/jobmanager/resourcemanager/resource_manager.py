@@ -1,9 +1,9 @@
-"""Which TaskManagers there are, and which of their slots serve which job.
+"""Tracking of registered TaskManagers and allocation of their slots to jobs.
 
-A job's requests are met together or not at all: two jobs that each hold half of what they need
-would wait for each other for ever. A slot that was given back is free again only when its
-TaskManager says that the process is gone. Where a framework (YARN) brings TaskManagers, workers.py
-decides about those, by `missing_slots` and by which TaskManagers are idle.
+A job's requests are fulfilled all at once or not at all, because two jobs that each hold half of
+their slots would deadlock. A released slot becomes free only when its TaskManager reports that the
+process has exited. If a framework such as YARN provides the TaskManagers, workers.py starts and
+stops them based on `missing_slots` and on which TaskManagers are idle.
 """
 
 from __future__ import annotations
@@ -17,7 +17,7 @@ from msgspec import Struct, field
 from flowyarn_engine.rpc import control_pb2 as pb
 from flowyarn_engine.rpc.commands import StartTimer, StopTimer, failure
 
-#: The first part of the keys of this core's timers; the second part is the job.
+#: The first element of a slot request timer's key. The second element is the job ID.
 SLOT_REQUEST_TIMER = "slot-request"
 
 # ------------------------------------------------------------------------------------- events
@@ -30,14 +30,14 @@ class TaskManagerRegistered(Struct, frozen=True):
 
 
 class TaskManagerGone(Struct, frozen=True):
-    """A TaskManager said goodbye, broke its connection, or is silent."""
+    """A TaskManager unregistered, lost its connection or timed out."""
 
     resource_id: str
     reason: pb.Failure
 
 
 class SlotsRequested(Struct, frozen=True):
-    """A job asks for one slot per allocation id, and waits for them no longer than that."""
+    """A job requests one slot per allocation ID and waits at most `timeout_ms` for them."""
 
     job_id: str
     allocation_ids: tuple[str, ...]
@@ -45,20 +45,20 @@ class SlotsRequested(Struct, frozen=True):
 
 
 class SlotsExpected(Struct, frozen=True):
-    """A job will ask for so many slots; 0: it will not."""
+    """A job announces how many slots it will request. A count of 0 withdraws the announcement."""
 
     job_id: str
     slots: int
 
 
 class SlotsRenewed(Struct, frozen=True):
-    """A job restarts: slots of its are to get new processes."""
+    """A job is restarting and needs new processes in these slots."""
 
     allocation_ids: tuple[str, ...]
 
 
 class SlotsReleased(Struct, frozen=True):
-    """A job gives slots, or requests, back."""
+    """A job releases slots or cancels slot requests."""
 
     allocation_ids: tuple[str, ...]
     reason: str
@@ -72,11 +72,11 @@ class SlotAllocated(Struct, frozen=True):
 
 
 class SlotEnded(Struct, frozen=True):
-    """A slot could not be started, or its process is gone.
+    """A slot failed to start, or its process exited.
 
     Attributes:
-        slot_id: the process.
-        expected: its TaskManager had been told to free the slot.
+        slot_id: Identifies the slot's process.
+        expected: Whether the TaskManager had been instructed to free the slot.
     """
 
     resource_id: str
@@ -87,7 +87,7 @@ class SlotEnded(Struct, frozen=True):
 
 
 class RequestTimedOut(Struct, frozen=True):
-    """The timer of a job's requests fired; `why` there are not more TaskManagers, if known."""
+    """A job's slot requests timed out. `why` explains the lack of TaskManagers, if known."""
 
     job_id: str
     timeout_ms: int
@@ -98,7 +98,7 @@ class RequestTimedOut(Struct, frozen=True):
 
 
 class Allocate(Struct, frozen=True):
-    """Tell a TaskManager to start a slot for a job, or to replace the process of one it has."""
+    """Instruct a TaskManager to start a slot for a job, or to replace a slot's process."""
 
     resource_id: str
     allocation_id: str
@@ -106,7 +106,7 @@ class Allocate(Struct, frozen=True):
 
 
 class Free(Struct, frozen=True):
-    """Tell a TaskManager to end a slot."""
+    """Instruct a TaskManager to free a slot."""
 
     resource_id: str
     allocation_id: str
@@ -114,7 +114,7 @@ class Free(Struct, frozen=True):
 
 
 class OfferSlot(Struct, frozen=True):
-    """Tell a job that a slot of its is there, and on which host."""
+    """Notify a job that a requested slot is ready on `host`."""
 
     job_id: str
     resource_id: str
@@ -123,7 +123,7 @@ class OfferSlot(Struct, frozen=True):
 
 
 class SlotsGone(Struct, frozen=True):
-    """Tell a job that slots of its are gone, or were refused."""
+    """Notify a job that slots were lost or that their allocation was rejected."""
 
     job_id: str
     allocation_ids: tuple[str, ...]
@@ -131,26 +131,26 @@ class SlotsGone(Struct, frozen=True):
 
 
 class FailRequests(Struct, frozen=True):
-    """Tell a job that its slots are not to be had."""
+    """Notify a job that its slot requests cannot be fulfilled."""
 
     job_id: str
     reason: pb.Failure
 
 
 class TaskManagersWanted(Struct, frozen=True):
-    """So many slots are missing."""
+    """Report the number of missing slots."""
 
     slots: int
 
 
 class TaskManagerIdle(Struct, frozen=True):
-    """None of a TaskManager's slots is in use (any more)."""
+    """Report that none of a TaskManager's slots is in use."""
 
     resource_id: str
 
 
 class TaskManagerUsed(Struct, frozen=True):
-    """A slot of an idle TaskManager is given to a job."""
+    """Report that a slot of a previously idle TaskManager was allocated to a job."""
 
     resource_id: str
 
@@ -179,11 +179,11 @@ ResourceCommand = (
     | StopTimer
 )
 
-# ------------------------------------------------------------------------------------ the core
+# -------------------------------------------------------------------------------- resource manager
 
 
 class AllocationState(Enum):
-    """Where a slot of a TaskManager stands, from the first word about it to its end."""
+    """The state of a slot allocation on a TaskManager."""
 
     ALLOCATING = "ALLOCATING"
     ALLOCATED = "ALLOCATED"
@@ -198,11 +198,12 @@ ALLOCATION_MOVES: dict[AllocationState, frozenset[AllocationState]] = {
 
 
 class Allocation(Struct, eq=False):
-    """A slot of a TaskManager that is in use.
+    """An allocated slot of a TaskManager.
 
     Attributes:
-        slot_id, pid: its process, once that is there.
-        replaced: the slot_id of the process before.
+        slot_id: Identifies the slot's process, once it has started.
+        pid: The process ID, once the process has started.
+        replaced: The `slot_id` of the previous process.
     """
 
     job_id: str
@@ -212,25 +213,25 @@ class Allocation(Struct, eq=False):
     replaced: str = ""
 
     def enter(self, state: AllocationState) -> None:
-        """The one place where an allocation changes state."""
+        """Transition to `state`. All state changes must use this method."""
         assert state in ALLOCATION_MOVES[self.state], f"{self.state.name} -> {state.name}"
         self.state = state
 
 
 class RegisteredTaskManager(Struct, eq=False):
-    """A TaskManager and what its slots are used for."""
+    """A TaskManager and its slot allocations."""
 
     info: pb.TaskManagerInfo
     allocations: dict[str, Allocation] = field(default_factory=dict)
 
     @property
     def free(self) -> int:
-        """How many slots are free; never negative."""
+        """The number of free slots, which is never negative."""
         return max(0, self.info.slots - len(self.allocations))
 
 
 class ResourceManager:
-    """Hands out the slots of all registered TaskManagers."""
+    """Allocates the slots of all registered TaskManagers to jobs."""
 
     def __init__(self) -> None:
         self.task_managers: dict[str, RegisteredTaskManager] = {}
@@ -240,7 +241,7 @@ class ResourceManager:
         self._wanted = 0
 
     def handle(self, event: ResourceEvent) -> list[ResourceCommand]:
-        """What follows from an event; the caller carries the commands out in order."""
+        """Process an event and return the commands that the caller must execute in order."""
         match event:
             case TaskManagerRegistered():
                 commands = self._register(event.info)
@@ -261,8 +262,8 @@ class ResourceManager:
             case SlotsReleased():
                 commands = self._release(event.allocation_ids, event.reason)
             case SlotAllocated():
-                # The slot counted as taken since it was requested, so no other job can be served
-                # now.
+                # The slot has counted as allocated since it was requested, so this event frees no
+                # capacity for other jobs.
                 return self._allocated(event)
             case SlotEnded():
                 commands = self._ended(event)
@@ -270,18 +271,18 @@ class ResourceManager:
                 return self._timed_out(event.job_id, event.timeout_ms, event.why)
         return commands + self._serve()
 
-    # ------------------------------------------------------------------ looking
+    # ------------------------------------------------------------------------------------- queries
 
     def free_slots(self) -> int:
-        """Free slots of all TaskManagers."""
+        """Return the number of free slots across all TaskManagers."""
         return sum(manager.free for manager in self.task_managers.values())
 
     def total_slots(self) -> int:
-        """Slots of all TaskManagers."""
+        """Return the total number of slots across all TaskManagers."""
         return sum(manager.info.slots for manager in self.task_managers.values())
 
     def slots_of(self, job_id: str) -> int:
-        """Slots that a job has."""
+        """Return the number of slots allocated to a job, excluding slots being freed."""
         return sum(
             allocation.job_id == job_id and allocation.state is not AllocationState.FREEING
             for manager in self.task_managers.values()
@@ -289,12 +290,12 @@ class ResourceManager:
         )
 
     def missing_slots(self) -> int:
-        """How many slots the jobs wait for, or soon will, beyond those that are free."""
-        wanted = sum(map(len, self._pending.values())) + sum(self._expected.values())
-        return max(0, wanted - self.free_slots()) if wanted else 0
+        """Return the number of pending and expected slots in excess of the free slots."""
+        demand = sum(map(len, self._pending.values())) + sum(self._expected.values())
+        return max(0, demand - self.free_slots()) if demand else 0
 
     def waiting_reason(self, job_id: str) -> str:
-        """What a job waits for, in one line; empty if it does not wait."""
+        """Return a one-line description of a job's pending requests, or "" if there are none."""
         pending = self._pending.get(job_id)
         if not pending:
             return ""
@@ -304,18 +305,18 @@ class ResourceManager:
             f"({_counted(self.total_slots(), 'slot')} on {managers})"
         )
 
-    # ------------------------------------------------------------------ deciding
+    # ------------------------------------------------------------------------------ event handling
 
     def _register(self, info: pb.TaskManagerInfo) -> list[ResourceCommand]:
         commands: list[ResourceCommand] = []
         if info.resource_id in self.task_managers:
-            again = failure(
+            reason = failure(
                 "TaskManagerLost",
                 f"TaskManager {info.resource_id} ({info.host}) connected again",
                 detail="its earlier connection, and what ran through it, is given up",
                 location=info.host,
             )
-            commands += self._gone(info.resource_id, again)
+            commands += self._gone(info.resource_id, reason)
         self.task_managers[info.resource_id] = RegisteredTaskManager(info)
         return [*commands, TaskManagerIdle(info.resource_id)]
 
@@ -330,9 +331,9 @@ class ResourceManager:
         return [SlotsGone(job_id, tuple(ids), reason) for job_id, ids in by_job.items()]
 
     def _renew(self, allocation_ids: Iterable[str]) -> list[ResourceCommand]:
-        """Have the processes of slots replaced.
+        """Replace the processes of the given slots.
 
-        Slots that are unknown were lost at the same moment; their job will hear of it next.
+        Unknown slots were lost concurrently. Their job is about to be notified of the loss.
         """
         renewed = set(allocation_ids)
         commands: list[ResourceCommand] = []
@@ -348,14 +349,16 @@ class ResourceManager:
         released = set(allocation_ids)
         commands: list[ResourceCommand] = []
         for job_id, pending in list(self._pending.items()):
-            left = [allocation_id for allocation_id in pending if allocation_id not in released]
-            self._pending[job_id] = left
-            if not left:
+            remaining = [
+                allocation_id for allocation_id in pending if allocation_id not in released
+            ]
+            self._pending[job_id] = remaining
+            if not remaining:
                 commands.append(self._no_longer_pending(job_id))
         for resource_id, manager in self.task_managers.items():
             for allocation_id, allocation in manager.allocations.items():
-                free = allocation.state is AllocationState.FREEING
-                if allocation_id in released and not free:
+                is_freeing = allocation.state is AllocationState.FREEING
+                if allocation_id in released and not is_freeing:
                     allocation.enter(AllocationState.FREEING)
                     commands.append(Free(resource_id, allocation_id, reason))
         return commands
@@ -381,20 +384,20 @@ class ResourceManager:
         if manager is None or allocation is None:
             return []
         if event.slot_id and event.slot_id == allocation.replaced and not event.expected:
-            # This message crossed the order for the slot's next process, which is started all the
-            # same.
+            # This message raced with the command to start the slot's next process, which starts
+            # regardless.
             return []
         del manager.allocations[event.allocation_id]
         commands: list[ResourceCommand] = []
         if not manager.allocations:
             commands.append(TaskManagerIdle(event.resource_id))
         if allocation.state is not AllocationState.FREEING:
-            gone = SlotsGone(allocation.job_id, (event.allocation_id,), event.reason)
-            commands.append(gone)
+            slots_lost = SlotsGone(allocation.job_id, (event.allocation_id,), event.reason)
+            commands.append(slots_lost)
         return commands
 
     def _serve(self) -> list[ResourceCommand]:
-        """Meet the requests of every job that can have all it waits for, in order of asking."""
+        """Allocate slots, in request order, to each job whose requests can all be fulfilled."""
         commands: list[ResourceCommand] = []
         free = self.free_slots() if self._pending else 0
         for job_id, pending in list(self._pending.items()):
@@ -407,16 +410,17 @@ class ResourceManager:
                 manager.allocations[allocation_id] = Allocation(job_id)
                 commands.append(Allocate(manager.info.resource_id, allocation_id, job_id))
             commands.append(self._no_longer_pending(job_id))
-        wanted = self.missing_slots()
-        if wanted != self._wanted:
-            self._wanted = wanted
-            commands.append(TaskManagersWanted(wanted))
+        missing = self.missing_slots()
+        if missing != self._wanted:
+            self._wanted = missing
+            commands.append(TaskManagersWanted(missing))
         return commands
 
     def _places(self) -> Iterator[RegisteredTaskManager]:
-        """Who has each of the free slots.
+        """Yield the TaskManager of each free slot.
 
-        One TaskManager is filled before the next: neighbours exchange records more cheaply.
+        Each TaskManager is filled before the next, because colocated slots exchange records more
+        cheaply.
         """
         for manager in self.task_managers.values():
             yield from repeat(manager, manager.free)

@@ -1,12 +1,14 @@
-"""Which TaskManagers to ask a resource framework (YARN) for, and which to give back.
+"""Decides which TaskManagers to request from a resource framework (YARN) and which to release.
 
-A *worker* is a TaskManager from the moment it is asked for: REQUESTED, ALLOCATED (it has a
-container), REGISTERED. What is released, lost or ended is forgotten at once: whoever registers
-under a name that is not known is turned away, and a worker that is needed again has a new name.
+A *worker* represents a TaskManager from the time it is requested. Its states are REQUESTED,
+ALLOCATED (it has a container) and REGISTERED. A worker that is released, is lost or has ended is
+removed immediately. Registrations under an unknown name are rejected, and a replacement worker gets
+a new name.
 
-`handle` takes in what happened; `settle`, called when everything that follows from an event is
-known, asks for what lacks and takes back what is too much. No I/O, no clock; times come with the
-events. Without a framework (standalone, embedded) there is no such core.
+`handle` processes an event. `settle` is called once all consequences of the event are known. It
+requests missing workers and cancels surplus requests. This state machine does no I/O and reads no
+clock, because the events carry timestamps. Standalone and embedded clusters have no framework and
+do not use it.
 """
 
 from __future__ import annotations
@@ -18,22 +20,21 @@ from msgspec import Struct, field
 
 from flowyarn_engine.rpc.commands import StartTimer, StopTimer, TimerKey
 
-#: The first parts of the timers' keys: for a worker whose container runs but that has not
-#: registered, for an idle worker that will be released, and for the pause after too many failed
-#: starts.
+#: Timer key prefixes for the registration timeout of an allocated worker, the idle timeout of a
+#: worker, and the retry delay after too many failed starts.
 REGISTRATION_TIMER = "worker-registration"
 IDLE_TIMER = "worker-idle"
 RETRY_TIMER: TimerKey = ("worker-retry", "")
 
-#: Failed starts are counted over this time (ms), since
-#: resourcemanager.start-worker.max-failure-rate is "per minute".
+#: The window for counting failed starts (ms). The unit of
+#: resourcemanager.start-worker.max-failure-rate is failures per minute.
 FAILURE_WINDOW_MS = 60_000
-#: A node is avoided after this many failed starts within NODE_WINDOW_MS. One failure may have any
-#: reason; three are the node's fault, or everybody's.
+#: A node is avoided after this many failed starts within NODE_WINDOW_MS. A single failure can have
+#: any cause, but three indicate a faulty node or a cluster-wide problem.
 NODE_FAILURES_MAX = 3
 NODE_WINDOW_MS = 600_000
-#: This many workers in a row are released because they have landed on an avoided node. The next one
-#: stays: there may be no other node.
+#: The maximum number of consecutive workers that are released because they were allocated on an
+#: avoided node. The next worker is accepted, because there may be no other node.
 NODE_REFUSALS_MAX = 3
 #: An adopted worker is replaced if it has not registered after this long (ms).
 ADOPTION_TIMEOUT_MS = 30_000
@@ -42,7 +43,7 @@ ADOPTION_TIMEOUT_MS = 30_000
 
 
 class WorkerAllocated(Struct, frozen=True):
-    """The framework has a container for a worker, on that node, and starts it there."""
+    """The framework has allocated a container for a worker on `host` and is starting it."""
 
     worker_id: str
     host: str
@@ -50,7 +51,9 @@ class WorkerAllocated(Struct, frozen=True):
 
 
 class WorkerEnded(Struct, frozen=True):
-    """A worker's container has ended, or could not be asked for; `reason` is the framework's."""
+    """A worker's container has exited or could not be requested. The framework supplies
+    `reason`.
+    """
 
     worker_id: str
     reason: str
@@ -58,37 +61,37 @@ class WorkerEnded(Struct, frozen=True):
 
 
 class WorkerRegistered(Struct, frozen=True):
-    """A worker's TaskManager is part of the cluster."""
+    """A worker's TaskManager has joined the cluster."""
 
     worker_id: str
 
 
 class WorkerLost(Struct, frozen=True):
-    """A registered worker's TaskManager is part of the cluster no longer."""
+    """A registered worker's TaskManager has left the cluster."""
 
     worker_id: str
 
 
 class WorkerIdle(Struct, frozen=True):
-    """A registered worker's last slot was given back."""
+    """The last occupied slot of a registered worker was freed."""
 
     worker_id: str
 
 
 class WorkerUsed(Struct, frozen=True):
-    """An idle worker's slot is given to a job."""
+    """A slot of an idle worker was assigned to a job."""
 
     worker_id: str
 
 
 class WorkersWait(Struct, frozen=True):
-    """Why the framework does not meet requests, in one line; empty: nothing is known."""
+    """The framework's one-line explanation for unfulfilled requests, or "" if it is unknown."""
 
     reason: str
 
 
 class WorkerTimer(Struct, frozen=True):
-    """A timer of this core fired."""
+    """A timer started by `Workers` has fired."""
 
     key: TimerKey
     at_ms: int
@@ -98,13 +101,13 @@ class WorkerTimer(Struct, frozen=True):
 
 
 class RequestWorker(Struct, frozen=True):
-    """Ask the framework for a container that runs a TaskManager of this name."""
+    """Request a container from the framework to run a TaskManager with this name."""
 
     worker_id: str
 
 
 class ReleaseWorker(Struct, frozen=True):
-    """Take a request back, or end the container."""
+    """Cancel a worker's container request, or stop its container."""
 
     worker_id: str
     reason: str
@@ -122,21 +125,21 @@ WorkerEvent = (
 )
 WorkerCommand = RequestWorker | ReleaseWorker | StartTimer | StopTimer
 
-# ------------------------------------------------------------------------------------ the core
+# ----------------------------------------------------------------------------------- state machine
 
 
 class WorkerSettings(Struct, frozen=True):
-    """What the configuration says about workers; Flink's defaults.
+    """The configuration of workers, with Flink's defaults.
 
     Attributes:
-        slots: how many slots a worker has.
-        minimum: how many workers there are at least, whatever the jobs need (`-n`).
-        slots_max: slotmanager.number-of-slots.max; None: no limit.
+        slots: The number of slots per worker.
+        minimum: The minimum number of workers, regardless of demand (`-n`).
+        slots_max: slotmanager.number-of-slots.max, or None for no limit.
         registration_timeout_ms: resourcemanager.taskmanager-registration.timeout.
         idle_timeout_ms: resourcemanager.taskmanager-timeout.
         failures_per_minute: resourcemanager.start-worker.max-failure-rate.
         retry_interval_ms: resourcemanager.start-worker.retry-interval.
-        prefix: begins the workers' names; no other JobManager of this application may have it.
+        prefix: The prefix of worker names. Must be unique among the application's JobManagers.
         adopted: The workers of the previous JobManager that are still running.
     """
 
@@ -152,7 +155,7 @@ class WorkerSettings(Struct, frozen=True):
 
 
 class WorkerState(Enum):
-    """How far a worker is on its way."""
+    """The lifecycle state of a worker."""
 
     REQUESTED = "REQUESTED"
     ALLOCATED = "ALLOCATED"
@@ -168,7 +171,7 @@ WORKER_MOVES: dict[WorkerState, frozenset[WorkerState]] = {
 
 
 class Worker(Struct, eq=False):
-    """A worker that is wanted."""
+    """A worker that has been requested and not yet removed."""
 
     id: str
     state: WorkerState = WorkerState.REQUESTED
@@ -176,13 +179,13 @@ class Worker(Struct, eq=False):
     idle: bool = False
 
     def enter(self, state: WorkerState) -> None:
-        """The one place where a worker changes state."""
+        """Transition to `state`. All state changes must use this method."""
         assert state in WORKER_MOVES[self.state], f"{self.state.name} -> {state.name}"
         self.state = state
 
 
 class _Failures(Struct, eq=False):
-    """When starts failed, over all nodes and by node; and what was said of the last."""
+    """The times of failed starts, overall and per node, and the reason for the latest failure."""
 
     times: deque[int] = field(default_factory=deque)
     by_host: dict[str, deque[int]] = field(default_factory=dict)
@@ -195,23 +198,19 @@ class _Failures(Struct, eq=False):
             self.by_host.setdefault(host, deque(maxlen=NODE_FAILURES_MAX)).append(at_ms)
 
     def lately(self, at_ms: int) -> int:
-        """How many starts failed within the last minute."""
+        """Return the number of failed starts within the last minute."""
         while self.times and self.times[0] <= at_ms - FAILURE_WINDOW_MS:
             self.times.popleft()
         return len(self.times)
 
     def bad_node(self, host: str, at_ms: int) -> bool:
-        """Whether so many starts failed on a node that it is avoided."""
+        """Return whether a node must be avoided because of repeated failed starts."""
         times = self.by_host.get(host, ())
         return sum(time > at_ms - NODE_WINDOW_MS for time in times) >= NODE_FAILURES_MAX
 
 
 class Workers:
-    """Asks for workers, and gives them back.
-
-    Args:
-        settings: limits and intervals.
-    """
+    """The state machine that requests and releases workers."""
 
     def __init__(self, settings: WorkerSettings) -> None:
         self.settings = settings
@@ -229,7 +228,7 @@ class Workers:
         return [StartTimer((REGISTRATION_TIMER, name), timeout_ms) for name in self.workers]
 
     def handle(self, event: WorkerEvent) -> list[WorkerCommand]:
-        """Take in what happened; gives what is to be done about that worker."""
+        """Process an event and return the resulting commands."""
         if isinstance(event, WorkersWait):
             self._framework_says = event.reason
             return []
@@ -237,7 +236,7 @@ class Workers:
             return self._timer_fired(event)
         worker = self.workers.get(event.worker_id)
         if worker is None:
-            return []  # the worker was released meanwhile
+            return []  # the worker has already been released
         match event:
             case WorkerAllocated():
                 return self._allocated(worker, event.host, event.at_ms)
@@ -255,18 +254,22 @@ class Workers:
                 return [StopTimer((IDLE_TIMER, worker.id))]
 
     def settle(self, missing_slots: int, at_ms: int) -> list[WorkerCommand]:
-        """Ask for what lacks; take requests back that nobody needs any more.
+        """Request missing workers, or cancel requests that are no longer needed.
 
         Args:
-            missing_slots: how many slots the jobs wait for, beyond those that are free.
-            at_ms: the time.
+            missing_slots: The number of slots that jobs are waiting for, in excess of the free
+                slots.
+            at_ms: The current time.
         """
         self._missing = missing_slots
         pending = self._pending()
         needed = max(-(-missing_slots // self.settings.slots), self._below_minimum())
-        room = self._room()
-        if self._paused_until_ms is None and (lacking := min(needed - len(pending), room)) > 0:
-            return [self._request() for _ in range(lacking)]
+        capacity = self._room()
+        if (
+            self._paused_until_ms is None
+            and (shortfall := min(needed - len(pending), capacity)) > 0
+        ):
+            return [self._request() for _ in range(shortfall)]
         waiting = [worker for worker in pending if worker.state is WorkerState.REQUESTED]
         surplus = min(len(pending) - needed, len(waiting))
         commands: list[WorkerCommand] = []
@@ -274,30 +277,38 @@ class Workers:
             commands += self._release(worker, "it is not needed any more")
         return commands
 
-    # ------------------------------------------------------------------ looking
+    # ------------------------------------------------------------------------------------- queries
 
     def knows(self, worker_id: str) -> bool:
-        """Whether a TaskManager of this name may register: it was asked for, and is wanted."""
+        """Return whether a worker was requested and not removed, so its TaskManager may
+        register.
+        """
         return worker_id in self.workers
 
     def slots_to_come(self) -> int | None:
-        """How many slots new workers could bring; None: there is no limit."""
+        """Return the number of slots that pending and future workers can add, or None if
+        unlimited.
+        """
         if self.settings.slots_max is None:
             return None
         return (max(0, self._room()) + len(self._pending())) * self.settings.slots
 
     def waiting_reason(self) -> str:
-        """Why slots are still missing, as far as workers are concerned; empty: nothing to say."""
+        """Return the worker-related reasons why slots are still missing, or "" if there are
+        none.
+        """
         parts = []
         if pending := len(self._pending()):
-            there = sum(worker.state is WorkerState.ALLOCATED for worker in self.workers.values())
+            starting = sum(
+                worker.state is WorkerState.ALLOCATED for worker in self.workers.values()
+            )
             parts.append(
                 f"{_counted(pending, 'TaskManager')} requested"
-                + (f", {there} starting" if there else "")
+                + (f", {starting} starting" if starting else "")
             )
         if self._room() <= 0:
-            most = self.settings.slots_max
-            parts.append(f"slotmanager.number-of-slots.max is {most}")
+            slots_max = self.settings.slots_max
+            parts.append(f"slotmanager.number-of-slots.max is {slots_max}")
         if self._framework_says and any(
             worker.state is WorkerState.REQUESTED for worker in self.workers.values()
         ):
@@ -306,18 +317,18 @@ class Workers:
             parts.append(f"the last start failed: {self._failures.last}")
         return "; ".join(parts)
 
-    # ------------------------------------------------------------------ deciding
+    # ----------------------------------------------------------------------------------- decisions
 
     def _pending(self) -> list[Worker]:
         return [w for w in self.workers.values() if w.state is not WorkerState.REGISTERED]
 
     def _below_minimum(self) -> int:
-        """How many workers must be on their way so that the minimum is reached."""
+        """Return the number of pending workers needed to reach the minimum."""
         registered = len(self.workers) - len(self._pending())
         return self.settings.minimum - registered
 
     def _room(self) -> int:
-        """How many workers more the limit of slots allows."""
+        """Return the number of additional workers that the slot limit allows."""
         if self.settings.slots_max is None:
             return 1 << 30
         return self.settings.slots_max // self.settings.slots - len(self.workers)
@@ -363,8 +374,8 @@ class Workers:
         return self._forget(worker) + self._start_failed(worker, reason, at_ms)
 
     def _start_failed(self, worker: Worker, reason: str, at_ms: int) -> list[WorkerCommand]:
-        where = f"{worker.id} on {worker.host}" if worker.host else worker.id
-        self._failures.add(worker.host, f"{where}: {reason}", at_ms)
+        location = f"{worker.id} on {worker.host}" if worker.host else worker.id
+        self._failures.add(worker.host, f"{location}: {reason}", at_ms)
         if self._failures.lately(at_ms) < self.settings.failures_per_minute:
             return []
         self._paused_until_ms = at_ms + self.settings.retry_interval_ms
@@ -393,7 +404,7 @@ class Workers:
         return []
 
     def _idle_too_long(self, worker: Worker) -> list[WorkerCommand]:
-        """Give it back, unless a job waits for slots, or the minimum would not be kept."""
+        """Release an idle worker, unless a job is waiting for slots or the minimum requires it."""
         if self._missing or self._below_minimum() >= 0:
             return [self._idle_timer(worker)]
         seconds = self.settings.idle_timeout_ms / 1000

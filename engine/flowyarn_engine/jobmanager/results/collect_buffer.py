@@ -1,8 +1,9 @@
-"""Results on their way from a collecting sink to the client: kept unopened until fetched.
+"""Buffers the serialized results of a collect sink until the client fetches them.
 
-The client asks from a position: what is before it has arrived there and is dropped, so an answer
-that was lost on the way is simply asked for again. Each dropped chunk is acknowledged to the
-subtask that sent it, which has only so many on the way (CollectSpec.window): the buffer's limit.
+The client fetches from a position, which confirms that it has received all earlier chunks. Only
+those chunks are dropped, so the client can repeat a request whose response was lost. Each dropped
+chunk is acknowledged to the subtask that sent it. A subtask has at most `CollectSpec.window`
+unacknowledged chunks, which bounds the size of the buffer.
 """
 
 from __future__ import annotations
@@ -13,17 +14,17 @@ from msgspec import Struct
 
 from flowyarn_engine.rpc import control_pb2 as pb
 
-#: The size of the chunks in one answer, about; one chunk has some 256 KiB.
+#: The approximate maximum total size of the chunks in one response. A chunk is about 256 KiB.
 ANSWER_BYTES_MAX = 4 << 20
 
 
 class Fetched(Struct, frozen=True):
-    """An answer to the client.
+    """The response to a client's fetch request.
 
     Attributes:
-        chunks: pickled lists of records, in the order in which they arrived.
-        position: what to ask from next.
-        acknowledge: events for the subtasks whose chunks have arrived at the client.
+        chunks: Pickled lists of records, in order of arrival.
+        position: The position for the next request.
+        acknowledge: Acknowledgments for the subtasks whose chunks the client has received.
     """
 
     chunks: list[bytes]
@@ -32,7 +33,7 @@ class Fetched(Struct, frozen=True):
 
 
 class CollectBuffer:
-    """The chunks of one collecting sink."""
+    """The buffered chunks of one collect sink."""
 
     def __init__(self) -> None:
         self._chunks: deque[pb.OperatorEvent] = deque()
@@ -40,21 +41,25 @@ class CollectBuffer:
         self._given = 0
 
     def add(self, event: pb.OperatorEvent) -> None:
-        """Keep a chunk."""
+        """Append a chunk to the buffer."""
         self._chunks.append(event)
 
     @property
     def end(self) -> int:
-        """The position after the last chunk that arrived."""
+        """The position after the last received chunk."""
         return self._first + len(self._chunks)
 
     @property
     def fetched(self) -> bool:
-        """Whether all that arrived was given to a client."""
+        """Whether all received chunks have been returned to a client."""
         return self._given == self.end
 
     def fetch(self, position: int) -> Fetched:
-        """What there is from `position` on, up to ANSWER_BYTES_MAX (but one chunk at least)."""
+        """Drop the chunks before `position` and return the following chunks.
+
+        The response is limited to `ANSWER_BYTES_MAX`, but contains at least one chunk if any is
+        available.
+        """
         acknowledge = []
         while self._chunks and self._first < position:
             event = self._chunks.popleft()

@@ -1,4 +1,4 @@
-"""How clients get what their jobs have brought: collected records, and how a job has ended."""
+"""Delivery of collected records and final job results to clients."""
 
 from __future__ import annotations
 
@@ -21,14 +21,14 @@ logger = logging.getLogger(__name__)
 
 
 class ResultDelivery:
-    """Keeps results until clients have fetched them; on the JobManager's loop.
+    """Retains results until clients have fetched them. Runs on the JobManager's event loop.
 
     Args:
-        master: gives a job's master; raises JobNotFoundError where there is no such job.
-        acknowledge: tells a collecting sink that a chunk of it was fetched.
-        wait_changed: waits until a job's status or results change.
-        changed: wakes those who wait for that.
-        monotonic_ms: the time.
+        master: Returns a job's master, or raises `JobNotFoundError` if the job is unknown.
+        acknowledge: Notifies a collect sink that one of its chunks was fetched.
+        wait_changed: Waits until a job's status or results change.
+        changed: Wakes the callers of `wait_changed` for a job.
+        monotonic_ms: Returns the current monotonic time.
     """
 
     def __init__(
@@ -47,31 +47,31 @@ class ResultDelivery:
         self._results = Results()
 
     def add(self, job_id: str, event: pb.OperatorEvent) -> None:
-        """Keep a chunk of a collecting sink."""
+        """Buffer a chunk from a collect sink and wake waiting clients."""
         self._results.add(job_id, event)
         self._changed(job_id)
 
     def forget(self, job_id: str) -> None:
-        """Nobody will ask for that job any more."""
+        """Discard the results of a job that clients will no longer query."""
         self._results.forget(job_id)
 
     async def collect(
         self, job_id: str, operator_id: str, position: int, wait_s: float = 0.0
     ) -> tuple[list[bytes], int, bool]:
-        """Results of a collecting sink from `position` on, which has arrived up to there.
+        """Fetch a collect sink's results from `position`, acknowledging all earlier chunks.
 
         Args:
-            job_id: the job.
-            operator_id: the sink.
-            position: 0, then what the last call gave.
-            wait_s: how long to wait if there is nothing yet.
+            job_id: The ID of the job.
+            operator_id: The ID of the sink operator.
+            position: 0 for the first call, then the position that the previous call returned.
+            wait_s: The maximum time to wait if no results are available yet.
 
         Returns:
-            pickled lists of records, the next position, and whether that was all.
+            The pickled lists of records, the next position, and whether the results are exhausted.
 
         Raises:
-            JobNotFoundError: there is no such job.
-            ClusterError: its results were lost with an earlier JobManager.
+            JobNotFoundError: If the job is unknown.
+            ClusterError: If the results were lost with a previous JobManager.
         """
         fetched = self._fetch(job_id, operator_id, position)
         if not fetched[0] and not fetched[2] and wait_s > 0:
@@ -83,16 +83,16 @@ class ResultDelivery:
         return fetched
 
     def end_fetched(self, job_id: str) -> None:
-        """A client has been told how a job has ended."""
+        """Record that a client has fetched a job's final result."""
         self._results.result_fetched(job_id, self._monotonic_ms())
         self._changed(job_id)
 
     async def wait_fetched(self, job_id: str, retry_timeout_s: float) -> None:
-        """Wait until a client knows how a job has ended, and has all that was collected.
+        """Wait until a client has fetched a job's final result and all collected records.
 
         Args:
-            job_id: the job, which is over.
-            retry_timeout_s: a client that has not asked for anything for so long is not waited for.
+            job_id: The ID of a job that has terminated.
+            retry_timeout_s: The time without any client request after which to stop waiting.
         """
         began_ms = self._monotonic_ms()
         while not self._results.all_fetched(job_id):

@@ -1,4 +1,4 @@
-"""What jobs bring to their clients, and whether those have fetched it."""
+"""Stores the collected records of jobs and tracks whether clients have fetched them."""
 
 from __future__ import annotations
 
@@ -7,7 +7,7 @@ from flowyarn_engine.rpc import control_pb2 as pb
 
 
 class Results:
-    """The collected records of all jobs that are known; times are whoever calls'."""
+    """The collected records of all known jobs. The caller supplies all timestamps."""
 
     def __init__(self) -> None:
         self._buffers: dict[str, dict[str, CollectBuffer]] = {}
@@ -15,16 +15,16 @@ class Results:
         self._results_fetched: set[str] = set()
 
     def add(self, job_id: str, event: pb.OperatorEvent) -> None:
-        """Keep a chunk of a collecting sink."""
+        """Buffer a chunk from a collect sink."""
         buffers = self._buffers.setdefault(job_id, {})
         buffers.setdefault(event.operator_id, CollectBuffer()).add(event)
 
     def fetch(
         self, job_id: str, operator_id: str, position: int, at_ms: float
     ) -> tuple[Fetched, bool] | None:
-        """What a sink has brought from `position` on, and whether that is all so far.
+        """Return a sink's chunks from `position`, and whether they reach the end of its buffer.
 
-        None where it has brought nothing yet.
+        Return None if the sink has not sent any chunk yet.
         """
         self._asked_ms[job_id] = at_ms
         buffer = self._buffers.get(job_id, {}).get(operator_id)
@@ -34,21 +34,21 @@ class Results:
         return fetched, fetched.position == buffer.end
 
     def result_fetched(self, job_id: str, at_ms: float) -> None:
-        """A client has been told how a job ended."""
+        """Record that a client has fetched a job's final result."""
         self._asked_ms[job_id] = at_ms
         self._results_fetched.add(job_id)
 
     def asked_ms(self, job_id: str) -> float:
-        """When a client asked last for something of a job; 0 if never."""
+        """Return the time of the latest client request for a job, or 0 if there was none."""
         return self._asked_ms.get(job_id, 0.0)
 
     def all_fetched(self, job_id: str) -> bool:
-        """Whether a client knows how a job ended, and has all that was collected."""
+        """Return whether a client has fetched a job's final result and all collected records."""
         buffers = self._buffers.get(job_id, {}).values()
-        return job_id in self._results_fetched and all(one.fetched for one in buffers)
+        return job_id in self._results_fetched and all(buffer.fetched for buffer in buffers)
 
     def forget(self, job_id: str) -> None:
-        """Nobody will ask for that job any more."""
+        """Discard the results of a job that clients will no longer query."""
         self._buffers.pop(job_id, None)
         self._asked_ms.pop(job_id, None)
         self._results_fetched.discard(job_id)

@@ -1,14 +1,15 @@
-"""Which parallelism a job needs, by how busy its tasks are.
+"""Derives the parallelism that a job needs from the busy time of its tasks.
 
-`Autoscaler.handle` takes in what was measured, and gives the step that follows, if any, with
-its reason. Pure: times come with the measurements. Names and defaults are those of Flink's
-autoscaler, but for one parallelism for the whole job: its vertices share their slots.
+`Autoscaler.handle` processes a measurement and returns a rescaling decision with its reason, if one
+is due. It does no I/O and reads no clock, because measurements carry timestamps. Option names and
+defaults follow Flink's autoscaler. Unlike in Flink, the whole job has a single parallelism, because
+its vertices share slots.
 
-*Load* is what the busiest subtask of any vertex works, as a share of its time, times what the
-sources would give more if nothing held them back. A job needs as many subtasks as bring its load to
-the target. That depends on its work alone and not on its parallelism now: so a step is not followed
-by its opposite as long as the work is the same. Where the work changes all the time there are the
-boundary, the window that has to pass anew after each step, and the grace period.
+The *load* is the busy ratio of the busiest subtask of any vertex, multiplied by the factor by which
+the sources would emit more without backpressure. A job needs the parallelism that brings its load
+to the target. That parallelism depends only on the workload, not on the current parallelism, so the
+autoscaler does not oscillate under a constant workload. For a fluctuating workload, rescaling is
+damped by the boundary, the grace period, and the metrics window, which restarts after each rescale.
 """
 
 from __future__ import annotations
@@ -20,19 +21,18 @@ from typing import Final
 
 from msgspec import Struct
 
-#: A task that is busy for this share of the time may have any amount of work waiting. (The measured
-#: share never reaches 1.)
+#: The busy ratio from which a task counts as saturated and may have a backlog of any size. The
+#: measured ratio never reaches 1.
 SATURATED: Final = 0.95
-#: Such a task is assumed to have this many times the work that it does, unless the backlog is
-#: known.
+#: The assumed ratio of demand to throughput for a saturated task whose backlog is unknown.
 UNKNOWN_MORE: Final = 1.5
 
-#: The number of measurements that are kept at most.
+#: The maximum number of measurements that are sampled per metrics window.
 _SAMPLES_MAX: Final = 60
 
 
 class AutoscalerSettings(Struct, frozen=True):
-    """What the options `job.autoscaler.*` say."""
+    """The values of the `job.autoscaler.*` options."""
 
     window_ms: int = 900_000
     stabilization_ms: int = 300_000
@@ -47,15 +47,16 @@ class AutoscalerSettings(Struct, frozen=True):
 
 
 class SubtaskLoad(Struct, frozen=True):
-    """What a subtask has done since it began.
+    """The cumulative metrics of a subtask since it started.
 
     Attributes:
-        vertex: what it is one of.
-        source: it has no input.
-        busy_ms, idle_ms, back_pressured_ms: how long it worked, waited for input, and waited for
-            room in its outputs.
-        records: what it has taken, or what it has given if it is a source.
-        pending: records that it could have taken and has not yet; None: nobody knows.
+        vertex: The vertex that the subtask belongs to.
+        source: Whether the subtask has no input.
+        busy_ms: The time spent processing.
+        idle_ms: The time spent waiting for input.
+        back_pressured_ms: The time spent waiting for output capacity.
+        records: The number of records consumed, or emitted in the case of a source.
+        pending: The number of records that are available but not yet consumed, or None if unknown.
     """
 
     vertex: str
@@ -68,14 +69,14 @@ class SubtaskLoad(Struct, frozen=True):
 
 
 class Measured(Struct, frozen=True):
-    """A job whose tasks all run.
+    """A measurement of a job whose tasks are all running.
 
     Attributes:
-        at_ms: the time.
-        run: another number after each restart.
-        parallelism: of the vertices that can have another one.
-        parallelism_max: the most they can have now: slots and key groups are limited.
-        subtasks: always in the same order.
+        at_ms: The time of the measurement.
+        run: A number that changes with each restart.
+        parallelism: The current parallelism of the rescalable vertices.
+        parallelism_max: The highest parallelism that the slots and key groups currently allow.
+        subtasks: The metrics of each subtask, in the same order in every measurement.
     """
 
     at_ms: int
@@ -86,34 +87,34 @@ class Measured(Struct, frozen=True):
 
 
 class Step(Struct, frozen=True):
-    """Another parallelism, and why."""
+    """A rescaling decision with the new parallelism and the reason."""
 
     parallelism: int
     reason: str
 
 
 class Autoscaler:
-    """Decides about one job."""
+    """The load-based scaling policy for one job."""
 
     def __init__(self, settings: AutoscalerSettings) -> None:
         self._settings = settings
         self._run: int | None = None
         self._began_ms = 0
         self._raised_ms: int | None = None
-        #: The parallelism that the last step asked for (0 when the job runs again), and the time
-        #: when a step up failed for lack of slots.
+        #: The parallelism requested by the last decision (reset to 0 when the job runs again), and
+        #: the time when a scale-up last failed for lack of slots.
         self._wanted = 0
         self._in_vain_ms: int | None = None
         self._parallelism = 0
         self._samples: deque[Measured] = deque()
 
     def handle(self, now: Measured) -> Step | None:
-        """Take in a measurement; gives the step that is due, if one is."""
+        """Process a measurement and return a rescaling decision, or None if none is due."""
         settings, samples = self._settings, self._samples
         if now.run != self._run:
             if self._run is not None and now.parallelism > self._parallelism:
                 self._raised_ms = now.at_ms
-            # The slots did not come, and the job went back to its old parallelism.
+            # The slots were not allocated, so the job reverted to its previous parallelism.
             if self._wanted > now.parallelism:
                 self._in_vain_ms = now.at_ms
             self._wanted = 0
@@ -132,23 +133,27 @@ class Autoscaler:
     def _judge(self, load: _Load, now: Measured) -> Step | None:
         settings, current = self._settings, now.parallelism
         if abs(load.value - settings.target) <= settings.boundary:
-            wanted = current
+            desired = current
         else:
-            wanted = math.ceil(round(current * load.value / settings.target, 6))
-            wanted = min(wanted, math.floor(current * (1 + settings.up_max)) or 1)
-            wanted = max(wanted, math.ceil(round(current * (1 - settings.down_max), 6)))
-        most = min(settings.max_parallelism, now.parallelism_max)
-        wanted = min(max(wanted, settings.min_parallelism), most)
-        if wanted == current:
+            desired = math.ceil(round(current * load.value / settings.target, 6))
+            desired = min(desired, math.floor(current * (1 + settings.up_max)) or 1)
+            desired = max(desired, math.ceil(round(current * (1 - settings.down_max), 6)))
+        upper_limit = min(settings.max_parallelism, now.parallelism_max)
+        desired = min(max(desired, settings.min_parallelism), upper_limit)
+        if desired == current:
             return None
         raised_ms = self._raised_ms
-        if wanted < current and raised_ms is not None and now.at_ms - raised_ms < settings.grace_ms:
+        if (
+            desired < current
+            and raised_ms is not None
+            and now.at_ms - raised_ms < settings.grace_ms
+        ):
             return None
-        in_vain_ms = self._in_vain_ms
-        if wanted > current and in_vain_ms and now.at_ms - in_vain_ms < settings.grace_ms:
-            return None  # each try interrupts the job for `slot.request.timeout`
-        self._wanted = wanted
-        return Step(wanted, load.reason)
+        failed_ms = self._in_vain_ms
+        if desired > current and failed_ms and now.at_ms - failed_ms < settings.grace_ms:
+            return None  # each attempt interrupts the job for `slot.request.timeout`
+        self._wanted = desired
+        return Step(desired, load.reason)
 
 
 class _Load:
@@ -158,32 +163,32 @@ class _Load:
         elapsed_ms = last.at_ms - first.at_ms
         pairs = list(zip(first.subtasks, last.subtasks, strict=True))
         busy = [_share(before, after, after.busy_ms - before.busy_ms) for before, after in pairs]
-        most = max(busy)
-        busiest = last.subtasks[busy.index(most)].vertex
+        max_busy = max(busy)
+        busiest = last.subtasks[busy.index(max_busy)].vertex
         sources = [(before, after) for before, after in pairs if after.source]
-        held_back = _mean(
+        backpressure = _mean(
             _share(before, after, after.back_pressured_ms - before.back_pressured_ms)
             for before, after in sources
         )
-        more = 1 / (1 - min(held_back, SATURATED))
-        known = [after.pending for _, after in sources if after.pending is not None]
-        pending = sum(known)
-        taken = sum(after.records - before.records for before, after in sources)
-        if pending and taken and catch_up_ms:
-            more = max(more, 1 + pending / taken * elapsed_ms / catch_up_ms)
-        if most >= SATURATED and not known:
-            more = max(more, UNKNOWN_MORE)
-        self.value = most * more
-        parts = [f"{busiest} was busy {most:.0%} of {_duration(elapsed_ms)}"]
-        if held_back >= 0.01:
-            parts.append(f"sources waited for it {held_back:.0%}")
+        demand_factor = 1 / (1 - min(backpressure, SATURATED))
+        backlogs = [after.pending for _, after in sources if after.pending is not None]
+        pending = sum(backlogs)
+        emitted = sum(after.records - before.records for before, after in sources)
+        if pending and emitted and catch_up_ms:
+            demand_factor = max(demand_factor, 1 + pending / emitted * elapsed_ms / catch_up_ms)
+        if max_busy >= SATURATED and not backlogs:
+            demand_factor = max(demand_factor, UNKNOWN_MORE)
+        self.value = max_busy * demand_factor
+        parts = [f"{busiest} was busy {max_busy:.0%} of {_duration(elapsed_ms)}"]
+        if backpressure >= 0.01:
+            parts.append(f"sources waited for it {backpressure:.0%}")
         if pending:
             parts.append(f"{pending:,.0f} records wait")
         self.reason = ", ".join(parts)
 
 
 def _share(before: SubtaskLoad, after: SubtaskLoad, ms: int) -> float:
-    """What part `ms` is of the time between two reports of a subtask, by its own clock."""
+    """Return `ms` as a fraction of the time between two reports, by the subtask's own clock."""
     total_ms = (
         (after.busy_ms - before.busy_ms)
         + (after.idle_ms - before.idle_ms)

@@ -1,6 +1,6 @@
-"""Which parallelism a job gets that uses all slots there are (`scheduler-mode: REACTIVE`).
+"""Chooses the parallelism of a job that uses all available slots (`scheduler-mode: REACTIVE`).
 
-Pure: times come with what was seen.
+The policy does no I/O and reads no clock. The caller supplies the time of each observation.
 """
 
 from __future__ import annotations
@@ -9,16 +9,16 @@ from typing import Final
 
 from flowyarn_engine.jobmanager.scaling.autoscaler import Step
 
-#: The job is rescaled when the number of slots has been the same for this long (ms), since slots
-#: often come and go together.
+#: The time (ms) for which the number of slots must be stable before the job is rescaled. Slots are
+#: often added or removed in groups.
 SETTLED_MS: Final = 1_000
 
 
 class Reactive:
-    """Decides about one job.
+    """The reactive scaling policy for one job.
 
     Args:
-        interval_ms: the least time between two steps of a job that runs.
+        interval_ms: The minimum time between two rescales of a running job.
     """
 
     def __init__(self, interval_ms: int) -> None:
@@ -28,13 +28,14 @@ class Reactive:
         self._step_ms: int | None = None
 
     def handle(self, at_ms: int, parallelism: int, possible: int, *, waits: bool) -> Step | None:
-        """Look at the job; gives the step that is due, if one is.
+        """Process an observation and return a rescaling decision, or None if none is due.
 
         Args:
-            at_ms: the time.
-            parallelism: what it has, or waits for.
-            possible: what the slots allow that it has or could have; 0: there are none.
-            waits: it does not run, because slots are missing.
+            at_ms: The current time.
+            parallelism: The parallelism that the job runs with or is waiting for.
+            possible: The parallelism that the job's current and obtainable slots allow, or 0 if
+                there are no slots.
+            waits: Whether the job is not running because it is waiting for slots.
         """
         if possible != self._possible:
             self._possible, self._since_ms = possible, at_ms

@@ -1,6 +1,7 @@
-"""The blobs of the jobs that run: opaque bytes by their sha256, in memory or in a directory.
+"""Stores the blobs of running jobs, in memory or in a directory.
 
-A blob that two jobs refer to is kept once, until neither does.
+Blobs are opaque bytes, addressed by their SHA-256 digest. A blob that several jobs share is stored
+once, until no job references it.
 """
 
 from __future__ import annotations
@@ -13,10 +14,11 @@ from flowyarn.errors import ClusterError
 
 
 class BlobStore:
-    """Keeps blobs as long as a job refers to them.
+    """Retains blobs as long as a job references them.
 
     Args:
-        directory: where to keep them (it exists, and is nobody else's); None: in memory.
+        directory: An existing directory for the exclusive use of this store, or None to store blobs
+            in memory.
     """
 
     def __init__(self, directory: Path | None = None) -> None:
@@ -25,32 +27,33 @@ class BlobStore:
         self._jobs: dict[str, frozenset[str]] = {}
 
     def add(self, job_id: str, digests: Iterable[str], blobs: Mapping[str, bytes]) -> None:
-        """Keep a job's blobs.
+        """Store a job's blobs.
 
         Args:
-            job_id: whose they are.
-            digests: every blob that the job refers to.
-            blobs: those that came with it; others may be here already, from other jobs.
+            job_id: The ID of the job.
+            digests: The digests of all blobs that the job references.
+            blobs: The blobs submitted with the job, by digest. The remaining blobs must already be
+                stored for other jobs.
 
         Raises:
-            ClusterError: a blob is missing, is not what its name says, or cannot be kept.
+            ClusterError: If a blob is missing, does not match its digest, or cannot be stored.
         """
-        wanted = frozenset(digests)
+        referenced = frozenset(digests)
         for digest, data in blobs.items():
             if hashlib.sha256(data).hexdigest() != digest:
                 raise ClusterError(
                     f"job {job_id} was refused: blob {digest} arrived damaged",
                     hint="submit the job again",
                 )
-        missing = sorted(digest for digest in wanted - blobs.keys() if self.get(digest) is None)
+        missing = sorted(digest for digest in referenced - blobs.keys() if self.get(digest) is None)
         if missing:
             raise ClusterError(
                 f"job {job_id} was refused: {len(missing)} of its blobs did not arrive",
                 detail=f"the first: {missing[0]}",
             )
-        self._jobs[job_id] = wanted
+        self._jobs[job_id] = referenced
         try:
-            for digest in wanted & blobs.keys():
+            for digest in referenced & blobs.keys():
                 self._keep(digest, blobs[digest])
         except OSError as error:
             self.drop(job_id)
@@ -60,15 +63,15 @@ class BlobStore:
             ) from error
 
     def get(self, digest: str) -> bytes | None:
-        """A blob that some job refers to; None where there is none."""
+        """Return the blob with this digest, or None if no job references it."""
         if self._directory is None:
             return self._memory.get(digest)
         if not any(digest in digests for digests in self._jobs.values()):
-            return None  # refuses any text of a peer that is no known digest, such as a path
+            return None  # a peer may send any string, such as a path, instead of a digest
         return (self._directory / digest).read_bytes()
 
     def drop(self, job_id: str) -> None:
-        """A job has ended: forget what only it referred to."""
+        """Release the blobs of a terminated job, and delete them unless another job uses them."""
         dropped = self._jobs.pop(job_id, frozenset())
         for digest in dropped.difference(*self._jobs.values()):
             if self._directory is None:
@@ -88,5 +91,5 @@ class BlobStore:
 
 
 def _partial(path: Path) -> Path:
-    """Where a blob lies until it is complete."""
+    """Return the temporary path of a blob that is being written."""
     return path.with_suffix(".part")

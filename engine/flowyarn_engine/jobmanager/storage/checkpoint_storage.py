@@ -1,7 +1,7 @@
-"""Where jobs keep their checkpoints, as the JobManager's shell has it: a thread a job.
+"""The JobManager's checkpoint storage I/O, with one thread per job.
 
-A file system may take minutes, or not answer at all, and nobody else is to wait for it. What a job
-wants of it is done one after the other, as `CheckpointStore` demands.
+A file system call may take minutes or hang, and must not block other jobs or the event loop. The
+actions of a job are executed sequentially, as `CheckpointStore` requires.
 """
 
 from __future__ import annotations
@@ -58,26 +58,26 @@ from flowyarn_engine.rpc.commands import failure
 
 logger = logging.getLogger(__name__)
 
-#: The pause before a failed file operation is tried again (s).
+#: The delay before a failed file operation is retried, in seconds.
 RETRY_S: Final = 1.0
 
-#: For how long after a job's end its checkpoints are tried to be removed (s).
+#: The time in seconds for which the removal of a terminated job's checkpoints is retried.
 CLOSE_S: Final = 60.0
 
-#: The epoch of every leader if jobs do not outlive their JobManager.
+#: The leader epoch that is used when jobs do not outlive their JobManager.
 _EPOCH: Final = 1
 
 
 class JobStorage:
-    """The checkpoints of one job.
+    """Executes the checkpoint storage actions of one job on a dedicated thread.
 
     Args:
-        job_id: named in the log.
-        settings: where they are.
-        answer: takes answers, on the storage's thread.
-        now_ms: the time.
-        kept: the job is among them, and its directories are made; None: it ends with the
-            JobManager.
+        job_id: The ID of the job.
+        settings: The job's checkpoint settings, including the directory.
+        answer: Receives the results of actions. Called on the storage thread.
+        now_ms: Returns the current time.
+        kept: The persistence layer that has stored the job and created its directories, or None if
+            the job does not outlive the JobManager.
     """
 
     def __init__(
@@ -94,7 +94,7 @@ class JobStorage:
         self._now_ms = now_ms
         self._kept = kept
         self._store: CheckpointStore | None = None
-        #: Checkpoint id -> the savepoint of that checkpoint, if it may hold uncommitted results.
+        #: Checkpoint ID -> that checkpoint's savepoint, if it may contain uncommitted results.
         self._savepoints: dict[int, SavepointDirectory] = {}
         self._actions: queue.SimpleQueue[StorageAction] = queue.SimpleQueue()
         self._closing = threading.Event()
@@ -104,21 +104,21 @@ class JobStorage:
         self._thread.start()
 
     def carry_out(self, action: StorageAction) -> None:
-        """Have something done after all that was wanted before; returns at once."""
+        """Enqueue an action to run after all earlier actions. Does not block."""
         if isinstance(action, CloseStorage):
             self._closing.set()
         self._actions.put(action)
 
     @property
     def busy(self) -> bool:
-        """Whether it is not closed yet."""
+        """Whether the storage has not finished closing yet."""
         return self._thread.is_alive()
 
     def join(self, timeout_s: float) -> None:
-        """Wait until all is done; nothing comes after `CloseStorage`."""
+        """Wait for the storage thread, which exits after executing `CloseStorage`."""
         self._thread.join(timeout_s)
 
-    # ---------------------------------------------------------------------- the thread
+    # ------------------------------------------------------------------------------ storage thread
 
     def _run(self) -> None:
         while True:
@@ -150,7 +150,7 @@ class JobStorage:
 
     @contextmanager
     def _tolerated(self, what: str) -> Iterator[None]:
-        """What fails here is done with the next checkpoint, or is of no harm."""
+        """Log and suppress errors of work that is optional or repeated at the next checkpoint."""
         try:
             yield
         except FlowyarnError as error:
@@ -165,13 +165,12 @@ class JobStorage:
                     self._refuse(action, error)
                 return
             except FlowyarnError as error:
-                # At the first start a wrong directory is the likelier reason, so there is no second
-                # try.
+                # On the first start, a misconfigured directory is the more likely cause, so do not
+                # retry.
                 if action.first:
                     self._refuse(action, error)
                     return
-                # A storage that cannot be reached does not mean that the checkpoint is missing, so
-                # it is tried again.
+                # Unreachable storage does not mean that the checkpoint is missing, so retry.
                 logger.warning("checkpoints cannot be read job=%s: %s", self._job_id, error)
                 self._closing.wait(RETRY_S)
             else:
@@ -203,7 +202,7 @@ class JobStorage:
         return StorageOpened(action.run, state, max(first_id, content.checkpoint_id + 1))
 
     def _submitted(self) -> CheckpointStore:
-        """The store of the job, whose directories are made where they are not."""
+        """Return the job's checkpoint store, creating its directories if necessary."""
         settings = self._settings
         epoch = _EPOCH if self._kept is None else self._kept.epoch
         store = CheckpointStore(files_of(settings.directory), settings.directory, epoch)
@@ -230,13 +229,15 @@ class JobStorage:
                 logger.warning("a checkpoint is passed over job=%s: %s", self._job_id, error)
                 unreadable.append(checkpoint_id)
                 continue
-            committed = {one.checkpoint_id: one.committed for one in stored}[checkpoint_id]
+            committed = {checkpoint.checkpoint_id: checkpoint.committed for checkpoint in stored}[
+                checkpoint_id
+            ]
             return RestoredState(content, path, committed)
         return None
 
     def _make_directory(self, action: MakeDirectory) -> None:
         try:
-            # The job has no interval: its storage is created with the first savepoint.
+            # Without periodic checkpoints, the store is created for the first savepoint.
             if self._store is None:
                 self._store = self._submitted()
             self._store.make_directory(action.checkpoint_id)
@@ -263,10 +264,10 @@ class JobStorage:
             self._answer(NotPublished(checkpoint_id, reason, self._now_ms()))
 
     def _write_savepoint(self, action: PublishMetadata) -> None:
-        """Copy the checkpoint to whoever asked for it.
+        """Copy the checkpoint to the requested savepoint directory, if any.
 
-        That comes first: a copy can be discarded if the checkpoint fails, while a complete
-        checkpoint could not be taken back if the copy failed.
+        The copy is written before the checkpoint is published. A copy can be discarded if the
+        checkpoint fails, but a completed checkpoint cannot be rolled back if the copy fails.
         """
         savepoint = action.savepoint
         if savepoint is None or not savepoint.directory:
@@ -281,11 +282,13 @@ class JobStorage:
 
     def _mark_committed(self, checkpoint_id: int) -> None:
         self._opened.mark_committed(checkpoint_id)
-        for older in [one for one in self._savepoints if one <= checkpoint_id]:
-            self._savepoints.pop(older).mark_committed()
+        for older_id in [
+            savepoint_id for savepoint_id in self._savepoints if savepoint_id <= checkpoint_id
+        ]:
+            self._savepoints.pop(older_id).mark_committed()
 
     def _settled(self, checkpoint_id: int) -> bool:
-        """Whether a checkpoint whose publication failed is complete; waits until that is sure."""
+        """Return whether a checkpoint is complete despite a publish error. Retries until known."""
         while not self._closing.is_set():
             try:
                 return self._opened.settle(checkpoint_id)
@@ -303,11 +306,15 @@ class JobStorage:
         waiting = threading.Event()
         for _ in range(int(CLOSE_S / RETRY_S)):
             try:
-                left = action.unfinished or (not action.committed and holds_results(store.stored()))
-                if left and not action.keep:
-                    text = "the last checkpoint stays, its results are not committed job=%s in %s"
-                    logger.warning(text, self._job_id, self._settings.directory)
-                if left or action.keep:
+                has_uncommitted = action.unfinished or (
+                    not action.committed and holds_results(store.stored())
+                )
+                if has_uncommitted and not action.keep:
+                    message = (
+                        "the last checkpoint stays, its results are not committed job=%s in %s"
+                    )
+                    logger.warning(message, self._job_id, self._settings.directory)
+                if has_uncommitted or action.keep:
                     store.retain(self._settings.retained)
                     with self._tolerated("keeping failed calls with the checkpoint"):
                         keep_beside_checkpoints(self._job_id, self._settings.directory)
@@ -318,9 +325,9 @@ class JobStorage:
             except NotLeaderError:
                 return
             except FlowyarnError as error:
-                last = error
+                last_error = error
                 waiting.wait(RETRY_S)
-        logger.warning("checkpoints were not removed job=%s: %s", self._job_id, last)
+        logger.warning("checkpoints were not removed job=%s: %s", self._job_id, last_error)
 
     def _limit_leftovers(self) -> None:
         bytes_max, directory = (

@@ -1,13 +1,14 @@
-"""The calls of users' functions that failed, each with the program of its job: for `flow debug`.
+"""Stores failed calls of user functions, together with the job's program, for `flow debug`.
 
-They lie in this user's run directory, where they outlive the JobManager, and an embedded job its
-program. A directory for each job:
+The files are stored in the user's run directory, so they outlive the JobManager and the client
+program of an embedded job. Each job has a directory:
 
-    calls/<number>         what a function was called with when its task failed: a Python literal
+    calls/<number>         the arguments of a call that failed its task, as a Python literal
     dead-letters           the path of the job's dead-letter records, if it has any
     job_graph, blobs/      the job as it was submitted, as in the `job.zip` of an application
 
-A job whose last checkpoint outlives it leaves a copy there, which outlives the machine, too.
+If a job's last checkpoint is retained, a copy is stored with it. That copy also survives the loss
+of the machine.
 
 Tasks write dead-letter records to durable storage (`checkpoint/dead_letters.py`). The directory of
 such a job is never evicted, because `flow debug` finds the records through it.
@@ -39,22 +40,22 @@ from flowyarn_engine.rpc import control_pb2 as pb
 
 logger = logging.getLogger(__name__)
 
-#: Failed calls are kept for this many jobs, those that have failed last.
+#: The number of most recently failed jobs whose failed calls are retained.
 JOBS_MAX: Final = 20
-#: The number of calls that are kept for each job, the last ones: a job may fail again and again.
+#: The number of most recent failed calls retained per job. A job may fail repeatedly.
 CALLS_MAX: Final = 10
-#: Larger files of a program are not kept, since the JobManager's event loop writes them.
+#: Larger program files are not stored, because they are written on the JobManager's event loop.
 BLOB_BYTES_MAX: Final = 64 << 20
-#: The path of the copy within the directory of a job's checkpoints.
+#: The path of the copy, relative to a job's checkpoint directory.
 BESIDE_CHECKPOINTS: Final = ("failed-calls", "job.zip")
 _DEAD_LETTERS: Final = "dead-letters"
 
 
 class FailedCalls:
-    """Keeps the failed calls of a JobManager's jobs.
+    """Stores the failed calls of a JobManager's jobs.
 
     Args:
-        blob: gives a blob of a job that runs.
+        blob: Returns a running job's blob by digest, or None if it does not exist.
     """
 
     def __init__(self, blob: Callable[[str], bytes | None]) -> None:
@@ -88,7 +89,7 @@ class FailedCalls:
         )
 
     async def close(self, timeout_s: float) -> None:
-        """Wait for the programs that are being copied to their dead-letter records."""
+        """Wait for the threads that copy job programs to the dead-letter storage."""
         for upload in list(self._uploads.values()):
             if upload.is_alive():
                 await asyncio.to_thread(upload.join, timeout_s)
@@ -112,7 +113,7 @@ class FailedCalls:
         upload.start()
 
     def _directory(self, graph: JobGraph) -> Path:
-        """The job's directory, with its program."""
+        """Return the job's directory, creating it and storing the program on first use."""
         directory = failed_calls_directory() / graph.job_id
         if not directory.exists():
             _make_room(directory.parent)
@@ -185,10 +186,10 @@ def _upload_program(directory: Path, store: DeadLetterStore) -> None:
 
 
 def keep_beside_checkpoints(job_id: str, directory: str) -> None:
-    """Leave `archive_of` a job that has ended with its checkpoints, if there are both (blocks).
+    """Store the `archive_of` a terminated job with its checkpoints, if both exist. Blocks.
 
     Raises:
-        FlowyarnError: it cannot be written.
+        FlowyarnError: If the archive cannot be written.
     """
     files, path = files_of(directory), join(directory, *BESIDE_CHECKPOINTS)
     with reading(job_id):
@@ -199,9 +200,9 @@ def keep_beside_checkpoints(job_id: str, directory: str) -> None:
 
 
 def _parallelism(graph: JobGraph, operator_id: str) -> int:
-    """How many subtasks an operator has now."""
+    """Return the current parallelism of an operator, or 1 if it is not in the graph."""
     for vertex in graph.vertices:
-        if any(one.id == operator_id for one in vertex.operators):
+        if any(operator.id == operator_id for operator in vertex.operators):
             return vertex.parallelism
     return 1
 
@@ -212,7 +213,7 @@ def _numbers(directory: Path) -> list[int]:
 
 
 def _make_room(directory: Path) -> None:
-    """Remove the oldest jobs, but for JOBS_MAX - 1 and those with dead-letter records."""
+    """Evict all but the newest `JOBS_MAX - 1` jobs. Jobs with dead-letter records are exempt."""
     jobs = [path for path in directory.iterdir() if not (path / _DEAD_LETTERS).exists()]
     jobs.sort(key=lambda path: path.stat().st_mtime)
     for path in jobs[: 1 - JOBS_MAX]:
@@ -220,7 +221,7 @@ def _make_room(directory: Path) -> None:
 
 
 def _write(path: Path, data: bytes) -> None:
-    """Write a file that only its owner can read, at once or not at all."""
+    """Atomically write a file that only its owner can read."""
     partial = path.with_name(f".{path.name}")
     with open(os.open(partial, os.O_WRONLY | os.O_CREAT | os.O_TRUNC, 0o600), "wb") as file:
         file.write(data)

@@ -1,7 +1,7 @@
-"""The jobs that are to outlive their JobManager, as its shell has them.
+"""Persists jobs so that they outlive their JobManager.
 
-One thread does what the store is asked for, one thing after the other: a file system may take
-minutes, or not answer at all, and the loop is not to wait for it.
+A single thread executes the job store operations sequentially. A file system call may take minutes
+or hang, and must not block the event loop.
 """
 
 from __future__ import annotations
@@ -27,25 +27,24 @@ from flowyarn_engine.rpc import control_pb2 as pb
 
 logger = logging.getLogger(__name__)
 
-#: The pause before a failed file operation is tried again (s).
+#: The delay before a failed file operation is retried, in seconds.
 RETRY_S: Final = 1.0
 
 T = TypeVar("T")
 
 
 class JobPersistence:
-    """See the module's text.
+    """Runs `JobStore` operations on a background thread on behalf of the event loop.
 
     Args:
-        store: the jobs, of which this JobManager is the leader.
-        epoch: the leader's.
-        awaited: somebody sees to it that there is a next JobManager, so clients wait for it.
+        store: The job store of which this JobManager is the leader.
+        epoch: The leader epoch.
+        awaited: Whether a replacement JobManager will be started, so clients should wait for it.
         registry: Records the jobs beyond the lifetime of the cluster. Only YARN has one.
 
     Attributes:
-        epoch, awaited: the same.
-        deposed: done with a reason when another JobManager has become the leader. Then nothing
-            that this one does counts any more, and it has to end.
+        deposed: Completes with an error as its result when another JobManager becomes the leader.
+            The actions of this JobManager then have no effect, and it must shut down.
     """
 
     def __init__(
@@ -60,10 +59,10 @@ class JobPersistence:
         self._thread = ThreadPoolExecutor(1, "flowyarn-jobs")
         self._closing = threading.Event()
         self._closed = False
-        #: Ids of ended jobs whose end is not stored yet.
+        #: The IDs of terminated jobs whose final result is not stored yet.
         self._ending: set[str] = set()
 
-    # ------------------------------------------------------------------ on the loop
+    # --------------------------------------------------------------------------- on the event loop
 
     async def add(
         self,
@@ -72,13 +71,14 @@ class JobPersistence:
         checkpoints: JobCheckpointSettings | None,
         at_ms: int = 0,
     ) -> None:
-        """Keep a new job, which starts now, and make the directory of its checkpoints.
+        """Create the checkpoint directory of a newly started job, then persist the job.
 
-        That comes first, and only here. If every leader could make it, a deposed one might do so
-        after its successor has looked, and go on publishing there.
+        The directory is created first, and only here. If any leader could create it, a deposed
+        leader might do so after its successor has checked for it, and keep publishing checkpoints
+        there.
 
         Raises:
-            FlowyarnError: it cannot be kept.
+            FlowyarnError: If the job cannot be stored.
         """
 
         def add() -> None:
@@ -90,8 +90,8 @@ class JobPersistence:
             try:
                 self._store.keep(graph, blobs, at_ms)
             except NotLeaderError:
-                # The job was not stored, so no other JobManager will run it, and its checkpoints'
-                # directory is removed.
+                # The job was not stored, so no other JobManager will run it. Remove its checkpoint
+                # directory.
                 if checkpoints is not None:
                     files_of(checkpoints.directory).remove(checkpoints.directory)
                 raise
@@ -99,32 +99,34 @@ class JobPersistence:
         await self._do(add)
 
     async def read_all(self) -> list[StoredJob]:
-        """What earlier JobManagers have left.
+        """Return the jobs that previous JobManagers have stored.
 
         Raises:
-            FlowyarnError: it cannot be read, or is damaged.
+            FlowyarnError: If a job is unreadable or corrupt.
         """
-        return await self._do(lambda: [self._store.read(one) for one in self._store.job_ids()])
+        return await self._do(
+            lambda: [self._store.read(job_id) for job_id in self._store.job_ids()]
+        )
 
     async def read_blobs(self, job_id: str) -> dict[str, bytes]:
-        """The blobs of a job that is to go on.
+        """Return the blobs of a job that is being recovered.
 
         Raises:
-            FlowyarnError: they cannot be read, or are damaged.
+            FlowyarnError: If the blobs are unreadable or corrupt.
         """
         return await self._do(lambda: self._store.read_blobs(job_id))
 
     def if_leader(self, then: Callable[[], None]) -> None:
-        """Call `then` on the loop, if no other JobManager has taken over."""
+        """Call `then` on the event loop, unless another JobManager has taken over."""
         self._submit(self._insist, self._store.prove, then)
 
     def restarted(self, master: JobMaster) -> None:
-        """A job runs anew: keep it as it is now."""
-        now, restarts, failures = graph_pb.JobGraph(), master.restarts, master.failures
-        now.CopyFrom(master.graph)
+        """Persist the current graph and failure history of a restarted job."""
+        graph, restarts, failures = graph_pb.JobGraph(), master.restarts, master.failures
+        graph.CopyFrom(master.graph)
         started_ms = master.timestamps[JobStatus.INITIALIZING]
         past = JobPast(started_ms, tuple(failures.history), tuple(failures.restart_causes))
-        self._submit(self._try, lambda: self._store.restarted(now, restarts, past))
+        self._submit(self._try, lambda: self._store.restarted(graph, restarts, past))
 
     def ended(
         self,
@@ -133,13 +135,13 @@ class JobPersistence:
         then: Callable[[], None],
         archive: Callable[[], str] = str,
     ) -> None:
-        """A job has ended: keep that, then call `then` on the loop.
+        """Persist a job's final result, then call `then` on the event loop.
 
         Args:
-            master: the job's.
-            retained: its last checkpoints stay.
-            then: may remove them.
-            archive: gives what is to be told of it; called on another thread.
+            master: The job's master.
+            retained: Whether the job's last checkpoints are retained.
+            then: A callback that may remove the checkpoints.
+            archive: Returns the job's archived REST responses. Called on the background thread.
         """
         job_id, end = master.job_id, end_of(master, retained)
         ending = ending_of(master, retained)
@@ -157,15 +159,17 @@ class JobPersistence:
         self._submit(self._insist, store, done)
 
     def is_ending(self, job_id: str) -> bool:
-        """Whether a job has ended and that is not kept yet: a later JobManager might go on."""
+        """Return whether a job's termination is not persisted yet, so a successor might resume
+        it.
+        """
         return job_id in self._ending
 
     def forget(self, job_id: str) -> None:
-        """Nobody will ask for a job any more that has ended."""
+        """Remove a terminated job that clients will no longer query."""
         self._submit(self._try, lambda: self._store.forget(job_id))
 
     async def close(self, grace_s: float) -> None:
-        """Do what is still to be done, for so long at most; what comes later is not done."""
+        """Finish the pending operations, retrying for at most `grace_s`, and accept no new ones."""
         self._closed = True
         asyncio.get_running_loop().call_later(grace_s, self._closing.set)
         await asyncio.to_thread(self._thread.shutdown)
@@ -184,7 +188,9 @@ class JobPersistence:
     # ------------------------------------------------------------------ on other threads
 
     def still_leads(self) -> bool:
-        """Whether no other JobManager has taken over; waits for the file system (blocks)."""
+        """Return whether this JobManager is still the leader. Blocks until the file system
+        responds.
+        """
         while not self._closing.is_set():
             try:
                 if self._store.leads():
@@ -198,7 +204,9 @@ class JobPersistence:
         return False
 
     def _insist(self, work: Callable[[], None], then: Callable[[], None]) -> None:
-        """Do something, however often it fails; then call `then` on the loop."""
+        """Retry `work` until it succeeds or the store closes. On success, call `then` on the
+        loop.
+        """
         while not self._closing.is_set():
             if self._try(work):
                 self._tell(then)
@@ -206,7 +214,9 @@ class JobPersistence:
             self._closing.wait(RETRY_S)
 
     def _try(self, work: Callable[[], None]) -> bool:
-        """Do something; whether it is done. What is tried once is of no harm if it fails."""
+        """Run `work` once and return whether it succeeded. Work that is not retried must be
+        optional.
+        """
         try:
             work()
         except NotLeaderError as error:
@@ -221,7 +231,7 @@ class JobPersistence:
     def _tell(self, call: Callable[..., None], *arguments: NotLeaderError) -> None:
         try:
             self._loop.call_soon_threadsafe(call, *arguments)
-        except RuntimeError:  # the event loop has ended meanwhile
+        except RuntimeError:  # the event loop has already been closed
             logger.debug("nobody hears that any more")
 
     def _depose(self, error: NotLeaderError) -> None:
@@ -230,7 +240,7 @@ class JobPersistence:
 
 
 def end_of(master: JobMaster, retained: bool = False) -> JobEnd:
-    """How a job ended that is over."""
+    """Return the final result of a terminated job."""
     status, root = master.status, master.failures.root
     cause = None
     if root is not None and status in (JobStatus.FAILED, JobStatus.SUSPENDED):

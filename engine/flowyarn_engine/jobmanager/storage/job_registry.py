@@ -35,11 +35,11 @@ _FENCING_EPOCH: Final = 1 << 62
 
 
 class Ending(Struct, frozen=True):
-    """How a job has ended.
+    """The outcome of a terminated job.
 
     Attributes:
-        has_checkpointed: Whether it has ever completed a checkpoint of its own.
-        state: The savepoint or checkpoint that it leaves, or "".
+        has_checkpointed: Whether the job has ever completed a checkpoint of its own.
+        state: The path of the savepoint or checkpoint that remains after the job, or "".
     """
 
     name: str
@@ -50,7 +50,7 @@ class Ending(Struct, frozen=True):
 
 
 def ending_of(master: JobMaster, retained: bool) -> Ending | None:
-    """Describe a job that has ended. Return None if it has no record, or is lost with its cluster.
+    """Return a terminated job's outcome, or None if it has no record or is lost with its cluster.
 
     Args:
         master: The job's master.
@@ -123,7 +123,7 @@ class JobRegistry:
         policy = job_options.get(options.LOST_JOB)
         lost = lost_jobs(records, self._may_have_ended, policy)
         if not graph.savepoint_path:
-            # `flow apply` has decided about the entry's own jobs, and may want a fresh start.
+            # `flow apply` has already decided on the entry's own jobs, and may want a fresh start.
             undecided = [job for job in lost if not (entry and job.record.entry)]
             graph.savepoint_path = choose_state(undecided, policy)
         resumed = [job for job in lost if _is_resumed(job, graph.savepoint_path)]
@@ -131,7 +131,7 @@ class JobRegistry:
             logger.info("Resuming job %s from %s", record.job_id, graph.savepoint_path)
             if self._has_ended(record.application_id):
                 _fence(record)
-        # A savepoint that does not identify one of several lost jobs settles none of them.
+        # If the savepoint matches none of several lost jobs, none of them is replaced.
         is_ambiguous = bool(graph.savepoint_path) and len(lost) > 1
         replaced = [job.record for job in (resumed if is_ambiguous else lost)]
         replaces = {job_id for old in replaced for job_id in (old.job_id, *old.replaces)}
@@ -148,8 +148,8 @@ class JobRegistry:
             )
         )
         obsolete = {old.job_id for old in records if old.entry == entry and self._is_obsolete(old)}
-        # Replaced records are needed until a resumed job has a checkpoint of its own. The record
-        # of an entry is retained, so it stands for them however the job ends.
+        # Replaced records are needed until a resumed job has a checkpoint of its own. The record of
+        # a manifest entry is retained, so it supersedes them however the job ends.
         is_settled = applied or not graph.savepoint_path
         self._records.remove(obsolete | replaces if is_settled else obsolete - replaces)
 
@@ -167,12 +167,15 @@ class JobRegistry:
                 self._records.remove([record.job_id])
 
     def _may_have_ended(self, application_id: str) -> bool:
-        """If YARN does not answer, a rejection is safer than a fresh start."""
+        """Return whether another application has ended. Assume so if YARN does not respond.
+
+        Rejecting a job is safer than starting it without state.
+        """
         is_other = application_id != self._application_id
         return is_other and self._has_ended(application_id) is not False
 
     def _is_obsolete(self, record: JobRecord) -> bool:
-        """Return whether a record is of a job that has ended, or was lost without state."""
+        """Return whether a record belongs to a job that has ended or was lost without state."""
         if record.status:
             return True
         is_gone = record.application_id != self._application_id
@@ -184,7 +187,7 @@ def _is_resumed(job: LostJob, path: str) -> bool:
 
 
 def _fence(record: JobRecord) -> None:
-    """Keep the lost job's JobManager, which may survive on a partitioned node, from publishing."""
+    """Prevent a lost job's JobManager, which may survive a network partition, from publishing."""
     try:
         directory = record.checkpoints
         CheckpointStore(files_of(directory), directory, _FENCING_EPOCH).take_over()

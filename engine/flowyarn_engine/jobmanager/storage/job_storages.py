@@ -1,4 +1,4 @@
-"""Where all jobs keep their checkpoints, as the JobManager's loop has it."""
+"""Access to the checkpoint storage of all jobs from the JobManager's event loop."""
 
 from __future__ import annotations
 
@@ -20,18 +20,18 @@ from flowyarn_engine.jobmanager.jobmaster.storage_messages import (
 from flowyarn_engine.jobmanager.storage.checkpoint_storage import JobStorage
 from flowyarn_engine.jobmanager.storage.job_persistence import JobPersistence
 
-#: At the JobManager's end, the interval at which it checks whether all checkpoints are removed (s).
+#: The interval in seconds at which a stopping JobManager polls for the end of checkpoint cleanup.
 POLL_S: Final = 0.005
 
 
 class JobStorages:
-    """Has each job's desired_state carried out by a storage of its own, made with the first.
+    """Dispatches storage actions to one `JobStorage` per job, which is created on first use.
 
     Args:
-        settings: where a job's checkpoints are, by its id.
-        answered: takes a job's id and an answer; called on the loop.
-        now_ms: the time.
-        kept: the jobs that outlive this JobManager; None: none does.
+        settings: Returns the checkpoint settings for a job ID.
+        answered: Receives a job ID and the result of an action. Called on the event loop.
+        now_ms: Returns the current time.
+        kept: The persistence layer for jobs, or None if jobs do not outlive this JobManager.
     """
 
     def __init__(
@@ -49,10 +49,10 @@ class JobStorages:
         self._closing: dict[str, CloseStorage] = {}
 
     def use(self, job_id: str, action: StorageAction) -> None:
-        """Have something done with a job's checkpoints.
+        """Submit an action to a job's checkpoint storage.
 
-        To close a storage may remove them. Where another JobManager could go on with the job, that
-        waits for `job_settled`.
+        Closing a storage may remove the checkpoints. If another JobManager could resume the job,
+        closing is therefore deferred until `job_settled` is called.
         """
         if not isinstance(action, CloseStorage):
             self._carry_out(job_id, action)
@@ -62,12 +62,14 @@ class JobStorages:
             self._carry_out(job_id, action)
 
     def retains(self, job_id: str) -> bool:
-        """Whether checkpoints of a job that has ended, and is kept, stay."""
+        """Return whether the checkpoints of a terminated, persisted job will be retained."""
         closing = self._closing.get(job_id)
         return closing is not None and (closing.keep or closing.unfinished)
 
     def job_settled(self, job_id: str) -> None:
-        """No other JobManager would go on with a job: its storage may be closed."""
+        """Execute the deferred close of a job's storage, once no other JobManager can resume the
+        job.
+        """
         closing = self._closing.pop(job_id, None)
         if closing is not None:
             self._carry_out(job_id, closing)
@@ -75,7 +77,7 @@ class JobStorages:
     def clean_up(
         self, graph: graph_pb.JobGraph, settings: JobCheckpointSettings | None, end: JobEnd
     ) -> None:
-        """Remove checkpoints of a job that has ended: an earlier JobManager may not have got to."""
+        """Clean up a terminated job's checkpoints, in case the previous JobManager did not."""
         if settings is not None and settings.enabled:
             storage = JobStorage(
                 graph.job_id, settings, lambda answer: None, self._now_ms, self._kept
@@ -83,11 +85,11 @@ class JobStorages:
             storage.carry_out(close_storage(graph, end.status, end.retained))
 
     def forget(self, job_id: str) -> None:
-        """Nobody will ask for a job any more that has ended."""
+        """Drop the storage of a terminated job that clients will no longer query."""
         self._storages.pop(job_id, None)
 
     async def wait_idle(self, grace_s: float) -> None:
-        """Let checkpoints of ended jobs be removed, if that takes no longer than `grace_s`."""
+        """Wait up to `grace_s` for the checkpoint cleanup of terminated jobs to finish."""
         deadline = time.monotonic() + grace_s
         while any(storage.busy for storage in self._storages.values()):
             if time.monotonic() > deadline:
@@ -99,7 +101,7 @@ class JobStorages:
             loop = asyncio.get_running_loop()
 
             def answer(answer: StorageAnswer) -> None:
-                with contextlib.suppress(RuntimeError):  # the event loop has ended meanwhile
+                with contextlib.suppress(RuntimeError):  # the event loop is already closed
                     loop.call_soon_threadsafe(self._answered, job_id, answer)
 
             self._storages[job_id] = JobStorage(

@@ -1,15 +1,16 @@
-"""Where a cluster's jobs are kept, so that they outlive their JobManager.
+"""Durable storage that lets a cluster's jobs outlive their JobManager.
 
-    <storageDir>/<cluster id>/leader-<epoch>/      one a cluster: whoever has it may change the rest
-                              jobs/<job id>/graph-<n>   the job as it was after n restarts
+    <storageDir>/<cluster id>/leader-<epoch>/      one per cluster; its owner may modify the jobs
+                              jobs/<job id>/graph-<n>   the job after n restarts
                                             blobs.zip
-                                            end         how it ended; all goes when it is forgotten
+                                            end         the final result, until the job is removed
 
-It is as with checkpoints (checkpoint/store.py): a JobManager becomes the leader by renaming the
-leader's directory, whatever appears is renamed out of that directory, and whatever goes is renamed
-into it. So the file system refuses both to a leader that was deposed, however late it wakes up.
+Fencing works as for checkpoints (checkpoint/store.py). A JobManager becomes the leader by renaming
+the leader directory. Files are added by renaming them out of that directory, and removed by
+renaming them into it. The file system therefore rejects both operations from a deposed leader, no
+matter how long that leader was paused.
 
-Calls take as long as the file system does; all but `leads` come one at a time.
+All calls block on the file system. Except for `leads`, they must not run concurrently.
 """
 
 from __future__ import annotations
@@ -44,22 +45,23 @@ _LEADER: Final = "leader-"
 _GRAPH: Final = "graph-"
 _BLOBS: Final = "blobs.zip"
 _END: Final = "end"
-#: The first bytes of a kept job's file. The sha256 of the rest follows, and then a PersistedJob.
+#: The magic bytes of a stored job's file. They are followed by the SHA-256 digest of the payload,
+#: and then by the payload, a PersistedJob.
 _MAGIC: Final = b"flowyarn job 2\n"
-#: The first bytes of a kept job's file in version 0.1, which held only the JobGraph.
+#: The magic bytes of a stored job's file in version 0.1, which contained only the JobGraph.
 _MAGIC_OF_GRAPH: Final = b"flowyarn job 1\n"
 _DIGEST_BYTES: Final = 32
 
 
 class StoredJob(Struct, frozen=True):
-    """A job as it is kept.
+    """A job as read from the store.
 
     Attributes:
-        graph: as it ran last.
-        restarts: how often it had been restarted then.
-        end: how it ended; None: it is to go on.
-        past: what people want to know of it, where it is to go on.
-        archive: what REST told of it when it had ended (archive.py); "": nobody has kept that.
+        graph: The job graph of the latest run.
+        restarts: The number of restarts before that run.
+        end: The final result, or None if the job must be resumed.
+        past: The start time and failure history, for display after the job is resumed.
+        archive: The REST responses archived at termination (archive.py), or "" if none were stored.
     """
 
     graph: graph_pb.JobGraph
@@ -70,11 +72,11 @@ class StoredJob(Struct, frozen=True):
 
 
 class JobStore:
-    """The jobs of one cluster.
+    """The persisted jobs of one cluster.
 
     Args:
-        files: the file system.
-        directory: the cluster's own; it exists.
+        files: The file system.
+        directory: The cluster's own directory.
     """
 
     def __init__(self, files: Files, directory: str) -> None:
@@ -83,10 +85,12 @@ class JobStore:
         self._jobs = join(directory, "jobs")
         self._leader = ""
 
-    # ------------------------------------------------------------------ who leads
+    # ---------------------------------------------------------------------------------- leadership
 
     def lead(self) -> int:
-        """Become the cluster's leader; gives its epoch, which is higher than any before it."""
+        """Become the cluster's leader and return the new epoch, which exceeds all earlier
+        epochs.
+        """
         # Stored programs may contain passwords.
         self._files.make_directories(self._directory, PRIVATE)
         self._files.make_directories(self._jobs, PRIVATE)
@@ -102,11 +106,11 @@ class JobStore:
         return epoch
 
     def leads(self) -> bool:
-        """Whether this is the leader still."""
+        """Return whether this JobManager is still the leader."""
         return self._files.exists(self._leader)
 
     def deposed(self) -> NotLeaderError:
-        """What a JobManager ends with that does not lead its cluster any more."""
+        """Return the error with which a JobManager terminates after losing leadership."""
         return NotLeaderError(
             "another JobManager has taken over the jobs of this one",
             detail=f"they are kept in {self._directory}",
@@ -116,15 +120,15 @@ class JobStore:
     def _epochs(self) -> list[int]:
         return _numbers(self._files.names(self._directory), _LEADER)
 
-    # ------------------------------------------------------------------ a job's way
+    # ------------------------------------------------------------------------------- job lifecycle
 
     def keep(
         self, graph: graph_pb.JobGraph, blobs: Mapping[str, bytes], started_ms: int = 0
     ) -> None:
-        """Keep a new job, which starts now: as a whole, or not at all.
+        """Atomically store a newly started job.
 
         Raises:
-            NotLeaderError: another JobManager leads.
+            NotLeaderError: If another JobManager is the leader.
         """
         partial = join(self._leader, graph.job_id)
         try:
@@ -137,12 +141,12 @@ class JobStore:
                 raise
 
     def restarted(self, graph: graph_pb.JobGraph, restarts: int, past: JobPast = NO_PAST) -> None:
-        """Keep a job as it runs now: its parallelism may be another one.
+        """Store the current version of a restarted job, whose parallelism may have changed.
 
         Args:
-            graph: the job.
-            restarts: how often it has been restarted; more than ever before.
-            past: what else it has behind it.
+            graph: The current job graph.
+            restarts: The number of restarts. Must be higher than in any earlier call for this job.
+            past: The job's start time and failure history.
         """
         job_id, sealed = graph.job_id, _sealed(graph, past)
         self._add(f"{_GRAPH}{job_id}", sealed, self._path(job_id, f"{_GRAPH}{restarts}"))
@@ -150,9 +154,11 @@ class JobStore:
             self._take_away(self._path(job_id, f"{_GRAPH}{number}"))
 
     def ended(self, job_id: str, end: JobEnd, archive: str = "") -> None:
-        """Keep how a job ended, and no more than is needed to show that. It may be repeated."""
+        """Store a job's final result and remove its blobs, which are no longer needed.
+        Idempotent.
+        """
         if not self._files.exists(self._path(job_id, _END)):
-            said = {
+            document = {
                 "status": end.status.name,
                 "started-ms": end.started_ms,
                 "ended-ms": end.ended_ms,
@@ -160,11 +166,11 @@ class JobStore:
                 "retained": end.retained,
                 "archive": archive,
             }
-            self._add(f"{_END}-{job_id}", json.dumps(said).encode(), self._path(job_id, _END))
+            self._add(f"{_END}-{job_id}", json.dumps(document).encode(), self._path(job_id, _END))
         self._take_away(self._path(job_id, _BLOBS))
 
     def forget(self, job_id: str) -> None:
-        """Remove a job. It may be repeated."""
+        """Remove a job. Idempotent."""
         self._take_away(self._path(job_id))
 
     def _path(self, job_id: str, *names: str) -> str:
@@ -180,44 +186,44 @@ class JobStore:
                 raise
 
     def _settled(self, made: str, path: str) -> bool:
-        """Whether something is there though that seemed to fail: from now on that is certain."""
+        """Return whether an apparently failed write took effect. The outcome is final afterward."""
         self.prove()
-        # Deleted first, so that a renaming which is still under way can no longer succeed.
+        # Delete the source first, so that a rename that is still in flight can no longer succeed.
         self._files.remove(made)
         return self._files.exists(path)
 
     def _take_away(self, path: str) -> None:
         if not self._files.exists(path):
             return
-        gone = join(self._leader, "gone")
+        trash_path = join(self._leader, "gone")
         try:
-            self._files.remove(gone)
-            self._files.move_away(path, gone)
-            self._files.remove(gone)
+            self._files.remove(trash_path)
+            self._files.move_away(path, trash_path)
+            self._files.remove(trash_path)
         except FlowyarnError:
             self.prove()
             raise
 
     def prove(self) -> None:
-        """See that this is the leader still.
+        """Verify that this JobManager is still the leader.
 
         Raises:
-            NotLeaderError: it is not.
+            NotLeaderError: If another JobManager has taken over.
         """
         if not self.leads():
             raise self.deposed()
 
-    # ------------------------------------------------------------------ what there is
+    # ------------------------------------------------------------------------------------- reading
 
     def job_ids(self) -> list[str]:
-        """All jobs that are kept."""
+        """Return the IDs of all stored jobs."""
         return self._files.names(self._jobs)
 
     def read(self, job_id: str) -> StoredJob:
-        """A job without its blobs.
+        """Read a job without its blobs.
 
         Raises:
-            StateError: what is there was not written by `keep`, or is damaged.
+            StateError: If the job's files were not written by `keep`, or are corrupt.
         """
         path = self._path(job_id)
         names = self._files.names(path)
@@ -232,10 +238,10 @@ class JobStore:
         return StoredJob(job.graph, restarts[-1], end, past, archive)
 
     def read_blobs(self, job_id: str) -> dict[str, bytes]:
-        """The blobs of a job that is to go on, by sha256.
+        """Return the blobs of a job that is being recovered, by SHA-256 digest.
 
         Raises:
-            StateError: they are damaged.
+            StateError: If the blobs are corrupt.
         """
         path = self._path(job_id)
         try:
@@ -251,7 +257,7 @@ def _numbers(names: list[str], prefix: str) -> list[int]:
 
 
 def _zipped(blobs: Mapping[str, bytes]) -> bytes:
-    """One file: on HDFS each takes half a second, however small it is."""
+    """Pack the blobs into one file, because HDFS takes half a second per file of any size."""
     file = io.BytesIO()
     with zipfile.ZipFile(file, "w") as archive:
         for digest, data in blobs.items():
@@ -273,14 +279,14 @@ def _sealed(graph: graph_pb.JobGraph, past: JobPast) -> bytes:
 def _records(kept: Iterable[pb.FailureRecord]) -> tuple[FailureRecord, ...]:
     return tuple(
         FailureRecord(
-            one.failure,
-            one.at_ms,
-            one.task,
-            one.resource_id,
-            one.host,
-            one.attempt if one.HasField("attempt") else None,
+            record.failure,
+            record.at_ms,
+            record.task,
+            record.resource_id,
+            record.host,
+            record.attempt if record.HasField("attempt") else None,
         )
-        for one in kept
+        for record in kept
     )
 
 
@@ -300,14 +306,14 @@ def _opened(sealed: bytes, path: str) -> pb.PersistedJob:
 
 
 def _end(data: bytes, path: str) -> tuple[JobEnd, str]:
-    """How a job ended, and its archive."""
+    """Parse a job's `end` file into its final result and its archive."""
     try:
-        said = json.loads(data)
-        failure = ParseDict(said["failure"], pb.Failure()) if said["failure"] else None
-        status = JobStatus[said["status"]]
-        times = int(said["started-ms"]), int(said["ended-ms"])
-        end = JobEnd(status, *times, failure, bool(said["retained"]))
-        return end, str(said.get("archive") or "")
+        document = json.loads(data)
+        failure = ParseDict(document["failure"], pb.Failure()) if document["failure"] else None
+        status = JobStatus[document["status"]]
+        times = int(document["started-ms"]), int(document["ended-ms"])
+        end = JobEnd(status, *times, failure, bool(document["retained"]))
+        return end, str(document.get("archive") or "")
     except (ValueError, KeyError, TypeError, ParseError) as error:
         raise _damaged(path, f"how it ended cannot be read: {error}") from error
 

@@ -1,1 +1,1 @@
-"""Running aggregates by key: built-in ones, and reduce."""
+"""Keyed running aggregations: the built-in aggregates and `reduce`."""

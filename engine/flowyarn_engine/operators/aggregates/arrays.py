@@ -1,8 +1,8 @@
-"""What is kept of keys in arrays, by the numbers of the keys, while records come as columns.
+"""Keyed state in NumPy arrays, indexed by key number, for aggregating columnar batches.
 
-So records are aggregated without a Python object for each. A key's records must be added one after
-the other, but keys do not care for each other: see `run`. The results have the same bits as those
-of a loop over rows, in whatever batches the records come.
+Arrays avoid creating a Python object per record. The records of one key must be added in order, but
+different keys are independent (see `run`). The results are bit-identical to those of a row-by-row
+loop, regardless of batch boundaries.
 """
 
 from __future__ import annotations
@@ -24,7 +24,7 @@ from flowyarn_engine.state.table import PIECE_ENTRIES, StateTable
 
 Array = npt.NDArray[Any]
 
-#: The arrays begin with room for this many keys, and double when they are full.
+#: The minimum capacity of the arrays, in keys. The capacity doubles when they are full.
 CAPACITY_MIN: Final = 1024
 
 #: One round of `run` costs as much as this many separate calls for one key each.
@@ -34,17 +34,17 @@ _CALLS_PER_ROUND: Final = 6
 LONG_MAX: Final = 2**63 - 1
 
 
-# ------------------------------------------------------------------------------- a batch's records
+# --------------------------------------------------------------------------------- grouping by key
 
 
 class Groups(NamedTuple):
-    """The records of a batch sorted by key, stably.
+    """The records of a batch, stably sorted by key.
 
     Attributes:
-        order: the records' positions, key by key.
-        numbers: of each key.
-        starts: where each key's records start in `order`.
-        lengths: how many each key has.
+        order: The positions of the records in the batch, grouped by key.
+        numbers: The key number of each group.
+        starts: The start offset of each group in `order`.
+        lengths: The number of records in each group.
     """
 
     order: Array
@@ -53,14 +53,14 @@ class Groups(NamedTuple):
     lengths: Array
 
     def of_records(self) -> Array:
-        """For each record, in the order of the batch, which of the keys it has."""
-        of = np.empty(len(self.order), np.int64)
-        of[self.order] = np.repeat(np.arange(len(self.starts)), self.lengths)
-        return of
+        """Return the group index of each record, in batch order."""
+        group_indices = np.empty(len(self.order), np.int64)
+        group_indices[self.order] = np.repeat(np.arange(len(self.starts)), self.lengths)
+        return group_indices
 
 
 def group(numbers: Array, distinct: int) -> Groups:
-    """Sort records by their keys' numbers, which are below `distinct`."""
+    """Group records by their key numbers, which must be less than `distinct`."""
     order = stable_order(numbers, distinct)
     grouped = numbers.take(order)
     first = np.empty(len(grouped), bool)
@@ -71,7 +71,10 @@ def group(numbers: Array, distinct: int) -> Groups:
 
 
 def stable_order(codes: Array, distinct: int) -> Array:
-    """How to sort numbers below `distinct`, stably: by radix, 16 bits at a time."""
+    """Return the indices that stably sort `codes`, using a radix sort with 16-bit digits.
+
+    All codes must be less than `distinct`.
+    """
     order = np.argsort(codes.astype(np.uint16), kind="stable")
     if distinct > 1 << 16:
         assert distinct <= 1 << 32, "numbers of 32 bits"
@@ -86,18 +89,21 @@ def run(
     combine: Callable[[list[Array], list[Array]], Sequence[Array]],
     rounds: Callable[[Array], int],
 ) -> Iterator[tuple[int, int]]:
-    """Combine each key's first record with its second one, the result with the third one ...
+    """Compute a running reduction of each key's records in place, vectorized across keys.
 
-    All second records go together, then the third ones, and so on: rounds, each of fewer keys.
+    The first round combines the first and second records of all keys. The next round combines those
+    results with the third records, and so on. Keys drop out as their records are exhausted.
 
     Args:
-        groups: of the records.
-        columns: the records in that order; the results take their place.
-        combine: makes the next results of those before, and of records.
-        rounds: says how many are worth it, given how many keys each one has, and 0 at the end.
+        groups: The grouping of the records by key.
+        columns: The records in grouped order. They are overwritten with the results.
+        combine: Computes the next results from the previous results and the next records.
+        rounds: Returns how many rounds are worth running. Its argument is the number of keys in
+            each round, followed by 0.
 
     Returns:
-        What is left to the caller, key by key: from a position to another.
+        One `(start, end)` range of positions for each key with unprocessed records. The caller must
+        reduce these records.
     """
     longest = np.argsort(-groups.lengths, kind="stable")
     starts, lengths = groups.starts[longest], groups.lengths[longest]
@@ -105,7 +111,9 @@ def run(
     done = 1 + rounds(widths)
     for passed, width in enumerate(widths[: done - 1].tolist(), 1):
         at = starts[:width] + passed
-        combined = combine([one.take(at - 1) for one in columns], [one.take(at) for one in columns])
+        combined = combine(
+            [array.take(at - 1) for array in columns], [array.take(at) for array in columns]
+        )
         for column, results in zip(columns, combined, strict=True):
             column[at] = results
     left = widths[done - 1]
@@ -113,18 +121,20 @@ def run(
     return zip((starts + done)[:left].tolist(), ends, strict=True)
 
 
-# ---------------------------------------------------------------------------------- what is kept
+# ------------------------------------------------------------------------------------ state arrays
 
 
 class KeyArrays(ABC):
-    """Arrays by the number of a key, which grow together.
+    """A set of arrays that are indexed by key number and grow together.
 
     Args:
-        fills: for each array what stands for no record; a scalar of numpy's, for its type.
+        fills: The value of each array for a key without records. Each is a NumPy scalar, which also
+            determines the dtype.
 
     Attributes:
-        counts: how many records a key had (or 1, where nobody asks for that); 0: it had none.
-        values: the arrays.
+        counts: The number of records per key, or 0 for a key without records. May be 1 instead of
+            the exact count if the count is not needed.
+        values: The state arrays.
     """
 
     def __init__(self, fills: Sequence[Any]) -> None:
@@ -133,7 +143,7 @@ class KeyArrays(ABC):
         self.values: list[Array] = [np.zeros(0, fill.dtype) for fill in fills]
 
     def make_room(self, keys: int) -> None:
-        """Let there be room for so many."""
+        """Grow the arrays to a capacity of at least `keys`."""
         room = len(self.counts)
         if keys > room:
             added = max(keys, 2 * room, CAPACITY_MIN) - room
@@ -144,34 +154,34 @@ class KeyArrays(ABC):
             ]
 
     def frozen(self) -> Self:
-        """A copy that does not change any more."""
-        one = copy.copy(self)
-        one.counts, one.values = self.counts.copy(), [values.copy() for values in self.values]
-        return one
+        """Return a copy that is unaffected by later updates."""
+        clone = copy.copy(self)
+        clone.counts, clone.values = self.counts.copy(), [values.copy() for values in self.values]
+        return clone
 
     def put(self, numbers: Array, values: Sequence[Sequence[Any]], counts: Any = 1) -> bool:
-        """Set what there is of some keys; False where Python's numbers do not fit the arrays."""
+        """Set the values of the keys in `numbers`; return False if they do not fit the dtypes."""
         columns = [
-            exact(value, kept.dtype) for value, kept in zip(values, self.values, strict=True)
+            exact(value, array.dtype) for value, array in zip(values, self.values, strict=True)
         ]
-        if any(one is None for one in columns):
+        if any(converted is None for converted in columns):
             return False
-        for kept, column in zip(self.values, columns, strict=True):
-            kept[numbers] = column
+        for array, column in zip(self.values, columns, strict=True):
+            array[numbers] = column
         self.counts[numbers] = counts
         return True
 
     @abstractmethod
     def load(self, numbers: Array, states: Sequence[list[Any]]) -> bool:
-        """Take over what each table has for some keys; False where it does not fit."""
+        """Load the keys' states, one list per table; return False if they do not fit the arrays."""
 
     @abstractmethod
     def states(self, numbers: Array, keys: list[Any]) -> list[list[Any]]:
-        """What each table is to have for some keys."""
+        """Return the states of the keys in `numbers`, as one list per state table."""
 
 
 def exact(numbers: Sequence[Any], dtype: Any) -> Array | None:
-    """Python's numbers as an array; None where their type is another one, or has no limits."""
+    """Convert Python numbers to an array; return None on a type mismatch or overflow."""
     if set(map(type, numbers)) != {int if dtype.kind == "i" else float}:
         return None
     try:
@@ -182,11 +192,11 @@ def exact(numbers: Sequence[Any], dtype: Any) -> Array | None:
 
 
 class AggregateArrays(KeyArrays):
-    """What aggregates keep, but for the records of min_by and max_by.
+    """The state arrays of the built-in aggregates, excluding the records of `min_by` and `max_by`.
 
     Args:
-        aggregates: what is computed.
-        values: the aggregated column of each aggregate (None for a count).
+        aggregates: The aggregates to compute.
+        values: The input column of each aggregate (None for a count).
     """
 
     def __init__(self, aggregates: Sequence[Aggregate], values: Sequence[Array | None]) -> None:
@@ -200,26 +210,33 @@ class AggregateArrays(KeyArrays):
         )
 
     def fits(self, numbers: Array, values: Sequence[Array | None]) -> bool:
-        """Whether records can be added: their columns are of the types that this was made for, and
-        totals of which an average is made stay within 64 bits (sums may wrap around)."""
+        """Return whether the records can be added to these arrays.
+
+        The column types must match the arrays, and the integer total of an average must stay within
+        64 bits. Sums may wrap around.
+        """
         return [_wide(value) for value in values] == self._types and all(
-            largest_of(kept.take(numbers)) + largest_of(column) * len(column) <= LONG_MAX
-            for aggregate, kept, column in zip(self._aggregates, self.values, values, strict=True)
+            largest_of(accumulators.take(numbers)) + largest_of(column) * len(column) <= LONG_MAX
+            for aggregate, accumulators, column in zip(
+                self._aggregates, self.values, values, strict=True
+            )
             if aggregate.kind == "avg" and column is not None and column.dtype.kind != "f"
         )
 
     def add(self, numbers: Array, values: Sequence[Array | None]) -> None:
-        """Add records, given the numbers of their keys: one by one, in their order."""
-        for aggregate, kept, column in zip(self._aggregates, self.values, values, strict=True):
+        """Add records in order; `numbers` contains the key number of each record."""
+        for aggregate, accumulators, column in zip(
+            self._aggregates, self.values, values, strict=True
+        ):
             if aggregate.ufunc is not None:
                 assert column is not None, "a column to aggregate"
                 getattr(np, aggregate.ufunc).at(
-                    kept, numbers, column.astype(kept.dtype, copy=False)
+                    accumulators, numbers, column.astype(accumulators.dtype, copy=False)
                 )
         np.add.at(self.counts, numbers, 1)
 
     def running(self, groups: Groups, values: Sequence[Array | None]) -> list[Array]:
-        """Add records. The value of each aggregate after each record, in the order of these."""
+        """Add records and return each aggregate's value after each record, in batch order."""
         order, numbers, starts, lengths = groups
 
         def counts() -> Array:
@@ -228,13 +245,17 @@ class AggregateArrays(KeyArrays):
             return counted
 
         results_of_each = []
-        for aggregate, kept, column in zip(self._aggregates, self.values, values, strict=True):
-            results = kept
+        for aggregate, accumulators, column in zip(
+            self._aggregates, self.values, values, strict=True
+        ):
+            results = accumulators
             if aggregate.ufunc is not None:
                 assert column is not None, "a column to aggregate"
-                ordered = column.take(order).astype(kept.dtype, copy=False)
-                results = running(getattr(np, aggregate.ufunc), kept.take(numbers), groups, ordered)
-                kept[numbers] = results.take(starts + lengths - 1)
+                ordered = column.take(order).astype(accumulators.dtype, copy=False)
+                results = running(
+                    getattr(np, aggregate.ufunc), accumulators.take(numbers), groups, ordered
+                )
+                accumulators[numbers] = results.take(starts + lengths - 1)
             results = aggregate.of_arrays(results, counts)
             results_of_each.append(np.empty_like(results))
             results_of_each[-1][order] = results
@@ -244,14 +265,14 @@ class AggregateArrays(KeyArrays):
     def results(self, numbers: Array) -> list[Array]:
         """The value of each aggregate for some keys."""
         return [
-            aggregate.of_arrays(kept.take(numbers), lambda: self.counts.take(numbers))
-            for aggregate, kept in zip(self._aggregates, self.values, strict=True)
+            aggregate.of_arrays(accumulators.take(numbers), lambda: self.counts.take(numbers))
+            for aggregate, accumulators in zip(self._aggregates, self.values, strict=True)
         ]
 
     def load(self, numbers: Array, states: Sequence[list[Any]]) -> bool:
         pairs = [
-            aggregate.from_states(of)
-            for aggregate, of in zip(self._aggregates, states, strict=True)
+            aggregate.from_states(table_states)
+            for aggregate, table_states in zip(self._aggregates, states, strict=True)
         ]
         counts = next((counts for _, counts in pairs if counts is not None), 1)
         return self.put(numbers, [values for values, _ in pairs], counts)
@@ -259,18 +280,19 @@ class AggregateArrays(KeyArrays):
     def states(self, numbers: Array, keys: list[Any]) -> list[list[Any]]:
         counts = self.counts.take(numbers).tolist()
         return [
-            aggregate.to_states(kept.take(numbers).tolist(), counts)
-            for aggregate, kept in zip(self._aggregates, self.values, strict=True)
+            aggregate.to_states(accumulators.take(numbers).tolist(), counts)
+            for aggregate, accumulators in zip(self._aggregates, self.values, strict=True)
         ]
 
 
 def running(ufunc: np.ufunc, before: Array, groups: Groups, ordered: Array) -> Array:
-    """What each key has come to after each of its records, which are sorted by key.
+    """Return the running aggregate of each key after each of its records.
 
     Args:
-        ufunc: adds a value.
-        before: what there was of each key.
-        groups, ordered: the records; results take their place.
+        ufunc: The function that adds a value to the aggregate.
+        before: The previous aggregate of each key. May be modified.
+        groups: The grouping of the records by key.
+        ordered: The values in grouped order. They are overwritten with the results.
     """
     starts = groups.starts
     if ufunc is np.add and ordered.dtype.kind == "i":
@@ -298,7 +320,7 @@ def _wide(column: Array | None) -> Any:
 
 
 def _nothing(ufunc: str | None, dtype: Any) -> Any:
-    """What to begin with: to add a value to it gives the value."""
+    """Return the identity element of `ufunc` for `dtype`."""
     if ufunc in ("minimum", "maximum"):
         limits = (np.inf, -np.inf)
         if dtype.kind == "i":
@@ -308,7 +330,7 @@ def _nothing(ufunc: str | None, dtype: Any) -> Any:
 
 
 def largest_of(values: Array) -> int:
-    """How far from 0 integers are at most."""
+    """Return an upper bound for the absolute values in an integer array."""
     if values.dtype.itemsize < 8:  # sums of such small integers cannot overflow 64 bits
         return 1 << 8 * values.dtype.itemsize
     return max(int(values.max()), -int(values.min()))
@@ -317,10 +339,11 @@ def largest_of(values: Array) -> int:
 def field_columns(
     aggregates: Sequence[Aggregate], columns: pa.RecordBatch
 ) -> list[Array | None] | None:
-    """The aggregated column of each aggregate (None for a count).
+    """Return the input column of each aggregate (None for a count).
 
     Returns:
-        None where some column is not one of numbers, has nulls or NaN, or is the record itself.
+        The columns, or None if any column is not numeric, contains nulls or NaN, or if an aggregate
+        applies to the whole record.
     """
     columns_of_fields: list[Array | None] = []
     for aggregate in aggregates:
@@ -342,23 +365,23 @@ def field_columns(
     return columns_of_fields
 
 
-# ------------------------------------------------------------------------------- tables behind them
+# ---------------------------------------------------------------------------- backing state tables
 
 A = TypeVar("A", bound=KeyArrays)
 
 
 class Borrowed(Generic[A]):
-    """Entries of state tables, in arrays for as long as nobody else reads or writes the tables.
+    """State table entries that are moved into arrays while nothing else accesses the tables.
 
-    An entry is either here or in its table: it is taken from there when its key comes.
+    An entry is either in the arrays or in its table. It is removed from the table when its key is
+    first seen.
 
     Args:
-        tables: from key to state; a key is in all of them or in none.
-        arrays: for the entries.
+        tables: The tables that map keys to states. A key is in all of them or in none.
+        arrays: The arrays that receive the entries.
 
     Attributes:
-        arrays: as above.
-        keys: the keys, by number.
+        arrays: The arrays that store the entries.
     """
 
     def __init__(self, tables: Sequence[StateTable], arrays: A) -> None:
@@ -370,17 +393,19 @@ class Borrowed(Generic[A]):
 
     @property
     def keys(self) -> list[Any]:
-        """See the class."""
+        """The keys, indexed by key number."""
         return self._index.values
 
     def number(self, columns: Sequence[pa.Array], given: KeyIds | None = None) -> Array | None:
-        """The numbers of records' keys, of which the arrays have now all there is.
+        """Return the key number of each record, and load the state of new keys into the arrays.
 
         Args:
-            columns, given: see `KeyIndex.number`.
+            columns: The key columns.
+            given: Precomputed key IDs, if any (see `KeyIndex.number`).
 
         Returns:
-            None where keys or entries are not fit for it.
+            The key numbers, or None if the keys cannot be numbered or their state does not fit the
+            arrays.
         """
         numbers = self._index.number(columns, given)
         if numbers is None or (len(self.keys) > self._known and not self._load()):
@@ -403,14 +428,14 @@ class Borrowed(Generic[A]):
         return True
 
     def flush(self) -> None:
-        """Give all entries back."""
+        """Write all entries back to the state tables."""
         for index, entries in self.snapshot():
             self._tables[index].put_all(entries)
         self.arrays.counts[:] = 0
         self._known = 0
 
     def snapshot(self) -> Iterator[tuple[int, dict[Any, Any]]]:
-        """The entries as they are now, some at a time: which table's they are, and by key."""
+        """Return a snapshot of the entries, in chunks of `(table index, states by key)`."""
         return self._pieces(self.arrays.frozen())
 
     def _pieces(self, arrays: A) -> Iterator[tuple[int, dict[Any, Any]]]:

@@ -1,9 +1,9 @@
-"""The built-in aggregates, each a class: what it keeps of a key's records, and what that gives.
+"""The built-in aggregates. Each class defines its per-key state and the result of that state.
 
-What is kept for a key is its *state*: the value itself; for an average `(sum, count)`, for min_by
-and max_by `(value, record)`. States stand in a dict, which `add` brings up to date in one loop; or,
-while records come as columns, in arrays (see `arrays`). An aggregate says by which function of
-numpy values are added there, and how states get into arrays and out of them.
+The state is the aggregated value itself, except for an average, which stores `(sum, count)`, and
+for `min_by` and `max_by`, which store `(value, record)`. States are stored in a dict that `add`
+updates in a single loop, or in arrays while the input is columnar (see `arrays`). For arrays, each
+aggregate specifies the NumPy function that adds values and the conversion to and from states.
 """
 
 from __future__ import annotations
@@ -22,7 +22,7 @@ if TYPE_CHECKING:
 
     Array = npt.NDArray[Any]
 
-#: Every integer up to this size has an exact float.
+#: Every integer up to this magnitude is exactly representable as a float.
 _EXACT_MAX: Final = 2**53
 
 States = dict[Any, Any]
@@ -30,13 +30,15 @@ Values = Sequence[Any]
 
 
 class Aggregate(ABC):
-    """One aggregate of one field.
+    """A built-in aggregate over one field.
 
     Attributes:
-        kind, field: as in its FieldAggregate.
-        read: gives the aggregated values of records.
-        keeps_record: what it gives is a whole record.
-        ufunc: numpy's function that adds a value to what an array holds; None where there is none.
+        kind: The aggregate's name, as in `FieldAggregate`.
+        field: The aggregated field, as in `FieldAggregate`.
+        read: Extracts the values to aggregate from a list of records.
+        keeps_record: Whether the result is a whole record.
+        ufunc: The name of the NumPy function that adds a value to an array element, or None if
+            there is no such function.
     """
 
     keeps_record = False
@@ -57,10 +59,10 @@ class Aggregate(ABC):
         """Add records to the states of their keys.
 
         Returns:
-            The key's value after each record.
+            The aggregate value of each record's key after that record.
 
         Raises:
-            ProgramError: values cannot be added or compared.
+            ProgramError: If the values cannot be added or compared.
         """
         values = self.read(rows)
         try:
@@ -70,36 +72,36 @@ class Aggregate(ABC):
 
     @abstractmethod
     def add_values(self, states: States, keys: Values, values: Values, rows: Values) -> list[Any]:
-        """As `add`, given the aggregated values of the records too."""
+        """Add records like `add`, using values that were already extracted from them."""
 
     def start(self, value: Any, record: Any) -> Any:
-        """The state of one record, given its aggregated value."""
+        """Return the state for a single record whose aggregated field is `value`."""
         return value
 
     @abstractmethod
     def merge(self, a: Any, b: Any) -> Any:
-        """The state of the records of two states, of which those of `a` came first."""
+        """Merge two states; the records of `a` precede those of `b`."""
 
     def results(self, states: list[Any]) -> list[Any]:
-        """The values that states give."""
+        """Return the result value of each state."""
         return states
 
     # ---------------------------------------------------------------------------------- arrays
 
     def of_arrays(self, kept: Array, counts: Callable[[], Array]) -> Array:
-        """The values that arrays give: what was kept, and of how many records."""
+        """Return the result values for arrays of accumulators and record counts."""
         return kept
 
     def to_states(self, kept: list[Any], counts: list[int]) -> list[Any]:
-        """What arrays hold, as states."""
+        """Convert accumulators and record counts from the arrays to states."""
         return kept
 
     def from_states(self, states: list[Any]) -> tuple[list[Any], list[int] | None]:
-        """What arrays hold for states; and of how many records they are, if they know it."""
+        """Convert states to accumulators and record counts (None if the states have no counts)."""
         return states, None
 
     def not_computable(self, values: Values, rows: Values, error: TypeError) -> ProgramError:
-        """What to raise where values cannot be added or compared."""
+        """Return the error to raise for values that cannot be added or compared."""
         kinds = list(map(type, values))
         usual = max(set(kinds), key=kinds.count)
         # The record to blame is most likely the one whose type differs from the majority.
@@ -133,7 +135,7 @@ class _Sum(Aggregate):
         return a + b
 
     def from_states(self, states: list[Any]) -> tuple[list[Any], list[int] | None]:
-        # A sum of Python integers has no limit, one of 64-bit integers has.
+        # Python integers are unbounded, so wrap the sums to fit the 64-bit arrays.
         if not all_fit("q", states):
             states = [wrapped(state, 64) if type(state) is int else state for state in states]
         return states, None
@@ -165,7 +167,7 @@ class _Count(Aggregate):
 
 
 class _Average(Aggregate):
-    """Of the true total, however large, and rounded once: as Python divides integers."""
+    """An average that divides the exact integer total and rounds once, as Python's `/` does."""
 
     ufunc = "add"
 
@@ -230,11 +232,11 @@ class _Extreme(Aggregate):
 
 
 class MinMaxBy(Aggregate):
-    """min_by and max_by: the record with the smallest or the largest value.
+    """The `min_by` and `max_by` aggregates: the record with the smallest or largest value.
 
     Attributes:
-        least: it is the smallest.
-        first: of records with equal values the first one counts, not the last.
+        least: Whether to select the smallest value rather than the largest.
+        first: Whether the first record wins a tie rather than the last.
     """
 
     keeps_record = True
@@ -282,5 +284,5 @@ _KINDS: Final[dict[str, type[Aggregate]]] = {
 
 
 def aggregate_of(spec: FieldAggregate) -> Aggregate:
-    """What carries an aggregate out."""
+    """Create the implementation of the aggregate that `spec` describes."""
     return _KINDS[spec.kind](spec)

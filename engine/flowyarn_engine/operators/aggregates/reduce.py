@@ -1,4 +1,4 @@
-"""A running reduce by key."""
+"""The operator for a rolling reduce on a keyed stream."""
 
 from __future__ import annotations
 
@@ -35,10 +35,11 @@ STATE_NAME: Final = "_reduce"
 
 @implements(ReduceSpec)
 class ReduceOperator(FunctionOperator[ReduceSpec]):
-    """Every record gives the key's new value; in batch mode only final values are emitted.
+    """Emits the key's reduced value for every record, or only the final values in batch mode.
 
-    A function may change its first argument and return it: that is the state's value. What is
-    emitted must not change with it, nor with what else the function keeps.
+    The function may mutate and return its first argument, which is the value in state. Emitted
+    records must not be affected by such mutations, or by changes to other objects that the function
+    retains.
     """
 
     handles_watermarks = True
@@ -55,13 +56,13 @@ class ReduceOperator(FunctionOperator[ReduceSpec]):
         # A function with an `open` method may have asked for keyed state, which needs the current
         # key.
         self._needs_key = may_use_state(self.spec.function)
-        #: The reduce over columns; only there when the function could be read as an expression.
+        #: The vectorized reduce. Only created if the function was parsed as an expression.
         self._on_columns: ColumnReduce | None = None
         # Computing each key within the loop is cheaper than making a list of keys first.
         self._key_function = None if self._needs_key else inline_key(context.blob.keys[0])
 
     def sees_order(self) -> bool:
-        """A function may take its arguments for what came first and what came then."""
+        """Return True, because the function may depend on the order of its arguments."""
         return True
 
     def open(self) -> None:
@@ -75,30 +76,34 @@ class ReduceOperator(FunctionOperator[ReduceSpec]):
         self._look_for_columns()
 
     def _look_for_columns(self) -> None:
-        """Reduce batches of columns as such, if the function is an expression."""
+        """Enable vectorized processing if the function is a supported expression."""
         if not (self._needs_key or self.context.batch or not self.keyed_backend().in_memory):
             self._reduced_fields = reduced_fields(self.context.blob, self.spec.function)
             self.tries_columns = self._reduced_fields is not None
 
     def process_columns(self, batch: RecordBatch, input_index: int) -> bool:
-        """Reduce a batch on its columns, if that can be."""
+        """Try to reduce a columnar batch with vectorized operations; return whether it
+        succeeded.
+        """
         if self._on_columns is None:
             from flowyarn_engine.operators.aggregates.reduce_columns import ColumnReduce
 
             assert self._reduced_fields is not None, "looked at before"
             function, table = self.spec.function, self._state.table
             self._on_columns = ColumnReduce(function, *self._reduced_fields, table)
-        made = self._on_columns.reduced(batch)
-        if made is not None:
-            self.output.emit(made)
+        reduced = self._on_columns.reduced(batch)
+        if reduced is not None:
+            self.output.emit(reduced)
         self.tries_columns = self._on_columns.fits
-        return made is not None
+        return reduced is not None
 
     def state_pieces(self) -> Iterator[Piece]:
-        """Take the state, what is kept in arrays among it."""
+        """Snapshot the state, including the entries that are stored in arrays."""
         backend = self.keyed_backend()
         entries = () if self._on_columns is None else self._on_columns.snapshot()
-        return chain(super().state_pieces(), (backend.piece(STATE_NAME, one) for _, one in entries))
+        return chain(
+            super().state_pieces(), (backend.piece(STATE_NAME, states) for _, states in entries)
+        )
 
     def process_batch(self, batch: RecordBatch, input_index: int = 0) -> None:
         """Reduce every record into its key's value."""
@@ -137,8 +142,8 @@ class ReduceOperator(FunctionOperator[ReduceSpec]):
             return
         keys = self._keys(batch)
         _running(reduce, table.writable(keys), keys, rows, out)
-        # A key that is a list must be made hashable first, and keys that are Rows are read as
-        # fields, many at a time.
+        # List keys must be made hashable first, and the keys of Row records are read as fields in
+        # bulk.
         self._keys_are_plain = (
             self._key_function is not None
             and type(keys[0]) is not tuple
@@ -148,23 +153,23 @@ class ReduceOperator(FunctionOperator[ReduceSpec]):
     def _running_carefully(
         self, values: dict[Any, Any], keys: list[Any], rows: list[Any], out: list[Any]
     ) -> None:
-        """As `_running`, for functions that may ask for the key, or change what they gave."""
-        backend, reduce, own = self.keyed_backend(), self._reduce, self.own
+        """Reduce like `_running`, for functions that may need the key or mutate their results."""
+        backend, reduce, isolate = self.keyed_backend(), self._reduce, self.own
         get, append = values.get, out.append
         for key, row in zip(keys, rows, strict=True):
             before = get(key)
             if before is None:
                 values[key] = row
-                append(own(row))
+                append(isolate(row))
                 continue
             backend.key = key
-            made = reduce(before, row)
-            given = own(made)
-            append(given)
-            values[key] = made if given is made or made is before else own(given)
+            reduced = reduce(before, row)
+            emitted = isolate(reduced)
+            append(emitted)
+            values[key] = reduced if emitted is reduced or reduced is before else isolate(emitted)
 
     def finish(self) -> None:
-        """In batch mode: emit the final values."""
+        """Emit the final values in batch mode."""
         if self.context.batch:
             self.run_chunks(self._final())
 
@@ -176,9 +181,10 @@ class ReduceOperator(FunctionOperator[ReduceSpec]):
 
 
 def reduced_fields(blob: OperatorBlob, function: Any) -> tuple[int, Sequence[Node]] | None:
-    """Where records have their key, and what the function computes of each field.
+    """Return the position of the key field and the function's expression for each field.
 
-    None where it is nothing for columns. The key has to be a field that it hands on as it is.
+    Return None if the function cannot be vectorized. The key must be a field that the function
+    passes through unchanged.
     """
     expression, key = blob.facts.expression, key_field(blob.keys[0])
     if expression is None or expression.parameters != 2 or type(function) is not FunctionType:
@@ -188,10 +194,10 @@ def reduced_fields(blob: OperatorBlob, function: Any) -> tuple[int, Sequence[Nod
         return None
     if not 0 <= key < len(result.items) or len(result.items) < 2:
         return None
-    kept = result.items[key]
-    if not isinstance(kept, Field) or not isinstance(kept.record, Argument):
+    key_node = result.items[key]
+    if not isinstance(key_node, Field) or not isinstance(key_node.record, Argument):
         return None
-    return (key, result.items) if kept.field in (key, key - len(result.items)) else None
+    return (key, result.items) if key_node.field in (key, key - len(result.items)) else None
 
 
 def _running(
@@ -201,7 +207,7 @@ def _running(
     rows: list[Any],
     out: list[Any],
 ) -> None:
-    """Adds to `out` the value of each record's key after it; `values` is brought up to date."""
+    """Reduce each record into `values` and append its key's new value to `out`."""
     get, append = values.get, out.append
     for key, row in zip(keys, rows, strict=True):
         before = get(key)
@@ -218,7 +224,7 @@ def _running_by(
     rows: list[Any],
     out: list[Any],
 ) -> None:
-    """As `_running`, computing the keys on the way; only one that is new is looked at closely."""
+    """Reduce like `_running`, but compute the keys in the loop and validate only new keys."""
     get, append = values.get, out.append
     for row in rows:
         key = key_of(row)

@@ -1,9 +1,9 @@
-"""A running reduce by key on columns, for functions that are expressions.
+"""A vectorized rolling reduce by key, for functions that are expressions.
 
-A key's records go through the function one after the other, all keys beside each other: see
-`arrays.run`. So the order within a key, and with it every bit of a sum, is that of a plain loop.
-Where too few keys are left the function itself is called with their records. Sums of integers need
-no order: they take the way of the built-in ones.
+The records of each key are reduced in order, vectorized across keys (see `arrays.run`). Results,
+including floating-point sums, are therefore bit-identical to those of a plain loop. When too few
+keys remain, the function itself is called with their records. Integer sums do not depend on order
+and use the implementation of the built-in aggregates.
 """
 
 from __future__ import annotations
@@ -37,7 +37,7 @@ _KEYS_MIN: Final = 128
 
 
 class _Records(arrays.KeyArrays):
-    """What keys have come to: an array for each field but the key, which is at a position."""
+    """The reduced record of each key, as one array per field except the key field."""
 
     def __init__(self, key: int, fields: Sequence[Array]) -> None:
         super().__init__([field.dtype.type() for field in fields])
@@ -45,7 +45,7 @@ class _Records(arrays.KeyArrays):
 
     def load(self, numbers: Array, states: Sequence[list[Any]]) -> bool:
         width = len(self.values) + 1
-        if any(type(one) is not tuple or len(one) != width for one in states[0]):
+        if any(type(state) is not tuple or len(state) != width for state in states[0]):
             return False
         fields = list(zip(*states[0], strict=True))
         del fields[self._key]
@@ -58,16 +58,18 @@ class _Records(arrays.KeyArrays):
 
 
 class ColumnReduce:
-    """See the module's text.
+    """The vectorized implementation of a rolling reduce.
 
     Args:
-        function: the user's, an expression.
-        key: the position of the field that is the key.
-        results: what the function computes of each field; the key it hands on as it is.
-        table: key -> record so far. From `reduced` to `flush` nobody else reads or changes it.
+        function: The user function, which must be an expression.
+        key: The position of the key field.
+        results: The function's expression for each field. The key is passed through unchanged.
+        table: Maps each key to its reduced record. No other code may access it between `reduced`
+            and `flush`.
 
     Attributes:
-        fits: whether it is worth trying: no batch was such that it never will be.
+        fits: Whether vectorization is still worth trying. Becomes False after an unsupported batch
+            or too many consecutive fallbacks.
     """
 
     def __init__(
@@ -83,7 +85,7 @@ class ColumnReduce:
         self.fits = True
 
     def reduced(self, batch: RecordBatch) -> RecordBatch | None:
-        """What keys have come to after each record; None where the function has to be called."""
+        """Return the reduced value after each record, or None to fall back to row processing."""
         if not self.fits or watched() or (len(batch) < ROWS_MIN and self._borrowed is None):
             return None
         try:
@@ -99,71 +101,71 @@ class ColumnReduce:
         return None
 
     def flush(self) -> None:
-        """Give everything back to the table."""
+        """Write all entries back to the state table."""
         if self._borrowed is not None:
             self._borrowed.flush()
             self._borrowed = None
 
     def snapshot(self) -> Iterator[tuple[int, dict[Any, Any]]]:
-        """What keys have come to now, as far as it is not in the table: see `Borrowed.snapshot`."""
+        """Snapshot the entries that are not in the state table (see `Borrowed.snapshot`)."""
         return iter(()) if self._borrowed is None else self._borrowed.snapshot()
 
     def _reduced(self, batch: RecordBatch) -> RecordBatch:
         columns, width = batch.columns(), len(self._results)
         if not isinstance(batch.type_info, TupleTypeInfo) or columns.num_columns != width:
             raise NotVectorizable("records of another shape")
-        every = columns.columns
-        key = every.pop(self._key)
-        values = list(map(_numbers_in, every))
+        value_columns = columns.columns
+        key = value_columns.pop(self._key)
+        values = list(map(_numbers_in, value_columns))
         if self._borrowed is None:
             self._borrowed = arrays.Borrowed([self._table], _Records(self._key, values))
-        kept = self._borrowed.arrays
-        if [value.dtype for value in kept.values] != [value.dtype for value in values]:
+        state_arrays = self._borrowed.arrays
+        if [value.dtype for value in state_arrays.values] != [value.dtype for value in values]:
             raise NotVectorizable("columns of other types than before")
         numbers = self._borrowed.number([key], batch.key_numbers)
         if numbers is None:
             raise NotVectorizable("keys that cannot be numbered, or state of another form")
         groups = arrays.group(numbers, len(self._borrowed.keys))
-        order, own, starts, lengths = groups
+        order, key_numbers, starts, lengths = groups
         records = [value.take(order) for value in values]
-        if self._adds and all(one.dtype.kind == "i" for one in records):
-            _add_up(kept, groups, records)
+        if self._adds and all(array.dtype.kind == "i" for array in records):
+            _add_up(state_arrays, groups, records)
         else:
-            self._go_through(kept, groups, records, self._borrowed.keys)
-        for column, record in zip(every, records, strict=True):
+            self._go_through(state_arrays, groups, records, self._borrowed.keys)
+        for column, record in zip(value_columns, records, strict=True):
             if column.type.bit_width < 64 and not _fits(record, column.type):
                 raise RowFallbackRequired("a result that is too large for its column")
-        kept.counts[own] = 1
-        made = []
-        for value, record, column in zip(kept.values, records, every, strict=True):
-            value[own] = record.take(starts + lengths - 1)
+        state_arrays.counts[key_numbers] = 1
+        result_columns = []
+        for value, record, column in zip(state_arrays.values, records, value_columns, strict=True):
+            value[key_numbers] = record.take(starts + lengths - 1)
             results = np.empty(len(record), column.type.to_pandas_dtype())
             results[order] = record
-            made.append(pa.array(results))
-        made.insert(self._key, key)
-        results = pa.RecordBatch.from_arrays(made, names=columns.schema.names)
+            result_columns.append(pa.array(results))
+        result_columns.insert(self._key, key)
+        results = pa.RecordBatch.from_arrays(result_columns, names=columns.schema.names)
         return batch.with_records(None, results, batch.type_info)
 
     def _go_through(
         self, kept: _Records, groups: arrays.Groups, records: list[Array], keys: list[Any]
     ) -> None:
-        """Let the results take the records' place: what the function gives, one after the other."""
+        """Overwrite `records` with the results of applying the function to them in order."""
         if len(keys) < _KEYS_MIN:
             raise RowFallbackRequired("few keys")
-        order, own, starts, _ = groups
-        known = np.flatnonzero(kept.counts.take(own))
-        if len(known):  # new keys keep their first record unchanged; only known ones are reduced
-            first = starts[known]
-            before = [value.take(own[known]) for value in kept.values]
-            results = self._applied(before, [one.take(first) for one in records])
+        order, key_numbers, starts, _ = groups
+        existing = np.flatnonzero(kept.counts.take(key_numbers))
+        if len(existing):  # new keys keep their first record unchanged; only known ones are reduced
+            first = starts[existing]
+            before = [value.take(key_numbers[existing]) for value in kept.values]
+            results = self._applied(before, [array.take(first) for array in records])
             for record, result in zip(records, results, strict=True):
                 record[first] = result
-        number_of = np.repeat(own, groups.lengths)
+        number_of = np.repeat(key_numbers, groups.lengths)
         for start, end in arrays.run(groups, records, self._applied, _rounds):
             self._call(keys[number_of[start]], records, start, end)
 
     def _applied(self, before: list[Array], new: list[Array]) -> list[Array]:
-        """The function's results for a record of each of some keys."""
+        """Evaluate the expression for one previous value and one new record per key."""
         count = len(new[0])
         arguments = [self._record(before), self._record(new)]
         evaluation = Evaluation(arguments, count, outer_names(self._function))
@@ -179,7 +181,7 @@ class ColumnReduce:
         return applied
 
     def _record(self, values: list[Array]) -> Any:
-        """Records as an argument: the key is only handed on, so nobody reads it."""
+        """Wrap columns as a function argument. The key is None, because it is never read."""
         fields: list[Any] = [
             Integers(value, int(value.min()), int(value.max()))
             if value.dtype.kind == "i"
@@ -190,9 +192,9 @@ class ColumnReduce:
         return Record(fields, None, [index != self._key for index in range(len(fields))])
 
     def _call(self, key: Any, records: list[Array], start: int, end: int) -> None:
-        """Call the function with one key's records that are left."""
+        """Call the function row by row on the remaining records of one key."""
         position, function = self._key, self._function
-        fields: list[Any] = [one[start - 1 : end].tolist() for one in records]
+        fields: list[Any] = [array[start - 1 : end].tolist() for array in records]
         fields.insert(position, [key] * (end - start + 1))
         value, *rows = zip(*fields, strict=True)
         values = []
@@ -214,7 +216,7 @@ class ColumnReduce:
 
 
 def _is_sum(node: Node, field: int) -> bool:
-    """Whether a function's result for a field is the sum of both arguments'."""
+    """Return whether `node` is the sum of `field` in the two arguments."""
     if not isinstance(node, Binary) or node.operator != "+":
         return False
     sides = {node.left, node.right}
@@ -222,7 +224,7 @@ def _is_sum(node: Node, field: int) -> bool:
 
 
 def _add_up(kept: _Records, groups: arrays.Groups, records: list[Array]) -> None:
-    """Let sums of integers take the records' place."""
+    """Overwrite `records` with their running integer sums per key."""
     has_record = kept.counts.take(groups.numbers) > 0
     for values, record in zip(kept.values, records, strict=True):
         before = np.where(has_record, values.take(groups.numbers), 0)
@@ -241,11 +243,11 @@ def _rounds(widths: Array) -> int:
 
 
 def _numbers_in(column: pa.Array) -> Array:
-    """The values of a column that are kept in an array: of 64 bits.
+    """Return the values of a column as a 64-bit NumPy array.
 
     Raises:
-        Unfit: they cannot be.
-        Inexact: there are nulls among them.
+        NotVectorizable: If the column type is neither a signed integer nor float64.
+        RowFallbackRequired: If the column contains nulls.
     """
     if not (pa.types.is_signed_integer(column.type) or column.type == pa.float64()):
         raise NotVectorizable(f"a column of the type {column.type}")

@@ -1,14 +1,14 @@
-"""What comes out of built-in aggregates of fields: of what shape the records are, and what types.
+"""The shapes and types of the records that built-in field aggregates emit.
 
-One aggregate gives the key's first record with the field replaced, or, where there is no field, its
-value; min_by and max_by give a whole record. Several, and counts of records, give
-`(key fields..., values...)`.
+A single aggregate emits the key's first record with the aggregated field replaced, or just the
+value if there is no field. `min_by` and `max_by` emit a whole record. Multiple aggregates and
+record counts emit `(key fields..., values...)`.
 
-As in Flink a sum is of its field's type: one of INT wraps around at 32 bits. Wrapping once, at the
-end, gives the same as wrapping after every addition. So states hold what comes easily (rows add
-Python's integers, columns 64 bits), and only what is emitted is made to fit. Sums of FLOAT are
-computed with 64 bits and emitted with 32. Of records whose type nobody declared the integers are
-Python's own, which have no limit.
+As in Flink, a sum has the type of its field, so a sum of INT wraps around at 32 bits. Wrapping once
+at the end is equivalent to wrapping after every addition. States therefore use the most convenient
+type (Python integers for rows, 64 bits for columns), and only emitted values are narrowed. Sums of
+FLOAT are computed with 64 bits and emitted with 32. Records without a declared type use Python's
+unbounded integers.
 """
 
 from __future__ import annotations
@@ -51,20 +51,20 @@ Fit = Callable[[list[Any]], list[Any]]
 
 
 class AggregateResults:
-    """The results of some aggregates, given records of one type.
+    """Builds the output records of a set of aggregates for one input type.
 
     Args:
-        aggregates: what is computed.
-        key_fields: of what fields the key is made, none where there is no key; None for a key that
-            is made otherwise.
-        records: the type of the records; None where it is not known.
+        aggregates: The aggregates to compute.
+        key_fields: The fields that form the key. Empty if there is no key, and None if the key is
+            not selected by field.
+        records: The input record type, or None if unknown.
 
     Attributes:
-        aggregates: what carries them out.
-        replaces: the field of a key's first record that the value replaces; None: the results are
-            of another shape, and need no first records.
-        records: as above.
-        type_info: the type of the results; None where it is not known.
+        aggregates: The implementations of the aggregates.
+        replaces: The field of a key's first record that is replaced with the aggregate value. None
+            if the results have a different shape and need no first records.
+        records: The input record type, or None if unknown.
+        type_info: The result type, or None if unknown.
     """
 
     def __init__(
@@ -81,7 +81,7 @@ class AggregateResults:
         self._learn(records)
 
     def learn(self, records: TypeInformation | None) -> None:
-        """Take the type of a batch, where it has one."""
+        """Update the input type to that of a batch, unless the batch has no type."""
         if records is not None and records is not self.records:
             self._learn(records)
 
@@ -103,16 +103,16 @@ class AggregateResults:
         if self._key_fields is None:
             return None
         parts = [_type_of_field(records, field) for field in self._key_fields] + self._values
-        known = [part for part in parts if part is not None]
-        return Types.TUPLE(known) if len(known) == len(parts) else None
+        known_types = [part for part in parts if part is not None]
+        return Types.TUPLE(known_types) if len(known_types) == len(parts) else None
 
     def rows(self, keys: Sequence[Any], firsts: list[Any], values: list[list[Any]]) -> list[Any]:
-        """The results.
+        """Return the results as rows.
 
         Args:
-            keys: of each result.
-            firsts: the first record of each of these keys; of any length where nothing `replaces`.
-            values: of each aggregate; sums are made to fit their type.
+            keys: The key of each result.
+            firsts: The first record of each of these keys. Ignored if `replaces` is None.
+            values: The values of each aggregate. Sums are narrowed to their type.
         """
         values = [fit(value) for value, fit in zip(values, self._fits, strict=True)]
         if self.replaces is not None:
@@ -126,7 +126,7 @@ class AggregateResults:
     def of_states(
         self, firsts: StateTable, tables: Sequence[StateTable], keys: Sequence[Any]
     ) -> list[Any]:
-        """The results of keys, given the tables of their first records and of their states."""
+        """Return the results for `keys`, read from the first-record table and the state tables."""
         values = [
             aggregate.results([table.get(key) for key in keys])
             for aggregate, table in zip(self.aggregates, tables, strict=True)
@@ -137,12 +137,12 @@ class AggregateResults:
     def columns(
         self, keys: Sequence[pa.Array], firsts: pa.RecordBatch, values: Sequence[Any]
     ) -> pa.RecordBatch:
-        """As `rows`, for columns; not for min_by and max_by.
+        """Return the results as columns. Not supported for `min_by` and `max_by`.
 
         Args:
-            keys: the columns of the key's fields.
-            firsts: as above.
-            values: of each aggregate, in an array or a list.
+            keys: The columns of the key fields.
+            firsts: The first record of each result's key. Ignored if `replaces` is None.
+            values: The values of each aggregate, as an array or a list.
         """
         import pyarrow as pa
 
@@ -164,7 +164,7 @@ class AggregateResults:
 
 
 def _type_of_field(records: TypeInformation, field: int | str) -> TypeInformation | None:
-    """The type of a record's field, given by position or name; None where it is not known."""
+    """Return the type of a field, selected by position or name, or None if unknown."""
     position = _position(records, field)
     return None if position is None else _plain(records).get_field_types()[position]
 
@@ -176,7 +176,7 @@ def _plain(records: TypeInformation) -> Any:
 
 
 def _position(records: TypeInformation, field: int | str) -> int | None:
-    """Where a field stands among those of a type, as `fields.getter` finds it in a record."""
+    """Return the position of a field in a type, resolved as in `fields.getter`, or None."""
     records = _plain(records)
     if not isinstance(records, RowTypeInfo | TupleTypeInfo):
         return None
@@ -205,7 +205,7 @@ def _type_of_value(aggregate: Aggregate, records: TypeInformation | None) -> Typ
 def _with_field(
     records: TypeInformation, field: int | str, kind: TypeInformation
 ) -> TypeInformation | None:
-    """The type of records of which one field became another."""
+    """Return the record type with the type of `field` replaced by `kind`."""
     position = _position(records, field)
     if position is None:
         return None
@@ -220,7 +220,7 @@ def _with_field(
 
 
 def _fit(kind: TypeInformation | None) -> Fit:
-    """Makes sums fit their type."""
+    """Return a function that narrows sums to the type `kind`."""
     if not isinstance(kind, BasicTypeInfo):
         return as_it_is
     if kind._basic_type is BasicType.FLOAT:
@@ -240,5 +240,5 @@ def _fit(kind: TypeInformation | None) -> Fit:
 def _fit_floats(values: list[Any]) -> list[Any]:
     try:
         return array("f", values).tolist()
-    except TypeError:  # some value is no number: None, for instance
+    except TypeError:  # a value is not a number, such as None
         return [array("f", [value])[0] if isinstance(value, float) else value for value in values]

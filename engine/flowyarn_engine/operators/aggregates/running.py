@@ -1,8 +1,8 @@
-"""Running built-in aggregates by key: sum, min, max, min_by, max_by, count, avg of fields.
+"""Rolling built-in field aggregates by key: sum, min, max, min_by, max_by, count and avg.
 
-What is kept is a table of states for each aggregate and, where results have fields that are neither
-key nor aggregated, one of the keys' first records. While large batches of columns come, states are
-in arrays.
+Each aggregate has its own state table. If the results have fields that are neither key fields nor
+aggregated, another table stores the first record of each key. While the input consists of large
+columnar batches, the states are stored in arrays.
 """
 
 from __future__ import annotations
@@ -36,13 +36,13 @@ _TABLE: Final = "_aggregate/{}"
 #: Smaller batches are aggregated in the state tables, unless the state is in arrays already.
 COLUMN_ROWS_MIN: Final = 2048
 
-#: With a state backend on disk, arrays hold at most this many keys: about 100 MB.
+#: With an on-disk state backend, the arrays hold at most this many keys (about 100 MB).
 ARRAY_KEYS_MAX: Final = 1_000_000
 
 
 @implements(AggregateSpec)
 class AggregateOperator(FunctionOperator[AggregateSpec]):
-    """Every record gives a record with the new value; in batch mode only final ones are emitted."""
+    """Emits the updated aggregate for every record, or only the final values in batch mode."""
 
     takes_columns = True
 
@@ -59,8 +59,8 @@ class AggregateOperator(FunctionOperator[AggregateSpec]):
             self.spec.aggregates, self._key_fields or None, context.blob.input_type(0)
         )
         self._replaced = ResolvedField(self._results.replaces)
-        #: The last length of a tuple that was looked at, and whether such tuples have fields that
-        #: are neither key nor aggregated.
+        #: The most recently checked tuple length, and whether tuples of that length have fields
+        #: that are neither key fields nor aggregated.
         self._tuples = (0, True)
         #: The entries of the state tables while they are held in arrays instead.
         self._borrowed: Borrowed[AggregateArrays] | None = None
@@ -80,14 +80,14 @@ class AggregateOperator(FunctionOperator[AggregateSpec]):
         self._first = table("_aggregate/first")
 
     def state_pieces(self) -> Iterator[Piece]:
-        """Take the state, what is in arrays among it."""
+        """Snapshot the state, including the entries that are stored in arrays."""
         backend = self.keyed_backend()
         borrowed = () if self._borrowed is None else self._borrowed.snapshot()
         pieces = (backend.piece(_TABLE.format(index), entries) for index, entries in borrowed)
         return chain(super().state_pieces(), pieces)
 
     def process_batch(self, batch: RecordBatch, input_index: int = 0) -> None:
-        """Aggregate, on whichever face the batch has."""
+        """Aggregate a batch as columns or as rows, depending on its representation."""
         self._results.learn(batch.type_info)
         results = None
         if batch.has_columns and not batch.has_rows:
@@ -100,7 +100,7 @@ class AggregateOperator(FunctionOperator[AggregateSpec]):
             self.output.emit_watermark(batch.watermarks[-1][1])
 
     def _give_back(self) -> None:
-        """Have all states in the tables."""
+        """Write the states in the arrays back to the state tables."""
         if self._borrowed is not None:
             self._borrowed.flush()
             self._borrowed = None
@@ -128,7 +128,7 @@ class AggregateOperator(FunctionOperator[AggregateSpec]):
         return batch.with_records(rows, columns, type_info, private=False)
 
     def _needs_first(self, row: Any) -> bool:
-        """Whether a record has fields that are neither key nor the aggregated one."""
+        """Return whether the key's first record is needed to fill in the result's other fields."""
         if self.context.batch or not self._key_fields:
             return True
         if type(row) is tuple:
@@ -138,13 +138,13 @@ class AggregateOperator(FunctionOperator[AggregateSpec]):
         return not isinstance(row, Row) or self._has_others(row)
 
     def _has_others(self, row: Any) -> bool:
-        known = {ResolvedField(field).position(row) for field in self._key_fields}
-        return not known.union((self._replaced.position(row),)).issuperset(range(len(row)))
+        key_positions = {ResolvedField(field).position(row) for field in self._key_fields}
+        return not key_positions.union((self._replaced.position(row),)).issuperset(range(len(row)))
 
     # -------------------------------------------------------------------------------- columns
 
     def _by_columns(self, batch: RecordBatch) -> RecordBatch | None:
-        """On columns; None where rows are needed after all."""
+        """Aggregate a columnar batch; return None to fall back to row processing."""
         import pyarrow as pa
 
         from flowyarn.common.fields import column_indices
@@ -155,8 +155,8 @@ class AggregateOperator(FunctionOperator[AggregateSpec]):
         assert batch.type_info is not None, "columns have a type"
         if not self._key_fields or any(aggregate.keeps_record for aggregate in results.aggregates):
             return None
-        # Keys and first records must equal those of the row-by-row way. Floats are excluded as
-        # keys: every NaN would be a key of its own.
+        # Keys and first records must match those of row processing. Float keys are excluded,
+        # because every NaN would be a separate key.
         key_columns = column_indices(columns.schema, self._key_fields)
         keys = [columns.column(index) for index in key_columns]
         if any(pa.types.is_floating(key.type) for key in keys):
@@ -171,23 +171,24 @@ class AggregateOperator(FunctionOperator[AggregateSpec]):
             replaced = column_indices(columns.schema, (results.replaces,))
             others = set(range(columns.num_columns)).difference(key_columns, replaced)
             if not others and not self.context.batch:
-                others = None  # first records are only needed for fields beside key and aggregate
-        few = self._borrowed is None and len(batch) < COLUMN_ROWS_MIN
-        made = (self._few if few else self._many)(batch, keys, values, others)
-        if made is None or self.context.batch:
-            return None if made is None else batch
-        return self._made(batch, None, results.columns(keys, *made))
+                others = None  # only key and aggregated fields, so no first records are needed
+        is_small = self._borrowed is None and len(batch) < COLUMN_ROWS_MIN
+        aggregated = (self._few if is_small else self._many)(batch, keys, values, others)
+        if aggregated is None or self.context.batch:
+            return None if aggregated is None else batch
+        return self._made(batch, None, results.columns(keys, *aggregated))
 
     def _few(
         self, batch: RecordBatch, keys: list[Any], values: list[Any], others: set[int] | None
     ) -> tuple[pa.RecordBatch, list[Any]]:
-        """Aggregate in the tables.
+        """Aggregate a small columnar batch directly in the state tables.
 
         Args:
-            batch: the records.
-            keys: the columns of their keys.
-            values: the aggregated column of each aggregate (None for a count).
-            others: which columns are to be as in the keys' first records; None: these are not kept.
+            batch: The input records.
+            keys: The key columns.
+            values: The input column of each aggregate (None for a count).
+            others: The indices of the columns to copy from each key's first record, or None if
+                first records are not stored.
 
         Returns:
             The columns, and each aggregate's value after each record.
@@ -195,10 +196,13 @@ class AggregateOperator(FunctionOperator[AggregateSpec]):
         from flowyarn.records.arrow import values_of
 
         lists = list(map(values_of, keys))
-        own = lists[0] if len(lists) == 1 else list(zip(*lists, strict=True))
+        record_keys = lists[0] if len(lists) == 1 else list(zip(*lists, strict=True))
         results = [
             aggregate.add_values(
-                table.writable(own), own, own if column is None else column.tolist(), own
+                table.writable(record_keys),
+                record_keys,
+                record_keys if column is None else column.tolist(),
+                record_keys,
             )
             for aggregate, table, column in zip(
                 self._results.aggregates, self._tables, values, strict=True
@@ -206,40 +210,42 @@ class AggregateOperator(FunctionOperator[AggregateSpec]):
         ]
         if others is None:
             return batch.columns(), results
-        firsts = self._first_records(batch, own, range(len(own)))
+        firsts = self._first_records(batch, record_keys, range(len(record_keys)))
         return _with_fields(batch.columns(), others, firsts), results
 
     def _many(
         self, batch: RecordBatch, keys: list[Any], values: list[Any], others: set[int] | None
     ) -> tuple[pa.RecordBatch, list[Any]] | None:
-        """The same in arrays; None where the records do not fit them."""
+        """Aggregate like `_few`, but in arrays; return None if the records do not fit the
+        arrays.
+        """
         from flowyarn_engine.operators.aggregates import arrays
 
-        known = 0 if self._borrowed is None else len(self._borrowed.keys)
-        if known > ARRAY_KEYS_MAX and not self.keyed_backend().in_memory:
+        key_count = 0 if self._borrowed is None else len(self._borrowed.keys)
+        if key_count > ARRAY_KEYS_MAX and not self.keyed_backend().in_memory:
             self._give_back()
         if self._borrowed is None:
-            kept = arrays.AggregateArrays(self._results.aggregates, values)
-            self._borrowed = arrays.Borrowed(self._tables, kept)
-        kept = self._borrowed.arrays
+            state_arrays = arrays.AggregateArrays(self._results.aggregates, values)
+            self._borrowed = arrays.Borrowed(self._tables, state_arrays)
+        state_arrays = self._borrowed.arrays
         numbers = self._borrowed.number(keys, batch.key_numbers)
-        if numbers is None or not kept.fits(numbers, values):
+        if numbers is None or not state_arrays.fits(numbers, values):
             return None
-        columns, every = batch.columns(), self._borrowed.keys
-        groups = arrays.group(numbers, len(every))
+        columns, all_keys = batch.columns(), self._borrowed.keys
+        groups = arrays.group(numbers, len(all_keys))
         if others is not None:
-            own = [every[number] for number in groups.numbers.tolist()]
-            firsts = self._first_records(batch, own, groups.order[groups.starts].tolist())
+            group_keys = [all_keys[number] for number in groups.numbers.tolist()]
+            firsts = self._first_records(batch, group_keys, groups.order[groups.starts].tolist())
             columns = _with_fields(columns, others, firsts, groups.of_records())
         if self.context.batch:
-            kept.add(numbers, values)
+            state_arrays.add(numbers, values)
             return columns, []
-        return columns, kept.running(groups, values)
+        return columns, state_arrays.running(groups, values)
 
     def _first_records(
         self, batch: RecordBatch, keys: list[Any], positions: Sequence[int]
     ) -> list[Any]:
-        """The first record of each key; a new one has its first in the batch, at its position."""
+        """Return each key's first record. For a new key, store the record at its batch position."""
         first = self._first.writable(keys)
         new: dict[Any, int] = {}
         for key, position in zip(keys, positions, strict=True):
@@ -252,7 +258,7 @@ class AggregateOperator(FunctionOperator[AggregateSpec]):
     # ------------------------------------------------------------------------------ batch mode
 
     def finish(self) -> None:
-        """In batch mode: emit the final values."""
+        """Emit the final values in batch mode."""
         if self.context.batch:
             self._give_back()
             self.run_chunks(self._final())
@@ -268,7 +274,11 @@ class AggregateOperator(FunctionOperator[AggregateSpec]):
 def _with_fields(
     columns: pa.RecordBatch, fields: set[int], records: list[Any], which: Any = None
 ) -> pa.RecordBatch:
-    """Columns with some fields as in other records: `which` of them for each, or one for one."""
+    """Return `columns` with the values of `fields` replaced by those in `records`.
+
+    `which` contains the index into `records` for each row. If it is None, rows and records
+    correspond by position.
+    """
     import pyarrow as pa
 
     from flowyarn.common.fields import reader

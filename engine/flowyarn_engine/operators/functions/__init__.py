@@ -1,1 +1,1 @@
-"""Operators that call user functions record by record, or on columns."""
+"""Operators that call user functions, either record by record or vectorized."""

@@ -1,13 +1,14 @@
-"""Functions that wait for something outside: many records at once, on one asyncio thread.
+"""The async I/O operator, which processes many records concurrently on one asyncio thread.
 
-Records wait in a queue, in order, with the watermarks between them. A coroutine of the user's runs
-for each on the process's asyncio thread; when it ends, the task's thread is woken and emits what
-may leave: the head of the queue (ordered), or whatever is done before the first watermark
-(unordered).
+Records and watermarks wait in a queue in arrival order. For each record, a user coroutine runs on
+the process's asyncio thread. When a coroutine completes, the task thread wakes up and emits the
+completed records at the head of the queue (ordered mode) or all completed records before the first
+watermark (unordered mode).
 
-Records that found no room in the queue make the operator `full`. All of them are state, and so are
-the watermarks between them: barriers pass however slow the outside is, and after a restore it is
-asked again. Only at the end of the input a barrier waits until everything is answered.
+The operator is `full` while records are waiting for queue capacity. All pending records and the
+watermarks between them are checkpointed, so a slow external system does not delay barriers. The
+requests are repeated after a restore. Only at the end of the input does a barrier wait for all
+requests to complete.
 """
 
 from __future__ import annotations
@@ -55,12 +56,13 @@ class _Entry:
         self.done = False
         self.results: list[Any] = []
         self.error: BaseException | None = None
-        #: The asyncio task that runs the function; only the asyncio thread touches it.
+        #: The asyncio task that runs the function. Only the asyncio thread accesses it.
         self.task: asyncio.Task[None] | None = None
 
 
 def _run(loop: asyncio.AbstractEventLoop) -> None:
-    # A rehearsal knows by this frame that the thread runs users' code (`taskmanager/effects.py`).
+    # Rehearsals use this stack frame to detect that the thread runs user code
+    # (`taskmanager/effects.py`).
     loop.run_forever()
 
 
@@ -72,7 +74,7 @@ class _Loop:
         self._loop: asyncio.AbstractEventLoop | None = None
 
     def call(self, function: Callable[[asyncio.AbstractEventLoop], None]) -> None:
-        """Call a function there, after those of earlier calls."""
+        """Schedule `function` on the asyncio thread, after all previously scheduled functions."""
         with self._lock:
             if self._loop is None:
                 self._loop = asyncio.new_event_loop()
@@ -88,7 +90,7 @@ _loop: Final = _Loop()
 
 @implements(AsyncWaitSpec)
 class AsyncWaitOperator(FunctionOperator[AsyncWaitSpec]):
-    """See the module's text."""
+    """Calls an async function for each record and emits the results as they complete."""
 
     def setup(self, context: OperatorContext, output: Output) -> None:
         super().setup(context, output)
@@ -98,43 +100,45 @@ class AsyncWaitOperator(FunctionOperator[AsyncWaitSpec]):
         self._queue: deque[_Entry | Watermark | StreamStatus] = deque()
         #: Elements that did not fit into the queue yet.
         self._rest: deque[_Entry | Watermark | StreamStatus] = deque()
-        #: Restored watermarks, by the subtask whose pending records they stood between.
+        #: Restored watermarks, by the `(parallelism, subtask index)` that checkpointed them.
         self._watermarks: dict[tuple[int, int], list[tuple[int, int]]] = {}
         self._in_flight = 0
-        #: Whether a mail is on its way that reports finished records; a second one would add
-        #: nothing.
+        #: Whether a wake-up mail for completed records is already pending, which makes another
+        #: redundant.
         self._told = False
         self._finishing = False
 
     def open(self) -> None:
-        """Open the function; ask again for what was in flight."""
+        """Open the function and repeat the requests for restored in-flight records."""
         super().open()
         for records, timestamp_ms in reversed(self._watermarks.get(self._place(), [])):
             self._rest.insert(records, Watermark(timestamp_ms))
         self._fill()
 
     def process_batch(self, batch: RecordBatch, input_index: int = 0) -> None:
-        """Start a coroutine for every record, as far as the capacity goes."""
+        """Enqueue the records and start a coroutine for each, up to the capacity."""
         rows = batch.rows()
         times = batch.timestamps if batch.timestamps is not None else [NO_TIMESTAMP] * len(rows)
         self._rest.extend(map(_Entry, rows, times))
         self.resume()
 
     def process_watermark(self, timestamp_ms: int) -> None:
-        """The watermark waits behind the records before it."""
+        """Enqueue the watermark after the pending records."""
         self._rest.append(Watermark(timestamp_ms))
         self.resume()
 
     def process_status(self, idle: bool) -> None:
-        """So does the status: who has results to come is not idle."""
+        """Enqueue the status, so that the output does not become idle while results are pending."""
         self._rest.append(StreamStatus(idle))
         self.resume()
 
     @property
     def waits_for_mail(self) -> bool:
-        """Whether only a coroutine that ends brings it on."""
+        """Whether the operator can make progress only when a coroutine completes."""
         first = islice(self._queue, 1 if self.spec.ordered else None)
-        return bool(self._queue) and not any(isinstance(one, _Entry) and one.done for one in first)
+        return bool(self._queue) and not any(
+            isinstance(element, _Entry) and element.done for element in first
+        )
 
     def resume(self) -> None:
         self._emit_done()
@@ -161,7 +165,7 @@ class AsyncWaitOperator(FunctionOperator[AsyncWaitSpec]):
         self.full = bool(rest)
 
     def _emit_done(self) -> None:
-        """Emit what may leave: watermarks are never passed."""
+        """Emit the completed results that are ready. Records never overtake a watermark."""
         rows: list[Any] = []
         times = array("q")
         queue = self._queue
@@ -183,17 +187,17 @@ class AsyncWaitOperator(FunctionOperator[AsyncWaitSpec]):
         self._emit(rows, times)
 
     def _take_unordered(self, rows: list[Any], times: array[int]) -> bool:
-        """Take what is done before the first watermark; whether there was any."""
+        """Collect completed entries before the first watermark; return whether there were any."""
         before = len(self._queue)
-        kept: list[_Entry] = []
+        pending: list[_Entry] = []
         queue = self._queue
         while queue and isinstance(entry := queue[0], _Entry):
             queue.popleft()
             if entry.done:
                 self._take(entry, rows, times)
             else:
-                kept.append(entry)
-        queue.extendleft(reversed(kept))
+                pending.append(entry)
+        queue.extendleft(reversed(pending))
         return len(queue) < before
 
     def _take(self, entry: _Entry, rows: list[Any], times: array[int]) -> None:
@@ -250,21 +254,21 @@ class AsyncWaitOperator(FunctionOperator[AsyncWaitSpec]):
             error: Exception | None = None
             results: Any = None
             try:
-                # A copy, since a retry needs the record unchanged.
+                # Pass a copy, because a retry needs the original record.
                 results = await self._invoke(self.own(row))
             except Exception as raised:
-                # The retry strategy decides about any error of the function.
+                # The retry strategy decides how to handle any error from the function.
                 error = raised
             if strategy is None or not strategy.can_retry(attempt):
                 break
             predicate = strategy.get_retry_predicate()
             by_error, by_result = predicate.exception_predicate(), predicate.result_predicate()
-            again = (
+            should_retry = (
                 by_error is not None and by_error(error)
                 if error is not None
                 else by_result is not None and results is not None and by_result(results)
             )
-            if not again:
+            if not should_retry:
                 break
             await asyncio.sleep(strategy.get_backoff_time_millis(attempt) / 1000)
             attempt += 1
@@ -273,7 +277,7 @@ class AsyncWaitOperator(FunctionOperator[AsyncWaitSpec]):
         return _results(results, row)
 
     def _wake(self) -> None:
-        """Mail: something is done. (A suspended operator is resumed.)"""
+        """Handle the mail for completed records. A suspended operator is resumed by its task."""
         # Reset before the queue is read, so that results which finish meanwhile are reported again.
         self._told = False
         if not self.suspended:
@@ -282,16 +286,16 @@ class AsyncWaitOperator(FunctionOperator[AsyncWaitSpec]):
     # ---------------------------------------------------------------------------------- state
 
     def state_pieces(self) -> Iterator[Piece]:
-        """Take what is in flight too, with the watermarks between."""
+        """Snapshot the state, including in-flight records and the watermarks between them."""
         entries: list[tuple[Any, int]] = []
         watermarks: list[tuple[int, int]] = []
-        for one in chain(self._queue, self._rest):
-            if isinstance(one, _Entry):
-                entries.append((one.row, one.time))
-            elif isinstance(one, Watermark):
-                watermarks.append((len(entries), one.timestamp_ms))
-        own = items_piece(_WATERMARKS, [(self._place(), watermarks)], "union")
-        return chain([items_piece(_IN_FLIGHT, entries), own], super().state_pieces())
+        for element in chain(self._queue, self._rest):
+            if isinstance(element, _Entry):
+                entries.append((element.row, element.time))
+            elif isinstance(element, Watermark):
+                watermarks.append((len(entries), element.timestamp_ms))
+        watermark_piece = items_piece(_WATERMARKS, [(self._place(), watermarks)], "union")
+        return chain([items_piece(_IN_FLIGHT, entries), watermark_piece], super().state_pieces())
 
     def restore_piece(self, piece: Piece) -> None:
         if piece.state.name == _IN_FLIGHT:
@@ -302,11 +306,11 @@ class AsyncWaitOperator(FunctionOperator[AsyncWaitSpec]):
             super().restore_piece(piece)
 
     def _place(self) -> tuple[int, int]:
-        """Whose records these are: with another parallelism nobody has the same again."""
+        """Return `(parallelism, subtask index)`, which matches no subtask after rescaling."""
         return self.context.task.parallelism, self.context.task.subtask_index
 
     def close(self) -> None:
-        entries = [one for one in self._queue if isinstance(one, _Entry)]
+        entries = [element for element in self._queue if isinstance(element, _Entry)]
         if entries:
             _loop.call(lambda _: _cancel(entries))
         self._queue.clear()

@@ -1,4 +1,4 @@
-"""A stream, keyed or not, beside a broadcast one: functions that share broadcast state."""
+"""The operator that processes a keyed or non-keyed stream connected to a broadcast stream."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ from flowyarn_engine.state.operator_state import (
 
 
 class _BroadcastContext(KeyedBroadcastProcessFunction.Context, BroadcastProcessFunction.Context):
-    """The broadcast side's context: it may change broadcast state."""
+    """The context of the broadcast input, with write access to broadcast state."""
 
     def __init__(self, operator: BroadcastProcessOperator) -> None:
         self._operator = operator
@@ -64,7 +64,7 @@ class _BroadcastContext(KeyedBroadcastProcessFunction.Context, BroadcastProcessF
 class _ReadOnlyContext(
     KeyedBroadcastProcessFunction.OnTimerContext, BroadcastProcessFunction.ReadOnlyContext
 ):
-    """The other side's context, also while timers fire."""
+    """The context of the non-broadcast input and of timers, with read-only broadcast state."""
 
     def __init__(self, operator: BroadcastProcessOperator) -> None:
         self._operator = operator
@@ -82,7 +82,7 @@ class _ReadOnlyContext(
         return self._operator.timers.watermark
 
     def get_broadcast_state(self, state_descriptor: Any) -> ReadOnlyView:
-        """The broadcast state of that descriptor, for reading."""
+        """Return a read-only view of the broadcast state for `state_descriptor`."""
         name = state_descriptor.name
         view = self._views.get(name)
         if view is None:
@@ -107,14 +107,14 @@ class _ReadOnlyContext(
 
 @implements(BroadcastProcessSpec)
 class BroadcastProcessOperator(RowProcessOperator[BroadcastProcessSpec]):
-    """Input 0 is the stream, input 1 the broadcast side."""
+    """Runs a broadcast process function. Input 0 is the main stream and input 1 is broadcast."""
 
     can_dead_letter = True
     #: Whether the broadcast input has ended.
     _complete = False
 
     def make_row_context(self) -> Any:
-        """The context of the side that is not broadcast."""
+        """Create the contexts of both inputs and return that of the non-broadcast input."""
         self._names = {descriptor.name for descriptor in self.spec.state_descriptors}
         self._broadcast_context = _BroadcastContext(self)
         self._stream_context = _ReadOnlyContext(self)
@@ -124,18 +124,18 @@ class BroadcastProcessOperator(RowProcessOperator[BroadcastProcessSpec]):
         self._complete |= input_index == 1
 
     def writes_broadcast_state(self) -> bool:
-        """The first subtask does, and all others as soon as the first may have ended.
+        """Return True for subtask 0, and for all subtasks once subtask 0 may have finished.
 
-        That is not before the broadcast side has, of whose end all subtasks hear before the same
-        barrier.
+        Subtask 0 cannot finish before the broadcast input ends. All subtasks see the end of that
+        input before the same barrier.
         """
         return self._complete or self.context.task.subtask_index == 0
 
     def broadcast_state(self, descriptor: Any) -> HashMapBroadcastState:
-        """The broadcast state of a descriptor that was given to `broadcast(...)`.
+        """Return the broadcast state for a descriptor that was passed to `broadcast(...)`.
 
         Raises:
-            StateError: it was not.
+            StateError: If the descriptor was not passed to `broadcast(...)`.
         """
         if descriptor.name not in self._names:
             raise StateError(
@@ -147,7 +147,7 @@ class BroadcastProcessOperator(RowProcessOperator[BroadcastProcessSpec]):
         return self.operator_state.get_broadcast_state(descriptor)
 
     def process_batch(self, batch: RecordBatch, input_index: int = 0) -> None:
-        """Call the input's function with every record."""
+        """Call the function's method for this input on every record."""
         function = self.spec.function
         if input_index:
             self.row_context = self._broadcast_context
@@ -157,7 +157,7 @@ class BroadcastProcessOperator(RowProcessOperator[BroadcastProcessSpec]):
             self.process_rows(batch, function.process_element, 0)
 
     def _without_key(self, call: Call) -> Call:
-        """The same function, for which keyed state has no current key."""
+        """Wrap `call` so that it runs without a current key."""
         if not self.keyed:
             return call
         backend = self.keyed_backend()
@@ -169,7 +169,7 @@ class BroadcastProcessOperator(RowProcessOperator[BroadcastProcessSpec]):
         return process_broadcast_element
 
     def resume(self) -> None:
-        """Go on; then timers get the stream's context again."""
+        """Resume processing, then restore the non-broadcast context for timers."""
         super().resume()
         if not self.suspended:
             self.row_context = self._stream_context

@@ -1,4 +1,4 @@
-"""What queries do with whole batches: filter, project, and combine records of the same key."""
+"""Query operators that filter, project and pre-aggregate whole batches by key."""
 
 from __future__ import annotations
 
@@ -26,18 +26,17 @@ if TYPE_CHECKING:
 _EPOCH: Final = datetime(1970, 1, 1)
 _MILLISECOND: Final = timedelta(milliseconds=1)
 
-#: Smaller batches are computed as quickly row by row.
+#: Smaller batches are processed row by row, which is just as fast for them.
 _COLUMN_ROWS_MIN: Final = 128
 
-#: The operator gathers at most this many rows, or the rows of this many ms, and combines them at
-#: once.
+#: `CombineOperator` combines its buffered rows when it reaches this row count or this delay in ms.
 _GATHERED_ROWS_MAX: Final = 16_384
 _GATHER_MS: Final = 20
 
 
 @implements(CalcSpec)
 class CalcOperator(Operator[CalcSpec]):
-    """See the module's text."""
+    """Filters and projects the rows of a query, vectorized where possible."""
 
     def __init__(self, spec: CalcSpec) -> None:
         super().__init__(spec)
@@ -58,17 +57,17 @@ class CalcOperator(Operator[CalcSpec]):
         self._functions.open(self._calculation.functions, self.context)
 
     def close(self) -> None:
-        """Close the user's functions, those that were opened."""
+        """Close the user functions that were opened."""
         self._functions.close(self.context)
 
     def process_batch(self, batch: RecordBatch, input_index: int = 0) -> None:
-        made = None
+        result = None
         if batch.has_columns and not batch.has_rows:
             if self.takes_columns and len(batch) >= _COLUMN_ROWS_MIN:
-                made = self._by_columns(batch)
-            if made is None:
+                result = self._by_columns(batch)
+            if result is None:
                 batch = _as_tuples(batch)
-        self.output.emit(self._by_rows(batch) if made is None else made)
+        self.output.emit(self._by_rows(batch) if result is None else result)
 
     def _by_rows(self, batch: RecordBatch) -> RecordBatch:
         calculation, time_field = self._calculation, self.spec.time_field
@@ -83,21 +82,24 @@ class CalcOperator(Operator[CalcSpec]):
         return batch
 
     def _by_columns(self, batch: RecordBatch) -> RecordBatch | None:
-        made = self._calculation.of_columns(batch.columns())
-        if made is None:
+        result = self._calculation.of_columns(batch.columns())
+        if result is None:
             return None
-        columns, kept = made
+        columns, mask = result
         kind = self._calculation.output_type
         if self.spec.time_field is not None:
             times = _times_of_column(columns.column(self.spec.time_field))
             return RecordBatch.from_columns(columns, kind, times)
-        counts = None if kept is None else kept.to_numpy(zero_copy_only=False)
+        counts = None if mask is None else mask.to_numpy(zero_copy_only=False)
         return batch.with_records(None, columns, kind, counts=counts)
 
 
 @implements(CombineSpec)
 class CombineOperator(Operator[CombineSpec]):
-    """Gathers columns for a moment, and aggregates them by key; other records go on as they are."""
+    """Briefly buffers columnar batches and pre-aggregates them by key.
+
+    Row batches and small batches are forwarded unchanged.
+    """
 
     takes_columns = True
     only_reads = True
@@ -108,7 +110,7 @@ class CombineOperator(Operator[CombineSpec]):
         self._rows = 0
 
     def process_batch(self, batch: RecordBatch, input_index: int = 0) -> None:
-        """Take columns; what was taken before leaves before anything else."""
+        """Buffer a large columnar batch. For any other batch, flush the buffer and forward it."""
         if not batch.has_columns or batch.has_rows or len(batch) < _COLUMN_ROWS_MIN:
             self._send()
             self.output.emit(batch)
@@ -121,24 +123,24 @@ class CombineOperator(Operator[CombineSpec]):
             self._send()
 
     def _send(self) -> None:
-        """Emit what was gathered."""
+        """Combine and emit the buffered batches."""
         if not self._held:
             return
-        held, self._held, self._rows = self._held, [], 0
-        combined = self.spec.combination.of_columns(held)
+        buffered, self._held, self._rows = self._held, [], 0
+        combined = self.spec.combination.of_columns(buffered)
         if combined is not None:
             self.output.emit(RecordBatch(combined, None, private=True))
             return
-        for columns in held:
+        for columns in buffered:
             self.output.emit(RecordBatch.from_columns(columns, self.spec.combination.type_info))
 
     def process_watermark(self, timestamp_ms: int) -> None:
-        """Records from before it leave before it."""
+        """Flush the buffer, then forward the watermark."""
         self._send()
         self.output.emit_watermark(timestamp_ms)
 
     def process_status(self, idle: bool) -> None:
-        """The input became idle, or active again."""
+        """Flush the buffer, then forward the idle or active status."""
         self._send()
         self.output.emit_status(idle)
 
@@ -146,7 +148,7 @@ class CombineOperator(Operator[CombineSpec]):
         self._send()
 
     def prepare_barrier(self, checkpoint: CheckpointRequest) -> None:
-        """There is no state: all leaves before the barrier."""
+        """Flush the buffer before the barrier, because the operator has no state."""
         self._send()
 
     def finish(self) -> None:
@@ -154,7 +156,7 @@ class CombineOperator(Operator[CombineSpec]):
 
 
 def _as_tuples(batch: RecordBatch) -> RecordBatch:
-    """Columns whose rows are tuples, which are made faster than Rows."""
+    """Retype a columnar batch so that its rows are tuples, which are faster to create than Rows."""
     kind = batch.type_info
     if isinstance(kind, RowTypeInfo):
         kind = Types.TUPLE(kind.get_field_types())

@@ -1,4 +1,4 @@
-"""Functions of the user's that expressions call: opened with the operator that has them."""
+"""The lifecycle of user functions that are called from an operator's expressions."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ class CalledFunctions:
         self._opened: list[Any] = []
 
     def open(self, functions: Sequence[Any], context: OperatorContext) -> None:
-        """Open them. Runs user code."""
+        """Open the functions. Runs user code."""
         if not functions:
             return
         runtime = StreamingRuntimeContext(context, None)
@@ -26,7 +26,7 @@ class CalledFunctions:
                 function.open(runtime)
 
     def close(self, context: OperatorContext) -> None:
-        """Close them. Runs user code."""
+        """Close the functions that were opened. Runs user code."""
         opened, self._opened = self._opened, []
         with context.user_code():
             for function in opened:

@@ -1,4 +1,4 @@
-"""Results that an operator holds until there are enough of them to emit."""
+"""The buffer in which an operator collects results before emitting them as a batch."""
 
 from __future__ import annotations
 
@@ -13,11 +13,11 @@ _NO_TIME: Final = array("q", [NO_TIMESTAMP])
 
 
 class Chunk:
-    """Results that are not emitted yet.
+    """A buffer of results that have not been emitted yet.
 
     Args:
-        with_timestamps: they have some.
-        private: nobody else has these records.
+        with_timestamps: Whether the results have timestamps.
+        private: Whether no other code holds references to the records.
     """
 
     def __init__(self, with_timestamps: bool, private: bool) -> None:
@@ -32,13 +32,13 @@ class Chunk:
         self.watermarks = []
 
     def with_timestamps(self) -> None:
-        """From here on results have timestamps; those before have none."""
+        """Enable timestamps for subsequent results. Earlier results get `NO_TIMESTAMP`."""
         self._timed = True
         if self.timestamps is None:
             self.timestamps = _NO_TIME * len(self.rows)
 
     def stamp(self, time: int) -> None:
-        """Give the results added since the last call this timestamp."""
+        """Assign the timestamp `time` to the results added since the last call."""
         if self.timestamps is not None:
             added = len(self.rows) - len(self.timestamps)
             if added == 1:
@@ -47,7 +47,7 @@ class Chunk:
                 self.timestamps.extend(repeat(time, added))
 
     def take(self) -> RecordBatch:
-        """What is there, as a batch; then start anew."""
+        """Return the buffered results as a batch and clear the buffer."""
         watermarks = tuple(self.watermarks)
         batch = RecordBatch(
             self.rows, None, self.timestamps, watermarks=watermarks, private=self._private

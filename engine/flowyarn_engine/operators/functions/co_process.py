@@ -1,6 +1,7 @@
-"""Functions on two connected streams.
+"""Operators for functions on two connected streams.
 
-An operator has a function for each input; behind a sorted one, both for the records of both.
+An operator has one function per input. A sorted input merges the records of both inputs into one
+batch, which is processed with both functions.
 """
 
 from __future__ import annotations
@@ -17,7 +18,7 @@ from flowyarn_engine.operators.sorted_input import BOTH
 
 @implements(CoMapSpec)
 class CoMapOperator(RowProcessOperator[CoMapSpec]):
-    """A CoMapFunction: one record in, one out; a result of None is dropped, as in PyFlink."""
+    """Operator for a `CoMapFunction`. A result of None is dropped, as in PyFlink."""
 
     can_dead_letter = True
 
@@ -49,8 +50,8 @@ class CoMapOperator(RowProcessOperator[CoMapSpec]):
         rows = batch.rows()
         with self.context.user_code():
             function = self._plain[input_index]
-            own = self.own
-            results = [own(function(row)) for row in rows]
+            copy_result = self.own
+            results = [copy_result(function(row)) for row in rows]
         if type(None) in set(map(type, results)):
             results = [result for result in results if result is not None]
         self.output.emit(RecordBatch(results, None, private=not self.only_reads))
@@ -58,7 +59,7 @@ class CoMapOperator(RowProcessOperator[CoMapSpec]):
 
 @implements(CoFlatMapSpec)
 class CoFlatMapOperator(RowProcessOperator[CoFlatMapSpec]):
-    """A CoFlatMapFunction: one record in, any number out."""
+    """Operator for a `CoFlatMapFunction`, which emits any number of results per record."""
 
     can_dead_letter = True
 
@@ -81,7 +82,7 @@ class CoFlatMapOperator(RowProcessOperator[CoFlatMapSpec]):
 
 @implements(CoProcessSpec)
 class CoProcessOperator(RowProcessOperator[CoProcessSpec]):
-    """A CoProcessFunction, or a KeyedCoProcessFunction with state and timers."""
+    """Operator for a `CoProcessFunction`, or a `KeyedCoProcessFunction` with state and timers."""
 
     can_dead_letter = True
 

@@ -1,7 +1,7 @@
-"""Functions of one record on columns: what `map`, `flat_map` and `filter` do there.
+"""Vectorized evaluation of `map`, `flat_map` and `filter` functions.
 
-Results are those of the function itself, value by value (see `flowyarn.expressions.columns`). Where
-that is not sure nothing is given, and the records go through the function.
+Every result equals the result of calling the function (see `flowyarn.expressions.columns`). If that
+cannot be guaranteed, the methods return None and the operator calls the function for each record.
 """
 
 from __future__ import annotations
@@ -21,19 +21,19 @@ if TYPE_CHECKING:
 
     from flowyarn.expressions.columns import Evaluation
 
-#: Smaller batches are computed as quickly row by row.
+#: Minimum batch size for vectorization. Smaller batches are just as fast row by row.
 ROWS_MIN: Final = 512
 
-#: After this many failed batches in a row, columns are given up for the function.
+#: Vectorization is disabled for a function when more consecutive batches than this fail.
 FAILURES_MAX: Final = 8
 
 
 class ColumnFunction:
-    """A function of records, as an expression.
+    """A per-record function that is evaluated as a vectorized expression.
 
     Args:
-        blob: of an operator; its expression says what the function computes.
-        function: the function itself: what names outside of it stand for is looked up there.
+        blob: The operator's blob, which contains the function's expression.
+        function: The original function, used to resolve global and closure variables.
     """
 
     def __init__(self, blob: OperatorBlob, function: Any) -> None:
@@ -43,17 +43,17 @@ class ColumnFunction:
 
     @property
     def expression(self) -> Expression | None:
-        """What the function computes; None if it is to be called."""
+        """The function's expression, or None if the function must be called for each record."""
         if type(self._function) is not FunctionType or self._failures > FAILURES_MAX:
             return None
         return self._blob.facts.expression
 
     def evaluated(self, batch: RecordBatch, use: Callable[[Evaluation, Node], Any]) -> Any:
-        """What `use` makes of the expression for a batch of columns; None if it cannot be made.
+        """Return the result of `use` for a columnar batch, or None if vectorization fails.
 
         Args:
-            batch: columns of a known type.
-            use: is given what evaluates parts of an expression for these records, and its root.
+            batch: A columnar batch of a known type.
+            use: Called with an `Evaluation` for the batch and the root node of the expression.
         """
         expression = self.expression
         if expression is None or len(batch) < ROWS_MIN or watched():
@@ -82,7 +82,7 @@ class ColumnFunction:
     # ---------------------------------------------------------------------------------- filter
 
     def filtered(self, batch: RecordBatch) -> RecordBatch | None:
-        """The records for which the function is true."""
+        """Return the records that satisfy the predicate, or None if vectorization fails."""
         mask = self.evaluated(batch, lambda evaluation, result: evaluation.truth(result))
         if mask is None:
             return None
@@ -93,7 +93,7 @@ class ColumnFunction:
     # ------------------------------------------------------------------------------------- map
 
     def mapped(self, batch: RecordBatch) -> RecordBatch | None:
-        """A record for each."""
+        """Return one result per record, or None if vectorization fails."""
 
         def project(evaluation: Evaluation, result: Node) -> RecordBatch:
             columns, type_info = self._columns(batch, evaluation, result)
@@ -112,8 +112,8 @@ class ColumnFunction:
         import pyarrow as pa
 
         columns, kind = self._as_declared(columns, kind)
-        made = pa.RecordBatch.from_arrays(columns, names=_names(kind) or ["f0"])
-        return batch.with_records(None, made, kind, counts=counts)
+        arrow_batch = pa.RecordBatch.from_arrays(columns, names=_names(kind) or ["f0"])
+        return batch.with_records(None, arrow_batch, kind, counts=counts)
 
     def _columns(
         self, batch: RecordBatch, evaluation: Evaluation, result: Node
@@ -123,15 +123,15 @@ class ColumnFunction:
         result = evaluation.after_steps(result)
         if isinstance(result, Items | NewRow):
             parts = [_field_of(batch, evaluation, node) for node in result.items]
-            columns, kinds = (
+            columns, column_types = (
                 [column for column, _ in parts],
                 [field_type for _, field_type in parts],
             )
             if isinstance(result, Items):
-                return columns, Types.TUPLE(kinds)
+                return columns, Types.TUPLE(column_types)
             if not evaluation.makes_rows(result):
                 raise NotVectorizable(f"{result.maker} is something else")
-            return columns, Types.ROW_NAMED(list(result.names), kinds)
+            return columns, Types.ROW_NAMED(list(result.names), column_types)
         if _passed_on(batch, evaluation, result) is None:
             return columns_of(evaluation.value(result), len(batch))
         column, field_type = _field_of(batch, evaluation, result)
@@ -142,7 +142,7 @@ class ColumnFunction:
     def _as_declared(
         self, columns: list[pa.Array], kind: TypeInformation
     ) -> tuple[list[pa.Array], TypeInformation]:
-        """The columns in the type that was declared, where records are held to it."""
+        """Cast the columns to the declared output type, if the operator enforces that type."""
         from flowyarn.expressions.values import NotVectorizable, RowFallbackRequired
         from flowyarn.records.arrow import arrow_schema, cast_column
 
@@ -156,21 +156,21 @@ class ColumnFunction:
         if isinstance(kind, RowTypeInfo) and _names(kind) != _names(declared):
             raise NotVectorizable("other names were declared")
         converted = []
-        for column, wanted in zip(columns, schema.types, strict=True):
-            if column.type == wanted:
+        for column, target_type in zip(columns, schema.types, strict=True):
+            if column.type == target_type:
                 converted.append(column)
-            elif _is_wider(column.type, wanted):
-                converted.append(_cast(cast_column, column, wanted))
+            elif _is_wider(column.type, target_type):
+                converted.append(_cast(cast_column, column, target_type))
             else:
-                raise NotVectorizable(f"{wanted} was declared for {column.type}")
-        if any(one is None for one in converted):
+                raise NotVectorizable(f"{target_type} was declared for {column.type}")
+        if any(array is None for array in converted):
             raise RowFallbackRequired("a number does not fit into the declared type")
         return converted, declared
 
     # -------------------------------------------------------------------------------- flat_map
 
     def flat_mapped(self, batch: RecordBatch) -> RecordBatch | None:
-        """Any number of records for each."""
+        """Return the flattened results of all records, or None if vectorization fails."""
 
         def project(evaluation: Evaluation, result: Node) -> RecordBatch:
             records = evaluation.records(result)
@@ -184,11 +184,11 @@ class ColumnFunction:
 
 
 def columns_of(value: Any, length: int) -> tuple[list[pa.Array], TypeInformation]:
-    """What an expression gave for records, as their columns and type.
+    """Convert the value of an expression to Arrow columns and a record type.
 
     Args:
-        value: see `flowyarn.expressions.values`.
-        length: how many records there are.
+        value: A value as described in `flowyarn.expressions.values`.
+        length: The number of records.
     """
     from flowyarn.expressions.values import to_arrow
 
@@ -202,7 +202,7 @@ def columns_of(value: Any, length: int) -> tuple[list[pa.Array], TypeInformation
 def _field_of(
     batch: RecordBatch, evaluation: Evaluation, node: Node
 ) -> tuple[pa.Array, TypeInformation]:
-    """A field of the result: one that is handed on keeps its column and type."""
+    """Return the column and type of a result field. Forwarded fields keep both unchanged."""
     from flowyarn.expressions.values import to_arrow
 
     position = _passed_on(batch, evaluation, node)
@@ -222,7 +222,7 @@ def _cast(cast: Callable[..., Any], column: pa.Array, wanted: pa.DataType) -> pa
 
 
 def watched() -> bool:
-    """Whether somebody follows the program's steps: a debugger, or what measures coverage."""
+    """Return whether a debugger or coverage tool is tracing the program."""
     monitoring = getattr(sys, "monitoring", None)
     return sys.gettrace() is not None or (
         monitoring is not None and any(map(monitoring.get_tool, range(6)))
@@ -234,12 +234,12 @@ def _has_fields(kind: TypeInformation) -> bool:
 
 
 def _names(kind: TypeInformation) -> list[str]:
-    """The names of a record's fields; none of any other value."""
+    """Return the field names of a row or tuple type, or an empty list for other types."""
     return kind.get_field_names() if isinstance(kind, RowTypeInfo | TupleTypeInfo) else []
 
 
 def _is_wider(kind: pa.DataType, wanted: pa.DataType) -> bool:
-    """Whether numbers of a column are also of the declared kind, if they are small enough."""
+    """Return whether a numeric column can be cast to the declared type if its values fit."""
     import pyarrow as pa
 
     is_a = pa.types
@@ -249,7 +249,7 @@ def _is_wider(kind: pa.DataType, wanted: pa.DataType) -> bool:
 
 
 def field_types(batch: RecordBatch) -> Sequence[TypeInformation]:
-    """The types of the columns of a batch."""
+    """Return the types of a batch's columns."""
     type_info = batch.type_info
     assert type_info is not None, "columns have a type"
     return (
@@ -260,7 +260,7 @@ def field_types(batch: RecordBatch) -> Sequence[TypeInformation]:
 
 
 def record_of(batch: RecordBatch) -> Any:
-    """The records of a batch of columns, as the argument of an expression."""
+    """Convert a columnar batch to the argument of an expression."""
     from flowyarn.expressions.values import NotVectorizable, Record, read_column
     from flowyarn.records.arrow import hold_values
 
@@ -279,7 +279,7 @@ def record_of(batch: RecordBatch) -> Any:
 
 
 def _passed_on(batch: RecordBatch, evaluation: Evaluation, node: Node) -> int | None:
-    """The position of a field that the function hands on as it is; None for anything else."""
+    """Return the position of the input field that `node` forwards unchanged, or None."""
     if not (isinstance(node, Field) and isinstance(node.record, Argument)):
         return None
     if batch.type_info is None or not _has_fields(batch.type_info):
@@ -289,13 +289,13 @@ def _passed_on(batch: RecordBatch, evaluation: Evaluation, node: Node) -> int | 
 
 
 def _type_of(column: pa.Array) -> TypeInformation:
-    """The type of what an expression computed."""
+    """Return the type information for a column that an expression computed."""
     import pyarrow as pa
 
-    kinds = {
+    type_infos = {
         pa.int64(): Types.LONG(),
         pa.float64(): Types.DOUBLE(),
         pa.bool_(): Types.BOOLEAN(),
         pa.string(): Types.STRING(),
     }
-    return kinds[column.type]
+    return type_infos[column.type]

@@ -1,11 +1,12 @@
-"""What operators that carry user functions share: opening them, keys, keyed state, chunks.
+"""Base for operators with user functions: lifecycle, keys, keyed state and chunked output.
 
-`FunctionOperator` opens and closes the functions of its spec and gives them a RuntimeContext; where
-its input is keyed it has a state backend, made when it is first asked for (a lambda never asks).
+`FunctionOperator` opens the functions of its spec with a `RuntimeContext` and closes them. If the
+input is keyed, a state backend is created on first use (a lambda never uses it).
 
-An operator whose functions may emit without bound works in *chunks*: a generator that yields
-batches, run by `run_chunks`. It runs inside `user_code()`; what it yields is emitted outside, and
-when the output is full the operator suspends between two chunks.
+An operator whose functions may emit an unbounded number of records works in *chunks*, which are
+batches yielded by a generator that `run_chunks` drives. The generator runs inside `user_code()`,
+and its batches are emitted outside. When the output is full, the operator suspends between two
+chunks.
 """
 
 from __future__ import annotations
@@ -52,18 +53,18 @@ if TYPE_CHECKING:
     from flowyarn_engine.state.snapshot import Piece
 
 S = TypeVar("S", bound=OperatorSpec)
-#: A call of a function: its key, its record, and more.
+#: One function call, as a tuple that starts with the key and the record.
 Step = TypeVar("Step", bound=tuple[Any, ...])
 
-#: Records that an operator may hold before it emits them: what one record makes is unbounded.
+#: Maximum number of buffered results. One input record can produce an unbounded number.
 CHUNK_ROWS_MAX: Final = 1024
 
-#: Types of keys that are always hashable, though a value of them may be unequal to itself (NaN).
+#: Key types that are always hashable, although a value may be unequal to itself (NaN).
 _HASHABLE_KEYS: Final = PLAIN_KEYS | {float, Decimal, date, datetime, timedelta}
 
 
 def method_of(function: Any, name: str) -> Callable[..., Any]:
-    """A Function object's method, or the callable itself."""
+    """Return the named method of a `Function` object, or `function` itself if it has none."""
     method = getattr(function, name, None)
     if callable(method):
         return method  # type: ignore[no-any-return]
@@ -72,14 +73,14 @@ def method_of(function: Any, name: str) -> Callable[..., Any]:
 
 
 def reducer(function: Any, records: TypeInformation | None) -> Callable[[Any, Any], Any]:
-    """A reduce function, which gets its own results again.
+    """Return a reduce callable that adds the stream's field names to unnamed result rows.
 
-    Rows that it makes without names get those of the stream at once: what it can read must not
-    depend on the batches in which records come.
+    A reduce function receives its own results as input. The names are added immediately, so that
+    access to fields does not depend on batch boundaries.
 
     Args:
-        function: the user's.
-        records: their type, if known.
+        function: The user's reduce function.
+        records: The record type, if known.
     """
     reduce = method_of(function, "reduce")
     if not (isinstance(records, RowTypeInfo) and records.named):
@@ -87,23 +88,23 @@ def reducer(function: Any, records: TypeInformation | None) -> Callable[[Any, An
     names = records.get_field_names()
 
     def reduce_and_name(before: Any, record: Any) -> Any:
-        made = reduce(before, record)
-        if type(made) is Row and made._fields is None and len(made) == len(names):
-            made._fields = names
-        return made
+        result = reduce(before, record)
+        if type(result) is Row and result._fields is None and len(result) == len(names):
+            result._fields = names
+        return result
 
     return reduce_and_name
 
 
 def may_use_state(function: Any) -> bool:
-    """Whether a user's function may have asked for state, when it was opened."""
+    """Return whether a user function defines its own `open`, where it can request state."""
     from flowyarn.datastream.process_functions import Function
 
     return hasattr(function, "open") and type(function).open is not Function.open
 
 
 def key_reader(key: Any) -> Callable[[RecordBatch], list[Any]]:
-    """How the keys of a batch are computed for a key spec: those the exchange shipped, if any."""
+    """Return a function that reads a batch's keys, reusing any that the exchange shipped."""
     if isinstance(key, FieldKey):
         from flowyarn.common.fields import reader
 
@@ -115,17 +116,20 @@ def key_reader(key: Any) -> Callable[[RecordBatch], list[Any]]:
             return [get_key(row) for row in rows]
 
     def keys(batch: RecordBatch) -> list[Any]:
-        found = evaluate(batch.rows()) if batch.keys is None else batch.keys
-        kinds = set(map(type, found))
-        if kinds <= PLAIN_KEYS or _are_usable(found, kinds):
-            return found
-        return list(map(usable_of, found, batch.rows()))
+        batch_keys = evaluate(batch.rows()) if batch.keys is None else batch.keys
+        key_types = set(map(type, batch_keys))
+        if key_types <= PLAIN_KEYS or _are_usable(batch_keys, key_types):
+            return batch_keys
+        return list(map(usable_of, batch_keys, batch.rows()))
 
     return keys
 
 
 def inline_key(key: Any) -> Callable[[Any], Any] | None:
-    """What computes a key in a loop over records, if one call does; in C where it takes a field."""
+    """Return a single callable that computes a record's key, or None if there is none.
+
+    For a field selector, the callable is an `itemgetter`, which runs in C.
+    """
     field = key_field(key)
     if isinstance(field, int) or isinstance(key, FieldSelector):
         return itemgetter(field)
@@ -133,28 +137,31 @@ def inline_key(key: Any) -> Callable[[Any], Any] | None:
 
 
 def _are_usable(keys: list[Any], kinds: set[type]) -> bool:
-    """Whether dicts take all keys as they are; no Python call a key to find out."""
+    """Return whether all keys are valid dict keys as is, without a Python call per key."""
     values = keys
     if tuple in kinds:
-        values = list(chain.from_iterable([one if type(one) is tuple else (one,) for one in keys]))
+        values = list(chain.from_iterable([key if type(key) is tuple else (key,) for key in keys]))
         kinds = set(map(type, values))
     return kinds <= _HASHABLE_KEYS and not any(map(ne, values, values))
 
 
 class FunctionOperator(Operator[S]):
-    """Base of operators with user functions.
+    """Base class for operators with user functions.
 
     Attributes:
-        key_readers: how the keys of each input are computed; None for an input without key.
-        own: makes what a function gives last; see `results`.
-        by_key: the keys' records come one key after the other: what a key has ends with them.
-        state_before: what the current key had before its record; None where nobody notes that.
+        key_readers: The key reader of each input, or None for a non-keyed input.
+        own: Copies a function's result, if necessary, to protect it from later mutation. See
+            `results`.
+        by_key: Whether records arrive grouped by key, so that a key's state can be discarded after
+            its last record.
+        state_before: The current key's state before the current record, or None if it is not being
+            captured.
     """
 
-    #: Whether it keeps something of every key until the input ends: then all it wants of a sorted
-    #: input is that records are in the order of their timestamps.
+    #: Whether the operator retains data for every key until the end of input. If so, a sorted input
+    #: only needs to be ordered by timestamp.
     keeps_keys = False
-    #: Whether a record can be left out on which the function fails, without harm to others.
+    #: Whether a record on which the function fails can be skipped without affecting others.
     can_dead_letter = False
 
     def __init__(self, spec: S) -> None:
@@ -167,9 +174,9 @@ class FunctionOperator(Operator[S]):
         self._cut_for = 0
         self._as_files = False
         self.state_before: list[KeyState] | None = None
-        #: The time of the record on which the function has failed, if it has one.
+        #: The timestamp of the record on which the function failed, if it has one.
         self.failed_at_ms: int | None = None
-        #: The object on which the function has failed, and a copy from before the call.
+        #: The record on which the function failed, and a copy taken before the call.
         self.failed_record: tuple[Any, Any] | None = None
         self._notes_state = False
         self._chunks: Iterator[RecordBatch] | None = None
@@ -189,18 +196,19 @@ class FunctionOperator(Operator[S]):
             and Configuration(context.configuration).get(options.FAILED_RECORDS) > 0
             and not any(map(is_ours, self.spec.functions))
         )
-        # It may well fail on the same record: then `flow debug` has the state as it was before.
+        # The function may fail on the same record again. Capture the state before each record for
+        # `flow debug`.
         self._notes_state = self.keyed and context.task.function_failed
         self.by_key = False
         if context.batch and self.keyed and self.sees_order():
             self._sort_input()
 
     def sees_order(self) -> bool:
-        """Whether results or state can show in what order the records of keys come."""
+        """Return whether results or state can depend on the order of the keyed records."""
         return False
 
     def has_timers(self) -> bool:
-        """Whether something may be due when the records of a key are through."""
+        """Return whether timers may be due after the last record of a key."""
         return False
 
     def _sort_input(self) -> None:
@@ -217,7 +225,7 @@ class FunctionOperator(Operator[S]):
             )
 
     def process_sorted(self, batch: RecordBatch, input_index: int) -> None:
-        """Process records that come key by key; what there is of keys before them is over."""
+        """Process a batch that is sorted by key. With `by_key`, drop earlier keys' state."""
         if self.by_key and self._backend is not None:
             assert batch.keys is not None, "sorted by them"
             self._backend.keep_only(batch.keys[0])
@@ -226,10 +234,10 @@ class FunctionOperator(Operator[S]):
     # ------------------------------------------------------------------------- failed records
 
     def noting_state(self, steps: Iterable[Step]) -> Iterable[Step]:
-        """Steps that begin with a key; what that has is noted before each, in `state_before`.
+        """Wrap `steps` to capture the key's state in `state_before` before each call.
 
-        Only an attempt does so whose last one has failed by a function, until its first checkpoint:
-        it copies all that a key has for each record.
+        This copies all of a key's state for every record. It is therefore enabled only if the
+        previous attempt failed in a user function, and only until the first checkpoint.
         """
         return self._noting_state(steps) if self._notes_state else steps
 
@@ -242,7 +250,9 @@ class FunctionOperator(Operator[S]):
             self.state_before = None
             if self._notes_state:
                 states = state_of_key(backend)
-                self.state_before = [msgspec_replace(one, value=own(one.value)) for one in states]
+                self.state_before = [
+                    msgspec_replace(state, value=own(state.value)) for state in states
+                ]
             yield step
 
     def remembering_record(self, function: Callable[..., Any]) -> Callable[..., Any]:
@@ -260,11 +270,11 @@ class FunctionOperator(Operator[S]):
         return remembering
 
     def dead_letter(self, error: Exception, time_ms: int = NO_TIMESTAMP) -> bool:
-        """Put the record aside on which a function has failed; whether that was done.
+        """Dead-letter the record on which a function failed, and return whether it was stored.
 
         Args:
-            error: what the function has raised.
-            time_ms: the record's timestamp.
+            error: The exception that the function raised.
+            time_ms: The record's timestamp.
         """
         self.failed_at_ms = None if time_ms == NO_TIMESTAMP else time_ms
         restored_id = self.context.task.restored_checkpoint_id or 0
@@ -278,7 +288,7 @@ class FunctionOperator(Operator[S]):
 
     @staticmethod
     def behind(batch: RecordBatch, index: int) -> RecordBatch:
-        """The records behind one that was put aside, with the watermarks on both sides of it."""
+        """Return the records after the dead letter at `index`, keeping adjacent watermarks."""
         rest = batch.slice(index, len(batch) - index)
         return rest.filter([False, *repeat(True, len(rest) - 1)])
 
@@ -287,8 +297,10 @@ class FunctionOperator(Operator[S]):
     def open(self) -> None:
         from flowyarn_engine.operators.functions.runtime_context import StreamingRuntimeContext
 
-        functions = [one for one in self._all_functions() if hasattr(one, "open")]
-        self._checkpointed = [one for one in functions if isinstance(one, CheckpointedFunction)]
+        functions = [candidate for candidate in self._all_functions() if hasattr(candidate, "open")]
+        self._checkpointed = [
+            candidate for candidate in functions if isinstance(candidate, CheckpointedFunction)
+        ]
         self._opened = True
         if functions:
             runtime = StreamingRuntimeContext(
@@ -305,7 +317,7 @@ class FunctionOperator(Operator[S]):
                     function.open(runtime)
 
     def _all_functions(self) -> list[Any]:
-        """The user's functions and key selectors: whatever may want to be opened."""
+        """Return the key selectors and user functions, any of which may need to be opened."""
         keys = [key for key in self.context.blob.keys if key is not None]
         return [*keys, *self.context.blob.spec.functions]
 
@@ -330,10 +342,10 @@ class FunctionOperator(Operator[S]):
                         function.close()
 
     def with_inline_keys(self, batch: RecordBatch, loop: Callable[[], None]) -> None:
-        """Call a loop over a batch that computes keys by an `inline_key` on the way.
+        """Run a loop over a batch that computes its keys with an `inline_key`.
 
-        That may run in C, and then fails without a frame of the user's: the keys are computed once
-        more, where the function fails in its own words.
+        An inline key may run in C, so its errors have no user frame in the traceback. After a
+        failure, the keys are recomputed so that the user's key selector raises the error itself.
         """
         failed = None
         try:
@@ -349,7 +361,7 @@ class FunctionOperator(Operator[S]):
     # ---------------------------------------------------------------------------------- state
 
     def keyed_backend(self) -> KeyedStateBackend:
-        """The keyed state of this operator, made when it is first asked for."""
+        """Return the operator's keyed state backend, creating it on first use."""
         if self._backend is None:
             from flowyarn_engine.state.factory import create_keyed_backend
 
@@ -370,10 +382,10 @@ class FunctionOperator(Operator[S]):
             self.restore_piece(piece)
 
     def restore_piece(self, piece: Piece) -> None:
-        """Take some entries of one state back.
+        """Restore a piece of a snapshot, which holds some entries of one state.
 
         Raises:
-            StateError: the key was of another type: nothing would be found.
+            StateError: If the key type has changed, so that lookups would miss the restored state.
         """
         if piece.state.distribution == "keyed":
             self._key_type_after(piece.state.key_type)
@@ -382,14 +394,15 @@ class FunctionOperator(Operator[S]):
             self.operator_state.restore(piece)
 
     def writes_broadcast_state(self) -> bool:
-        """Whether this subtask writes broadcast state, which is the same in all of them.
+        """Return whether this subtask writes broadcast state, which is equal in all subtasks.
 
-        One that has ended writes nothing, so a single writer must be known to run still.
+        A finished subtask writes nothing, so a single writer is safe only if it is known to be
+        running.
         """
         return True
 
     def state_pieces(self) -> Iterator[Piece]:
-        """Take everything that is state."""
+        """Snapshot the operator state and the keyed state."""
         pieces = self.operator_state.snapshot(self.writes_broadcast_state())
         return (
             pieces
@@ -398,17 +411,19 @@ class FunctionOperator(Operator[S]):
         )
 
     def snapshot(self, checkpoint: CheckpointRequest) -> Iterator[Piece]:
-        """Take the state, after the functions had their say."""
+        """Call `snapshot_state` on the checkpointed functions, then snapshot the state."""
         if self.dead_letters_enabled:
             self.context.flush_dead_letters()
         if self.context.batch:
             assert checkpoint.ended, "in BATCH mode only what sinks are to commit is in one"
             return iter(())
         if self._checkpointed:
-            about = FunctionSnapshotContext(checkpoint.checkpoint_id, checkpoint.timestamp_ms)
+            snapshot_context = FunctionSnapshotContext(
+                checkpoint.checkpoint_id, checkpoint.timestamp_ms
+            )
             with self.context.user_code():
                 for function in self._checkpointed:
-                    function.snapshot_state(about)
+                    function.snapshot_state(snapshot_context)
         self._cut_for = checkpoint.checkpoint_id
         self._notes_state = False
         self._as_files = checkpoint.as_files
@@ -426,7 +441,10 @@ class FunctionOperator(Operator[S]):
         )
 
     def _key_type_after(self, saved: str) -> str:
-        """The type of the key, as snapshots have it; "" if the program does not say it."""
+        """Return the key type as stored in snapshots, or "" if the program declares none.
+
+        Raises `StateError` if the declared type is incompatible with `saved`.
+        """
         declared = next(filter(None, self.context.blob.key_types), None)
         if declared is None:
             return ""
@@ -440,7 +458,10 @@ class FunctionOperator(Operator[S]):
         )
 
     def notify_checkpoint(self, checkpoint_id: int, completed: bool) -> None:
-        """A checkpoint is over: nobody wants more of it. (A newer barrier may have been faster.)"""
+        """Release the snapshot of a completed or aborted checkpoint and notify the listeners.
+
+        The snapshot of a newer checkpoint, whose barrier may have arrived first, is retained.
+        """
         if checkpoint_id >= self._cut_for:
             self.operator_state.abort_snapshot()
             if self._backend is not None:
@@ -458,17 +479,18 @@ class FunctionOperator(Operator[S]):
     def run_chunks(
         self, chunks: Iterator[RecordBatch], then: Callable[[], None] | None = None
     ) -> None:
-        """Emit what a generator yields, suspending when the output is full.
+        """Emit the batches of a generator, suspending when the output is full.
 
         Args:
-            chunks: runs user code; yields what it made so far, at least every CHUNK_ROWS_MAX.
-            then: called once when it is through.
+            chunks: A generator that runs user code and yields at least every `CHUNK_ROWS_MAX`
+                results.
+            then: Called once when the generator is exhausted.
         """
         self._chunks, self._then = chunks, then
         self.resume()
 
     def resume(self) -> None:
-        """Go on with the chunks."""
+        """Emit chunks until the generator is exhausted or the operator must suspend."""
         chunks = self._chunks
         assert chunks is not None, "resumed with nothing to do"
         while True:
@@ -487,7 +509,7 @@ class FunctionOperator(Operator[S]):
             then()
 
     def results_at_once(self) -> int:
-        """How many results functions may give before they are emitted."""
+        """Return the maximum number of results to buffer before emitting them."""
         return 1 if self.single_record_mode else CHUNK_ROWS_MAX
 
     def emit_chunk(self, batch: RecordBatch) -> None:

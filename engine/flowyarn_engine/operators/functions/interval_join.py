@@ -1,11 +1,12 @@
-"""The interval join: records of two keyed streams whose times are near each other.
+"""The interval join, which joins records of two keyed streams that are close in event time.
 
-A pair is of a left record at `l` and a right one at `r` where lower <= r - l <= upper. Each record
-is kept as long as a partner may come, and paired with the partners that came before it.
+A left record at time `l` matches a right record at time `r` if lower <= r - l <= upper. Each record
+is joined with the matching records that arrived earlier, and is buffered as long as another match
+can arrive.
 
-What is kept stands in *spans* of event time, all of one length. A span has a table from key to its
-records, in the order of their times, so partners are found by bisection, and a span that is over is
-dropped with all that is in it: there is no timer for each record.
+Buffered records are grouped into event-time *spans* of equal length. Each span has a table that
+maps a key to its records in timestamp order, so matches are found by binary search. An expired span
+is dropped as a whole, which avoids a timer per record.
 """
 
 from __future__ import annotations
@@ -34,24 +35,24 @@ from flowyarn_engine.state.table import StateTable
 LEFT: Final = 0
 RIGHT: Final = 1
 
-#: The names of the state tables of both inputs. Time is cut into numbered spans; the number of a
-#: span is the namespace of its table.
+#: The state table names of the two inputs. Time is divided into numbered spans, and a span's number
+#: is the namespace of its table.
 _KEPT: Final = ("_interval-join/left", "_interval-join/right")
 
-#: The shortest span (ms). A span is half of the join's interval otherwise: a record is kept at most
-#: that much longer than needed, and its partners lie in three spans.
+#: The minimum span length in ms. Otherwise a span is half of the join interval. A record is
+#: retained at most one span longer than necessary, and its matches are in at most three spans.
 _SPAN_MS_MIN: Final = 1000
 _SPANS_OF_INTERVAL: Final = 2
 
-#: What a span holds for a key: the sorted times of its records, and the records.
+#: The entry of one key in a span: the sorted timestamps and the corresponding records.
 _Kept = tuple[list[int], list[Any]]
 
-#: Entries that the tables lend for the length of a batch, by the number of the span.
+#: Writable entries borrowed from the state tables for one batch, by span number.
 _Lent = dict[int, dict[Any, _Kept]]
 
 
 class _PairContext(ProcessJoinFunction.Context):
-    """What is known about a joined pair; set before each call."""
+    """The context of a joined pair, updated before each call."""
 
     left_ms: int = 0
     right_ms: int = 0
@@ -68,22 +69,22 @@ class _PairContext(ProcessJoinFunction.Context):
 
 @implements(IntervalJoinSpec)
 class IntervalJoinOperator(RowProcessOperator[IntervalJoinSpec]):
-    """See the module's text."""
+    """Operator that buffers both inputs in spans and calls the join function for each match."""
 
     def setup(self, context: OperatorContext, output: Output) -> None:
         super().setup(context, output)
         spec = self.spec
         lower = spec.lower_ms if spec.lower_inclusive else spec.lower_ms + 1
         upper = spec.upper_ms if spec.upper_inclusive else spec.upper_ms - 1
-        # For each input, how far before and after a record its partners may be (ms).
+        # For each input, the range of matching timestamps relative to a record, in ms.
         self._bounds = ((lower, upper), (-upper, -lower))
         self._span_ms = max(_SPAN_MS_MIN, (upper - lower) // _SPANS_OF_INTERVAL)
         self._late_tags = (spec.left_late_tag, spec.right_late_tag)
         self._function = method_of(spec.function, "process_element")
         self._pair = _PairContext()
-        #: Whether the function may change records: it then gets copies of those that are kept.
+        #: Whether the function may mutate records, and so receives copies of the buffered ones.
         self._copies = False
-        #: The tables of each input, by the number of their span.
+        #: The tables of each input, by span number.
         self._spans: tuple[dict[int, StateTable], dict[int, StateTable]] = ({}, {})
 
     def has_timers(self) -> bool:
@@ -100,7 +101,7 @@ class IntervalJoinOperator(RowProcessOperator[IntervalJoinSpec]):
     # -------------------------------------------------------------------------------- records
 
     def process_batch(self, batch: RecordBatch, input_index: int = 0) -> None:
-        """Pair every record with those of the other input."""
+        """Join every record with the matching records of the other input."""
         self._sides = [input_index] * len(batch)
         if input_index == BOTH:
             self._sides, rows = map(list, zip(*batch.rows(), strict=True))
@@ -134,14 +135,13 @@ class IntervalJoinOperator(RowProcessOperator[IntervalJoinSpec]):
     def _pairs(
         self, records: Iterable[tuple[Any, int, Any, int]], keys: list[Any], out: Chunk
     ) -> Iterator[tuple[Any, tuple[Any, Any], int]]:
-        """Keep each record, and find its partners: the key, both records, and the later time."""
+        """Buffer each record and yield the key, the pair and the later timestamp per match."""
         length, watermark, context = self._span_ms, self.timers.watermark, self._pair
-        lent: tuple[_Lent, _Lent] = ({}, {})
-        # A record can be dropped when the watermark has passed the time of its last possible
-        # partner.
-        over_ms = [watermark - max(upper, 0) for _, upper in self._bounds]
+        borrowed: tuple[_Lent, _Lent] = ({}, {})
+        # A record expires when the watermark passes the timestamp of its last possible match.
+        expired_ms = [watermark - max(upper, 0) for _, upper in self._bounds]
         views = [
-            (lent[side], lent[1 - side], *self._bounds[side], over_ms[1 - side] + 1)
+            (borrowed[side], borrowed[1 - side], *self._bounds[side], expired_ms[1 - side] + 1)
             for side in (LEFT, RIGHT)
         ]
         for key, side, row, time in records:
@@ -152,13 +152,13 @@ class IntervalJoinOperator(RowProcessOperator[IntervalJoinSpec]):
             span = time // length
             if span not in own_spans:
                 own_spans[span] = self._span(side, span).writable(keys)
-            kept = own_spans[span].get(key)
-            if kept is None:
+            entry = own_spans[span].get(key)
+            if entry is None:
                 own_spans[span][key] = [time], [row]
             else:
-                place = bisect_right(kept[0], time)
-                kept[0].insert(place, time)
-                kept[1].insert(place, row)
+                place = bisect_right(entry[0], time)
+                entry[0].insert(place, time)
+                entry[1].insert(place, row)
             last_ms = time + upper
             if time + lower > first_ms:
                 first_ms = time + lower
@@ -167,27 +167,29 @@ class IntervalJoinOperator(RowProcessOperator[IntervalJoinSpec]):
                     if span not in self._spans[1 - side]:
                         continue
                     other_spans[span] = self._span(1 - side, span).writable(keys)
-                kept = other_spans[span].get(key)
-                if kept is None:
+                entry = other_spans[span].get(key)
+                if entry is None:
                     continue
-                for place in range(bisect_left(kept[0], first_ms), bisect_right(kept[0], last_ms)):
-                    partner_ms, partner = kept[0][place], kept[1][place]
+                for place in range(
+                    bisect_left(entry[0], first_ms), bisect_right(entry[0], last_ms)
+                ):
+                    match_ms, match = entry[0][place], entry[1][place]
                     if side == LEFT:
-                        context.left_ms, context.right_ms = time, partner_ms
-                        yield key, (row, partner), max(time, partner_ms)
+                        context.left_ms, context.right_ms = time, match_ms
+                        yield key, (row, match), max(time, match_ms)
                     else:
-                        context.left_ms, context.right_ms = partner_ms, time
-                        yield key, (partner, row), max(time, partner_ms)
+                        context.left_ms, context.right_ms = match_ms, time
+                        yield key, (match, row), max(time, match_ms)
 
     def _join(self, pair: tuple[Any, Any], context: Any) -> Iterable[Any] | None:
-        """Call the function with two records, which are both kept for other pairs."""
+        """Call the function with a pair of records, which remain buffered for other matches."""
         left, right = pair
         if self._copies:
             left, right = self.own(left), self.own(right)
         return self._function(left, right, self._pair)  # type: ignore[no-any-return]
 
     def _drop(self, side: int, row: Any, time: int, out: Chunk) -> None:
-        """A record came too late."""
+        """Send a late record to its side output, or count it as dropped if there is none."""
         late_tag = self._late_tags[side]
         if late_tag is None:
             self._late_dropped.inc()
@@ -196,19 +198,19 @@ class IntervalJoinOperator(RowProcessOperator[IntervalJoinSpec]):
             out.stamp(time)
 
     def _span(self, side: int, span: int) -> StateTable:
-        """The table of a span, made or found."""
+        """Return the table of a span, creating it if necessary."""
         table = self._spans[side].get(span)
         if table is None:
             table = self._spans[side][span] = self.keyed_backend().namespace(_KEPT[side], span)
         return table
 
-    # --------------------------------------------------------------------------------- the end
+    # ------------------------------------------------------------------------------------- cleanup
 
     def has_due_timers(self, timestamp_ms: int) -> bool:
         return any(self._over(side, timestamp_ms) for side in (LEFT, RIGHT))
 
     def _over(self, side: int, watermark: int) -> list[int]:
-        """The spans whose last record has had its last partner."""
+        """Return the spans whose records can no longer be matched at `watermark`."""
         reach, length = max(self._bounds[side][1], 0), self._span_ms
         return [
             span
@@ -217,7 +219,7 @@ class IntervalJoinOperator(RowProcessOperator[IntervalJoinSpec]):
         ]
 
     def _advance(self, watermark: int, out: Chunk) -> Iterator[RecordBatch]:
-        """Forget what no partner can come for any more."""
+        """Advance the watermark and drop the expired spans."""
         yield from super()._advance(watermark, out)
         for side, name in enumerate(_KEPT):
             for span in self._over(side, watermark):

@@ -1,4 +1,4 @@
-"""Process functions on one stream, keyed or not."""
+"""Operators for process functions on a single keyed or non-keyed stream."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ if TYPE_CHECKING:
 
 @implements(ProcessSpec)
 class ProcessOperator(RowProcessOperator[ProcessSpec]):
-    """A ProcessFunction on a stream without key."""
+    """Operator for a `ProcessFunction` on a non-keyed stream."""
 
     can_dead_letter = True
 
@@ -27,7 +27,7 @@ class ProcessOperator(RowProcessOperator[ProcessSpec]):
 
 
 class KeyedProcessOperator(RowProcessOperator[KeyedProcessSpec]):
-    """A KeyedProcessFunction, or a ProcessFunction on a keyed stream."""
+    """Operator for a `KeyedProcessFunction`, or a `ProcessFunction` on a keyed stream."""
 
     can_dead_letter = True
 
@@ -36,19 +36,19 @@ class KeyedProcessOperator(RowProcessOperator[KeyedProcessSpec]):
         assert self.keyed, "a keyed process function needs a key"
 
     def open(self) -> None:
-        """Open the function, and look again whether it changes anything: now it has its state."""
+        """Open the function, then recheck whether it is read-only now that it has its state."""
         super().open()
         if self.only_reads or only_reads(self.spec.function):
             self.only_reads = True
             self.keyed_backend().share_values()
 
     def process_batch(self, batch: RecordBatch, input_index: int = 0) -> None:
-        """Call the function with every record, its key being the current one."""
+        """Call the function for every record, with the current key set to the record's key."""
         self.process_rows(batch, self.spec.function.process_element)
 
 
 class GroupsOperator(KeyedProcessOperator):
-    """What a query has of each key, read and written for all keys of a batch at once."""
+    """Operator that reads and writes a query's per-key state for a whole batch at once."""
 
     def open(self) -> None:
         super().open()
@@ -63,15 +63,15 @@ class GroupsOperator(KeyedProcessOperator):
             keys = self.keys_of(batch, input_index)
             assert keys is not None, "groups have keys"
             table, ttl = self._table, self._table.ttl
-            held = table.get_all(dict.fromkeys(keys))
-            held = held if ttl is None else ttl.alive(held)
-            changes = function.changes_of(keys, rows, held)
-            for key in [key for key, value in held.items() if value is None]:
+            states = table.get_all(dict.fromkeys(keys))
+            states = states if ttl is None else ttl.alive(states)
+            changes = function.changes_of(keys, rows, states)
+            for key in [key for key, value in states.items() if value is None]:
                 table.delete(key)
-                del held[key]
-            table.put_all(held if ttl is None else ttl.stamped(held))
+                del states[key]
+            table.put_all(states if ttl is None else ttl.stamped(states))
         self.output.emit(RecordBatch.from_rows(changes))
-        # Changes of groups have no timestamps, so they may overtake the watermarks within the
+        # The changelog rows have no timestamps, so they may overtake the watermarks within the
         # batch.
         if batch.watermarks:
             self.process_watermark(batch.watermarks[-1][1])
@@ -79,5 +79,5 @@ class GroupsOperator(KeyedProcessOperator):
 
 @implements(KeyedProcessSpec)
 def keyed_process(spec: KeyedProcessSpec) -> KeyedProcessOperator:
-    """The operator for a function: savepoints know both as the same."""
+    """Create the operator for a spec. Both operator classes are savepoint-compatible."""
     return GroupsOperator(spec) if spec.by_batch else KeyedProcessOperator(spec)

@@ -1,9 +1,9 @@
-"""What operators with process functions share: the loop over rows, timers, side outputs.
+"""Base for operators with process functions: the record loop, timers and side outputs.
 
-User functions get one record and a context, and give None or an iterable of results. The loop sets
-key and timestamp by assignment, collects results in a list, and leaves it for the output at least
-every CHUNK_ROWS_MAX results, in the midst of one record too. Watermarks inside a batch are handled
-where they stand: timers that are due fire between the right records.
+A user function receives a record and a context, and returns None or an iterable of results. The
+loop sets the key and timestamp by plain assignment and collects the results in a list. It emits the
+list at least every `CHUNK_ROWS_MAX` results, even in the middle of a record. Watermarks inside a
+batch are handled at their positions, so timers fire between the correct records.
 """
 
 from __future__ import annotations
@@ -38,19 +38,19 @@ from flowyarn_engine.state.timers import TimerQueue
 
 _FIRST: Final = itemgetter(0)
 
-#: Turns a timer (time, key, namespace) into a step of the loop: (key, time, time).
+#: Converts a timer (time, key, namespace) to a loop step (key, time, time).
 _STEP_OF_TIMER: Final = itemgetter(1, 0, 0)
 
-#: A user's function: (record, context) -> None or results.
+#: A user function: (record, context) -> None or results.
 Call = Callable[[Any, Any], Iterable[Any] | None]
 
 
 class RowContext(KeyedProcessFunction.OnTimerContext):
-    """The context of a process function: what is known about the current record or timer.
+    """The context of a process function, which describes the current record or timer.
 
     Attributes:
-        time: the record's or timer's timestamp; NO_TIMESTAMP where it has none.
-        domain: while a timer fires, its time domain.
+        time: The timestamp of the record or timer, or `NO_TIMESTAMP` if it has none.
+        domain: The time domain of the timer that is firing.
     """
 
     def __init__(self, timers: UnkeyedTimerService, backend: Any) -> None:
@@ -78,16 +78,16 @@ class RowContext(KeyedProcessFunction.OnTimerContext):
 
 
 class RowProcessOperator(FunctionOperator[S]):
-    """Base of operators with process functions, keyed or not.
+    """Base class for keyed and non-keyed operators with process functions.
 
     Attributes:
-        timers: time, and for a keyed operator its timers.
-        row_context: what is handed to user functions.
+        timers: The timer service. It supports timers only if the operator is keyed.
+        row_context: The context that is passed to user functions.
     """
 
     handles_watermarks = True
     calls_functions = True
-    #: The user's timer function, where there is one.
+    #: The user's `on_timer` method, if any.
     on_timer: Callable[[int, Any], Iterable[Any] | None] | None = None
 
     def setup(self, context: OperatorContext, output: Output) -> None:
@@ -106,20 +106,25 @@ class RowProcessOperator(FunctionOperator[S]):
             self.on_timer = getattr(function, "on_timer", None)
 
     def sees_order(self) -> bool:
-        """A function sees every record, and which came before it."""
+        """Return True, because a process function can observe the order of records."""
         return True
 
     def has_timers(self) -> bool:
-        """Whether the user wrote what happens when a timer fires."""
-        own = [getattr(function, "on_timer", None) for function in self.context.blob.spec.functions]
-        return any(one is not None and one.__module__ != process_functions.__name__ for one in own)
+        """Return whether a user function defines its own `on_timer`."""
+        callbacks = [
+            getattr(function, "on_timer", None) for function in self.context.blob.spec.functions
+        ]
+        return any(
+            callback is not None and callback.__module__ != process_functions.__name__
+            for callback in callbacks
+        )
 
     def make_row_context(self) -> Any:
-        """The context that user functions get."""
+        """Create the context that is passed to user functions."""
         return RowContext(self.timers, self._backend)
 
     def keys_of(self, batch: RecordBatch, input_index: int) -> list[Any] | None:
-        """The keys of a batch, or None where the input is not keyed."""
+        """Return the keys of a batch, or None if the input is not keyed."""
         if input_index == BOTH:
             return batch.keys
         readers = self.key_readers
@@ -131,12 +136,12 @@ class RowProcessOperator(FunctionOperator[S]):
     def process_rows(
         self, batch: RecordBatch, call: Call | Sequence[Call], input_index: int = 0
     ) -> None:
-        """Call a user function with every record of a batch, and emit what it gives.
+        """Call a user function for every record of a batch and emit its results.
 
         Args:
-            batch: the records.
-            call: the function; where records of BOTH inputs come, that of each.
-            input_index: whose records they are.
+            batch: The records to process.
+            call: The function, or one function per input if `input_index` is `BOTH`.
+            input_index: The input that the records belong to.
         """
         batch.rows()
         self.run_chunks(self._steps(batch, call, input_index))
@@ -162,8 +167,8 @@ class RowProcessOperator(FunctionOperator[S]):
                     yield from self._end_key(out)
             yield from self._rows(batch, keys, start, len(batch), call, out)
         except Exception:
-            # Results of the records before the failing one are emitted first, as if each record
-            # came alone.
+            # Emit the results of the records before the failing one first, as if records were
+            # processed one at a time.
             out.stamp(self.row_context.time)
             if out.rows:
                 yield out.take()
@@ -176,7 +181,7 @@ class RowProcessOperator(FunctionOperator[S]):
         return self.remembering_record(all_or_nothing(call)) if self.dead_letters_enabled else call
 
     def _end_key(self, out: Chunk) -> Iterator[RecordBatch]:
-        """The records of a key are through: its time is over."""
+        """Fire the remaining timers after a key's last record, and reset time for the next key."""
         timers = self.timers
         assert isinstance(timers, KeyedTimerService), "sorted by key"
         yield from self._advance(MAX_WATERMARK, out)
@@ -207,9 +212,9 @@ class RowProcessOperator(FunctionOperator[S]):
     def _call_in_time(
         self, steps: Iterator[tuple[Any, Any, int]], holder: Any, call: Call, out: Chunk
     ) -> Iterator[RecordBatch]:
-        """Call a function for each record of a key, and between them for the timers that are due.
+        """Call a function for each record of a key, firing due timers between the records.
 
-        Event time is always just before the next record.
+        The watermark is always just below the timestamp of the next record.
         """
         timers = self.timers
         assert isinstance(timers, KeyedTimerService), "sorted by key"
@@ -237,7 +242,7 @@ class RowProcessOperator(FunctionOperator[S]):
         out: Chunk,
         in_event_time: bool = True,
     ) -> Iterator[RecordBatch]:
-        """Call a function for each step, and collect what it gives; see `_call_all`."""
+        """Run `_call_all`, with state capture and dead-lettering if they are enabled."""
         steps = self.noting_state(steps)
         if not self.dead_letters_enabled:
             return self._call_all(steps, holder, call, out, in_event_time)
@@ -246,7 +251,7 @@ class RowProcessOperator(FunctionOperator[S]):
     def _calls_that_may_fail(
         self, steps: Iterator[Any], holder: Any, call: Call, out: Chunk, in_event_time: bool
     ) -> Iterator[RecordBatch]:
-        """The same; records on which the function fails are put aside, with all that they gave."""
+        """Run `_call_all`, dead-lettering failed records and discarding their results."""
         while True:
             try:
                 yield from self._call_all(steps, holder, call, out, in_event_time)
@@ -263,18 +268,18 @@ class RowProcessOperator(FunctionOperator[S]):
         out: Chunk,
         in_event_time: bool,
     ) -> Iterator[RecordBatch]:
-        """Call a function for each step, and collect what it gives.
+        """Call a function for each item of `steps` and collect its results.
 
         Args:
-            steps: the current key, what the function is called with, and the time of both.
-            holder: knows the current key.
-            call: the function.
-            out: takes the results.
-            in_event_time: the time is the results' timestamp.
+            steps: Tuples of the key, the function's argument and the timestamp.
+            holder: The object whose `key` attribute holds the current key.
+            call: The function to call.
+            out: The chunk that collects the results.
+            in_event_time: Whether the results inherit the timestamp of the record or timer.
         """
         context, private = self.row_context, not self.only_reads
         rows, timestamps = out.rows, out.timestamps
-        most = self.results_at_once()
+        max_rows = self.results_at_once()
         for key, value, time in steps:
             holder.key = key
             context.time = time
@@ -288,18 +293,18 @@ class RowProcessOperator(FunctionOperator[S]):
                 rows.append(own(result) if private else result)
                 if timestamps is not None:
                     timestamps.append(time if in_event_time else NO_TIMESTAMP)
-                if len(rows) >= most:
+                if len(rows) >= max_rows:
                     yield out.take()
                     rows, timestamps = out.rows, out.timestamps
-                    most = self.results_at_once()
+                    max_rows = self.results_at_once()
 
-    #: Where an unkeyed operator's loop puts the key that it has not.
+    #: Placeholder that the loop assigns to instead of the backend's key if the input is not keyed.
     key: Any = None
 
     # --------------------------------------------------------------------------------- timers
 
     def process_watermark(self, timestamp_ms: int) -> None:
-        """Fire event-time timers, then pass the watermark on."""
+        """Fire the due event-time timers, then forward the watermark."""
         if not self.has_due_timers(timestamp_ms):
             self.timers.watermark = timestamp_ms
             self.output.emit_watermark(timestamp_ms)
@@ -311,7 +316,7 @@ class RowProcessOperator(FunctionOperator[S]):
         )
 
     def has_due_timers(self, timestamp_ms: int) -> bool:
-        """Whether a watermark makes event-time timers fire."""
+        """Return whether a watermark at `timestamp_ms` would fire any timer."""
         timers = self.timers
         if not isinstance(timers, KeyedTimerService) or timestamp_ms <= timers.watermark:
             return False
@@ -321,11 +326,11 @@ class RowProcessOperator(FunctionOperator[S]):
         return next_ms is not None and next_ms <= timestamp_ms
 
     def awaits_event_time(self) -> bool:
-        """Whether timers wait for a time; those that wait for the end of all do not count."""
+        """Return whether event-time timers are pending, ignoring those at `MAX_WATERMARK`."""
         return self.has_due_timers(MAX_WATERMARK - 1)
 
     def _is_over(self, watermark: int) -> bool:
-        """Whether a batch's input ended."""
+        """Return whether the watermark signals the end of input in BATCH mode."""
         return self.context.batch and watermark == MAX_WATERMARK
 
     def advance_processing_time(self, now_ms: int) -> None:
@@ -336,7 +341,7 @@ class RowProcessOperator(FunctionOperator[S]):
         self.run_chunks(self._whole(fired, out), self.ask_again)
 
     def ask_again(self) -> None:
-        """Ask the engine for a call when processing time makes the next timer due."""
+        """Schedule a callback for the next processing-time timer."""
         assert isinstance(self.timers, KeyedTimerService), "a timer without key"
         self.timers.ask_again()
 
@@ -374,13 +379,13 @@ class RowProcessOperator(FunctionOperator[S]):
         yield from self._call_each(steps, self.keyed_backend(), on_timer, out, in_event_time)
 
     def emit_chunk(self, batch: RecordBatch) -> None:
-        """Emit results, those of side outputs apart."""
+        """Emit results, routing tagged ones to their side outputs."""
         emit_with_side_outputs(self.output, batch)
 
     # ---------------------------------------------------------------------------------- state
 
     def open(self) -> None:
-        """Open the functions; know the time again, and ask for restored processing-time timers."""
+        """Restore the watermark, open the functions and schedule processing-time timers."""
         timers = self.timers if isinstance(self.timers, KeyedTimerService) else None
         restored_ms = self.context.task.restored_watermark
         if timers is not None and restored_ms is not None:
@@ -391,7 +396,7 @@ class RowProcessOperator(FunctionOperator[S]):
 
 
 def all_or_nothing(call: Callable[..., Any]) -> Callable[..., Any]:
-    """A function that gives nothing when it fails, where it might have given some results."""
+    """Wrap a function so that it produces no partial results if it fails."""
 
     def whole(value: Any, *context: Any) -> Any:
         results = call(value, *context)
@@ -401,7 +406,7 @@ def all_or_nothing(call: Callable[..., Any]) -> Callable[..., Any]:
 
 
 def _call_of_either(*calls: Call) -> Call:
-    """What is called with records of BOTH inputs."""
+    """Return a function that dispatches `(input_index, row)` to that input's function."""
 
     def either(record: tuple[int, Any], context: Any) -> Iterable[Any] | None:
         input_index, row = record
@@ -411,22 +416,22 @@ def _call_of_either(*calls: Call) -> Call:
 
 
 def _ignore_timer(timestamp_ms: int, context: Any) -> None:
-    """What a function without `on_timer` does."""
+    """Do nothing. This is the fallback for functions without `on_timer`."""
 
 
 def _may_be_tagged(rows: list[Any]) -> bool:
-    """Whether results for side outputs may be among these; no Python call a row to find out."""
+    """Return whether any row may be tagged for a side output, without a Python call per row."""
     if not rows or type(rows[0]) is not tuple:
         return tuple in set(map(type, rows))
     try:
         kinds = set(map(type, map(_FIRST, rows)))
-    except (TypeError, LookupError):  # some result is no tuple, or an empty one
+    except (TypeError, LookupError):  # a result is not a tuple, or is empty
         return True
     return any(issubclass(kind, OutputTag) for kind in kinds)
 
 
 def emit_with_side_outputs(output: Output, batch: RecordBatch) -> None:
-    """Emit results of which some may be `(OutputTag, value)`: those go to side outputs."""
+    """Emit a batch, routing `(OutputTag, value)` results to their side outputs."""
     rows = batch.rows()
     if not _may_be_tagged(rows):
         output.emit(batch)
@@ -437,21 +442,20 @@ def emit_with_side_outputs(output: Output, batch: RecordBatch) -> None:
         else None
         for row in rows
     ]
-    found = dict.fromkeys(tags)
-    if found.keys() == {None}:
+    distinct_tags = dict.fromkeys(tags)
+    if distinct_tags.keys() == {None}:
         output.emit(batch)
         return
     if batch.watermarks:
-        # Side outputs need the watermarks within a batch, too, at the same place between the
-        # records.
+        # Side outputs also need the batch's watermarks, at the same positions between the records.
         for piece in batch.split_at_watermarks():
             if isinstance(piece, int):
                 output.emit_watermark(piece)
             else:
                 emit_with_side_outputs(output, piece)
         return
-    for tag in found:
+    for tag in distinct_tags:
         if tag is not None:
-            tagged = batch.filter([one == tag for one in tags])
+            tagged = batch.filter([row_tag == tag for row_tag in tags])
             output.emit_side(tag, tagged.with_records([value for _, value in tagged.rows()]))
     output.emit(batch.filter([tag is None for tag in tags]))

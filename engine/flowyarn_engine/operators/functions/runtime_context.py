@@ -1,4 +1,4 @@
-"""The RuntimeContext that user functions are opened with."""
+"""The `RuntimeContext` that is passed to the `open` method of user functions."""
 
 from __future__ import annotations
 
@@ -20,12 +20,12 @@ if TYPE_CHECKING:
 
 
 class BackendStateStore(KeyedStateStore):
-    """Hands out keyed state of a backend.
+    """A `KeyedStateStore` that provides the keyed state of a backend.
 
     Args:
-        backend: gives the backend; raises StateError where there is none.
-        keep: makes last what functions put into state.
-        cursor: for state by key and namespace.
+        backend: Returns the backend, or raises `StateError` if there is none.
+        keep: Applied to values that are written to state, to protect them from later mutation.
+        cursor: The cursor for state that is scoped by key and namespace.
     """
 
     def __init__(
@@ -60,11 +60,11 @@ class BackendStateStore(KeyedStateStore):
 
 
 class StreamingRuntimeContext(BackendStateStore, RuntimeContext):
-    """What one parallel instance of an operator tells its functions.
+    """The runtime context that one subtask of an operator provides to its functions.
 
     Args:
-        context: the operator's.
-        backend: gives its keyed state, or None where its input is not keyed.
+        context: The operator's context.
+        backend: A callable that returns the keyed state backend, or None if the input is not keyed.
     """
 
     def __init__(
@@ -84,38 +84,38 @@ class StreamingRuntimeContext(BackendStateStore, RuntimeContext):
         return self._context.task.vertex_name
 
     def get_number_of_parallel_subtasks(self) -> int:
-        """With how many parallel instances the operator runs."""
+        """Return the operator's parallelism."""
         return self._context.task.parallelism
 
     def get_max_number_of_parallel_subtasks(self) -> int:
-        """The largest parallelism that the operator can be rescaled to."""
+        """Return the maximum parallelism that the operator can be rescaled to."""
         return self._context.task.max_parallelism
 
     def get_index_of_this_subtask(self) -> int:
-        """Which of the parallel instances this is, from 0."""
+        """Return the zero-based index of this subtask."""
         return self._context.task.subtask_index
 
     def get_attempt_number(self) -> int:
-        """Which try at running this subtask this is, from 0."""
+        """Return the zero-based attempt number of this subtask."""
         return self._context.task.attempt_number
 
     def get_task_name_with_subtasks(self) -> str:
         return self._context.task.name_with_subtasks
 
     def get_job_parameter(self, key: str, default_value: str | None = None) -> str | None:
-        """A job parameter, or the default."""
+        """Return a global job parameter, or `default_value` if it is not set."""
         return job_parameters(self._context.configuration).get(key, default_value)
 
     def get_metrics_group(self) -> MetricGroup:
         return self._context.metrics
 
     def get_cached_file(self, name: str) -> str:
-        """The local path of a file registered with `env.register_cached_file`."""
+        """Return the local path of a file registered with `env.register_cached_file`."""
         return self._context.cached_file(name)
 
 
 def job_parameters(configuration: Mapping[str, str]) -> dict[str, str]:
-    """The job parameters of a flat configuration: `pipeline.global-job-parameters`, a map."""
+    """Return the `pipeline.global-job-parameters` map of a flat configuration."""
     from flowyarn.common.configuration import Configuration
     from flowyarn.config import options
 

@@ -1,9 +1,9 @@
-"""Operators without state: map, flat_map, filter, map_batches, project, split.
+"""Stateless operators: map, flat_map, filter, map_batches, project and split.
 
-Plain functions are applied by comprehensions: nothing of ours runs per record, and a StopIteration
-out of a function is an error, where `map()` would take it for the end of the batch.
-Where such an operator stands on a keyed stream and its function is an object that may ask for
-state, the current key is set for every record.
+Plain functions are called in simple loops, so no other engine code runs per record. This also makes
+a `StopIteration` from a function an error, whereas `map()` would treat it as the end of the batch.
+On a keyed stream, the current key is set for every record if the function is an object that may use
+state.
 """
 
 from __future__ import annotations
@@ -45,9 +45,9 @@ if TYPE_CHECKING:
 
 
 class _RowFunctionOperator(FunctionOperator[S]):
-    """Base of those that call one function with one record.
+    """Base class for operators that call a single function for each record.
 
-    On a keyed stream the key is set before each call, if the function can use state.
+    On a keyed stream, the key is set before each call if the function can use state.
     """
 
     calls_functions = True
@@ -58,35 +58,35 @@ class _RowFunctionOperator(FunctionOperator[S]):
         function = self.spec.function  # type: ignore[attr-defined]
         self.function = method_of(function, self.spec.method)  # type: ignore[attr-defined]
         self._sets_key = self.keyed and may_use_state(function)
-        #: With one subtask there is no exchange that computes the keys. So this operator calls the
-        #: key selector, for the errors that it may raise.
+        #: At parallelism 1, no exchange computes the keys. This operator then calls the key
+        #: selector itself, so that its errors still surface.
         self._checks_key = self.keyed and not self._sets_key and context.task.parallelism == 1
         if context.blob.facts.expression is not None and not self.keyed:
             self.tries_columns = True
             self.on_columns = ColumnFunction(context.blob, function)
 
     def sees_order(self) -> bool:
-        """A function with state sees what came before."""
+        """Return whether the function may use state, which makes record order observable."""
         return may_use_state(self.spec.function)  # type: ignore[attr-defined]
 
     def fields_read(self) -> frozenset[int | str] | None:
         return None if self.keyed else self.context.blob.facts.fields_read
 
     def keys_to_set(self, batch: RecordBatch) -> list[Any] | None:
-        """The records' keys, for functions that can use state; within user code."""
+        """Return the batch's keys if the function can use state. Call inside `user_code()`."""
         reader = self.key_readers[0] if self._sets_key or self._checks_key else None
         keys = None if reader is None else reader(batch)
         return keys if self._sets_key else None
 
     def emit_chunk(self, batch: RecordBatch) -> None:
-        """Emit results. As in PyFlink, those of side outputs go there, if somebody reads them."""
+        """Emit results. As in PyFlink, tagged results go to side outputs if any are consumed."""
         if self.context.blob.side_output_types:
             emit_with_side_outputs(self.output, batch)
         else:
             self.output.emit(batch)
 
     def results(self, batch: RecordBatch, function: Callable[[Any], Any], out: list[Any]) -> None:
-        """Add a function's result for every record; those before one that fails are there."""
+        """Append each record's result to `out`, which retains earlier results on failure."""
         append, copies = out.append, not self.only_reads
         if self.dead_letters_enabled:
             function = self.remembering_record(function)
@@ -99,25 +99,25 @@ class _RowFunctionOperator(FunctionOperator[S]):
         steps = zip(keys or repeat(None), rows)  # noqa: B905
         for key, row in steps if keys is None else self.noting_state(steps):
             backend.key = key
-            made = function(row)
-            append(own(made) if copies else made)
+            result = function(row)
+            append(own(result) if copies else result)
 
-    #: Where the loops put a key that there is not.
+    #: Placeholder that the loops assign to instead of the backend's key if no key is needed.
     key: Any = None
 
 
-#: Key, record and time of a call.
+#: The key, record and timestamp of a call.
 _Step = tuple[Any, Any, int]
 
 
 def _time_of(batch: RecordBatch, index: int) -> int:
-    """The timestamp of a record, if it has one."""
+    """Return the timestamp of a record, or `NO_TIMESTAMP` if it has none."""
     return NO_TIMESTAMP if batch.timestamps is None else batch.timestamps[index]
 
 
 @implements(MapSpec)
 class MapOperator(_RowFunctionOperator[MapSpec]):
-    """One record in, one out."""
+    """Operator for `map`, which emits one result per record."""
 
     handles_watermarks = True
 
@@ -128,8 +128,8 @@ class MapOperator(_RowFunctionOperator[MapSpec]):
             rest = self._map(rest)
 
     def _map(self, batch: RecordBatch) -> RecordBatch | None:
-        """Do so up to a record that is put aside; those behind it, if there is one."""
-        batch.rows()  # made from columns outside of user code
+        """Map records up to the first dead letter. Return the rest, or None if none failed."""
+        batch.rows()  # convert columns to rows outside of user code
         rows: list[Any] = []
         try:
             with self.context.user_code():
@@ -143,20 +143,20 @@ class MapOperator(_RowFunctionOperator[MapSpec]):
         return None
 
     def process_columns(self, batch: RecordBatch, input_index: int) -> bool:
-        """Apply the function to columns, if it can be."""
-        made = self.on_columns.mapped(batch)
-        if made is not None:
-            self.output.emit(made)
-        return made is not None
+        """Try to apply the function in vectorized form, and return whether that succeeded."""
+        result = self.on_columns.mapped(batch)
+        if result is not None:
+            self.output.emit(result)
+        return result is not None
 
     def _mapped(self, batch: RecordBatch, rows: list[Any]) -> RecordBatch:
-        # A function that only reads its argument makes a new record each time: nobody else has its
-        # results.
+        # A function that only reads its argument creates a new record on each call, so its results
+        # are not shared.
         return mapped(batch, rows, private=batch.private or not self.only_reads)
 
 
 def mapped(batch: RecordBatch, rows: list[Any], *, private: bool) -> RecordBatch:
-    """What was made of the first records of a batch, of all of them as a rule."""
+    """Return a batch in which `rows` replace the first records of `batch` (usually all)."""
     if len(rows) < len(batch):
         batch = batch.slice(0, len(rows))
     return batch.with_records(rows, private=private)
@@ -164,19 +164,19 @@ def mapped(batch: RecordBatch, rows: list[Any], *, private: bool) -> RecordBatch
 
 @implements(FilterSpec)
 class FilterOperator(_RowFunctionOperator[FilterSpec]):
-    """Keeps the records for which the function is true."""
+    """Operator for `filter`, which keeps the records that satisfy a predicate."""
 
     handles_watermarks = True
     passes_on = True
 
     def process_batch(self, batch: RecordBatch, input_index: int = 0) -> None:
-        """Keep what the function is true for; records themselves stay as they are."""
+        """Emit the records that satisfy the predicate, unchanged."""
         rest: RecordBatch | None = batch
         while rest is not None:
             rest = self._filter(rest)
 
     def _filter(self, batch: RecordBatch) -> RecordBatch | None:
-        """Do so up to a record that is put aside; those behind it, if there is one."""
+        """Filter records up to the first dead letter. Return the rest, or None if none failed."""
         rows = batch.rows()
         function = self.function
         if not (self.only_reads or all_immutable(rows)):
@@ -186,29 +186,29 @@ class FilterOperator(_RowFunctionOperator[FilterSpec]):
         ):
             self._filter_plain(batch, rows)
             return None
-        kept: list[Any] = []
+        verdicts: list[Any] = []
         try:
             with self.context.user_code():
-                self.results(batch, function, kept)
+                self.results(batch, function, verdicts)
         except Exception as error:
-            self.output.emit(batch.slice(0, len(kept)).filter(kept))
-            if not self.dead_letter(error, _time_of(batch, len(kept))):
+            self.output.emit(batch.slice(0, len(verdicts)).filter(verdicts))
+            if not self.dead_letter(error, _time_of(batch, len(verdicts))):
                 raise
-            return self.behind(batch, len(kept))
-        self.output.emit(batch.filter(kept))
+            return self.behind(batch, len(verdicts))
+        self.output.emit(batch.filter(verdicts))
         return None
 
     def process_columns(self, batch: RecordBatch, input_index: int) -> bool:
-        """Choose records by their columns, if that can be."""
-        kept = None if batch.watermarks else self.on_columns.filtered(batch)
-        if kept is not None:
-            self.output.emit(kept)
-        return kept is not None
+        """Try to filter the batch in vectorized form, and return whether that succeeded."""
+        result = None if batch.watermarks else self.on_columns.filtered(batch)
+        if result is not None:
+            self.output.emit(result)
+        return result is not None
 
     def _lasting(self, batch: RecordBatch) -> tuple[RecordBatch, Callable[[Any], Any]]:
-        """A function that puts records into a batch as they are when they pass.
+        """Return a new batch, and a predicate that copies each accepted record into it.
 
-        The user's may keep them too, and change them later.
+        The copy is needed because the user function may retain a record and mutate it later.
         """
         rows, function = list(batch.rows()), self.function
         index = count()
@@ -224,36 +224,36 @@ class FilterOperator(_RowFunctionOperator[FilterSpec]):
         return batch.with_records(rows, None, batch.type_info, private=True), filter_and_keep
 
     def _filter_plain(self, batch: RecordBatch, rows: list[Any]) -> None:
-        kept: list[Any] = []
-        append, function = kept.append, self.function
+        accepted: list[Any] = []
+        append, function = accepted.append, self.function
         try:
             with self.context.user_code():
                 for row in rows:
                     if function(row):
                         append(row)
         except Exception:
-            self._emit_plain(batch, kept)
+            self._emit_plain(batch, accepted)
             raise
-        self._emit_plain(batch, kept)
+        self._emit_plain(batch, accepted)
 
     def _emit_plain(self, batch: RecordBatch, kept: list[Any]) -> None:
-        made = RecordBatch(kept, None, type_info=batch.type_info, private=batch.private)
-        self.output.emit(made)
+        result = RecordBatch(kept, None, type_info=batch.type_info, private=batch.private)
+        self.output.emit(result)
 
 
 @implements(FlatMapSpec)
 class FlatMapOperator(_RowFunctionOperator[FlatMapSpec]):
-    """One record in, any number out: also without bound, from a generator."""
+    """Operator for `flat_map`. A generator may produce unbounded results per record."""
 
     def process_columns(self, batch: RecordBatch, input_index: int) -> bool:
-        """Apply the function to columns, if it can be."""
-        made = self.on_columns.flat_mapped(batch)
-        if made is not None and len(made):
-            self.output.emit(made)
-        return made is not None
+        """Try to apply the function in vectorized form, and return whether that succeeded."""
+        result = self.on_columns.flat_mapped(batch)
+        if result is not None and len(result):
+            self.output.emit(result)
+        return result is not None
 
     def process_batch(self, batch: RecordBatch, input_index: int = 0) -> None:
-        """Apply the function to every record and emit what it gives, chunk by chunk."""
+        """Apply the function to every record and emit the results in chunks."""
         batch.rows()
         with self.context.user_code():
             chunks = self._chunks_of(batch)
@@ -274,7 +274,7 @@ class FlatMapOperator(_RowFunctionOperator[FlatMapSpec]):
     def _dead_letter_or_emit(
         self, steps: Iterator[_Step], sets_key: bool, out: Chunk
     ) -> Iterator[RecordBatch]:
-        """What the records give on which the function does not fail."""
+        """Yield the results of successful calls, and dead-letter the records that fail."""
         function, time = self.remembering_record(all_or_nothing(self.function)), NO_TIMESTAMP
 
         def noting_time() -> Iterator[_Step]:
@@ -283,10 +283,10 @@ class FlatMapOperator(_RowFunctionOperator[FlatMapSpec]):
                 time = step[2]
                 yield step
 
-        noted = noting_time()
+        tracked_steps = noting_time()
         while True:
             try:
-                yield from self._keyed_or_timed(noted, sets_key, out, function)
+                yield from self._keyed_or_timed(tracked_steps, sets_key, out, function)
                 return
             except Exception as error:
                 if not self.dead_letter(error, time):
@@ -294,29 +294,29 @@ class FlatMapOperator(_RowFunctionOperator[FlatMapSpec]):
 
     def _plain(self, rows: list[Any]) -> Iterator[RecordBatch]:
         function, private = self.function, not self.only_reads
-        most = self.results_at_once()
+        max_rows = self.results_at_once()
         out: list[Any] = []
         extend = out.extend
         try:
             for row in rows:
-                made = function(row)
-                if made is None:
+                results = function(row)
+                if results is None:
                     continue
                 if private:
-                    made = lasting(made, row)
-                if type(made) is list and len(made) <= CHUNK_ROWS_MAX:
-                    extend(made)
+                    results = lasting(results, row)
+                if type(results) is list and len(results) <= CHUNK_ROWS_MAX:
+                    extend(results)
                 else:  # results other than a short list may be an endless generator
                     try:
-                        made = iter(made)
+                        results = iter(results)
                     except TypeError:
-                        records_of(made, row)  # has the words for it
+                        records_of(results, row)  # raises a descriptive error
                         raise
-                    extend(islice(made, most))
-                while len(out) >= most:
+                    extend(islice(results, max_rows))
+                while len(out) >= max_rows:
                     yield RecordBatch(out, None, private=private)
-                    most = self.results_at_once()
-                    out = [] if type(made) is list else list(islice(made, most))
+                    max_rows = self.results_at_once()
+                    out = [] if type(results) is list else list(islice(results, max_rows))
                     extend = out.extend
         except Exception:
             if out:
@@ -330,27 +330,27 @@ class FlatMapOperator(_RowFunctionOperator[FlatMapSpec]):
     ) -> Iterator[RecordBatch]:
         private, time = not self.only_reads, NO_TIMESTAMP
         backend: Any = self.keyed_backend() if sets_key else self
-        most = self.results_at_once()
+        max_rows = self.results_at_once()
         try:
             for key, row, time in steps:
                 backend.key = key
-                made = function(row)
-                if made is None:
+                results = function(row)
+                if results is None:
                     continue
                 if private:
-                    made = lasting(made, row)
+                    results = lasting(results, row)
                 try:
-                    made = iter(made)
+                    results = iter(results)
                 except TypeError:
-                    records_of(made, row)  # has the words for it
+                    records_of(results, row)  # raises a descriptive error
                     raise
-                out.rows.extend(islice(made, most))
+                out.rows.extend(islice(results, max_rows))
                 if out.timestamps is not None:
                     out.timestamps.extend(repeat(time, len(out.rows) - len(out.timestamps)))
-                while len(out.rows) >= most:
+                while len(out.rows) >= max_rows:
                     yield out.take()
-                    most = self.results_at_once()
-                    out.rows.extend(islice(made, most))
+                    max_rows = self.results_at_once()
+                    out.rows.extend(islice(results, max_rows))
                     out.stamp(time)
         except Exception:
             if out.rows:
@@ -363,7 +363,7 @@ class FlatMapOperator(_RowFunctionOperator[FlatMapSpec]):
 
 @implements(ProjectSpec)
 class ProjectOperator(Operator[ProjectSpec]):
-    """Some fields of each record, as a tuple."""
+    """Operator for `project`, which emits selected fields of each record as a tuple."""
 
     takes_columns = True
     only_reads = True
@@ -378,30 +378,30 @@ class ProjectOperator(Operator[ProjectSpec]):
         self._pick = pick
 
     def process_batch(self, batch: RecordBatch, input_index: int = 0) -> None:
-        """Pick the fields: of columns without touching them, of rows by `itemgetter`."""
+        """Select the fields, without copying for columns and with `itemgetter` for rows."""
         output_type = self.context.blob.output_type
         if batch.has_columns and not batch.has_rows and output_type is not None:
             columns = batch.columns().select(list(self.spec.fields))
             picked = batch.with_records(None, columns, output_type)
         else:
-            found = map(self._pick, batch.rows())
-            rows = list(zip(found)) if self._one else list(found)
+            values = map(self._pick, batch.rows())
+            rows = list(zip(values)) if self._one else list(values)
             picked = mapped(batch, rows, private=batch.private)
         self.output.emit(picked)
 
 
 @implements(SplitSpec)
 class SplitOperator(FunctionOperator[SplitSpec]):
-    """Sends records to the side outputs that a selector names."""
+    """Operator that sends each record to the side outputs named by a selector."""
 
     def setup(self, context: OperatorContext, output: Output) -> None:
         super().setup(context, output)
         self._select = method_of(self.spec.selector, "select")
 
     def process_batch(self, batch: RecordBatch, input_index: int = 0) -> None:
-        """Group the records by name, in order."""
+        """Group the records by side output name and emit each group in input order."""
         rows = batch.rows()
-        # The key selector may keep the record and change it later, so it gets a copy.
+        # The selector may retain a record and mutate it later, so copies are emitted.
         if not self.only_reads:
             batch = batch.with_records(own_all(rows), None, batch.type_info, private=True)
         with self.context.user_code():
@@ -425,9 +425,9 @@ class SplitOperator(FunctionOperator[SplitSpec]):
 
 @implements(MapBatchesSpec)
 class MapBatchesOperator(FunctionOperator[MapBatchesSpec]):
-    """Arrow record batches in, Arrow record batches out.
+    """Operator for `map_batches`, which transforms Arrow record batches.
 
-    A result with as many rows as its input keeps the timestamps; any other result has none.
+    A result with as many rows as its input keeps the timestamps. Other results have none.
     """
 
     takes_columns = True
@@ -449,9 +449,9 @@ class MapBatchesOperator(FunctionOperator[MapBatchesSpec]):
     def _batches(
         self, columns: pa.RecordBatch, timestamps: array[int] | None
     ) -> Iterator[RecordBatch]:
-        for made in _record_batches(self._function(columns)):
-            kept = timestamps if made.num_rows == columns.num_rows else None
-            yield RecordBatch(None, made, kept, type_info=self._type_of(made))
+        for result in _record_batches(self._function(columns)):
+            result_timestamps = timestamps if result.num_rows == columns.num_rows else None
+            yield RecordBatch(None, result, result_timestamps, type_info=self._type_of(result))
 
     def _type_of(self, made: pa.RecordBatch) -> Any:
         declared = self.context.blob.output_type
@@ -466,7 +466,7 @@ class MapBatchesOperator(FunctionOperator[MapBatchesSpec]):
 
 
 def _record_batches(result: Any) -> Iterator[pa.RecordBatch]:
-    """What a map_batches function may return, as record batches."""
+    """Convert the return value of a `map_batches` function to record batches."""
     import pyarrow as pa
 
     if result is None:
@@ -481,5 +481,5 @@ def _record_batches(result: Any) -> Iterator[pa.RecordBatch]:
             hint="return a pyarrow.RecordBatch, a pyarrow.Table or an iterable of them",
         )
     else:
-        for one in result:
-            yield from _record_batches(one)
+        for item in result:
+            yield from _record_batches(item)

@@ -1,4 +1,4 @@
-"""Cancelling Python code on a thread that no signal reaches."""
+"""Cancellation of Python code on a thread that signals cannot reach."""
 
 from __future__ import annotations
 
@@ -8,9 +8,9 @@ from flowyarn.errors import TaskCancelled
 
 
 def raise_cancelled(thread_id: int) -> None:
-    """Raise TaskCancelled in a thread, at its next call or loop of Python code.
+    """Raise `TaskCancelled` in a thread at its next Python call or loop iteration.
 
-    One that blocks in C gets it when that returns.
+    A thread that is blocked in C code receives the exception when that code returns.
     """
     ctypes.pythonapi.PyThreadState_SetAsyncExc(
         ctypes.c_ulong(thread_id), ctypes.py_object(TaskCancelled)

@@ -1,4 +1,4 @@
-"""Time and timers as user functions see them, and how timers fire."""
+"""Timer services, which provide the current time and timers to user functions."""
 
 from __future__ import annotations
 
@@ -18,10 +18,10 @@ _NEVER: Final = float("inf")
 
 
 class UnkeyedTimerService(TimerService):
-    """Tells the time; timers need a key.
+    """Timer service for non-keyed input. It reports the time but does not support timers.
 
     Attributes:
-        watermark: the operator's current watermark, set by the operator.
+        watermark: The operator's current watermark, set by the operator.
     """
 
     def __init__(self, context: OperatorContext) -> None:
@@ -35,19 +35,19 @@ class UnkeyedTimerService(TimerService):
         return self.watermark
 
     def register_processing_time_timer(self, timestamp: int) -> None:
-        """Refused: there is no key."""
+        """Raise `StateError`, because timers require a keyed input."""
         self._refuse()
 
     def register_event_time_timer(self, timestamp: int) -> None:
-        """Refused: there is no key."""
+        """Raise `StateError`, because timers require a keyed input."""
         self._refuse()
 
     def delete_processing_time_timer(self, timestamp: int) -> None:
-        """Refused: there is no key."""
+        """Raise `StateError`, because timers require a keyed input."""
         self._refuse()
 
     def delete_event_time_timer(self, timestamp: int) -> None:
-        """Refused: there is no key."""
+        """Raise `StateError`, because timers require a keyed input."""
         self._refuse()
 
     def _refuse(self) -> None:
@@ -59,13 +59,14 @@ class UnkeyedTimerService(TimerService):
 
 
 class KeyedTimerService(UnkeyedTimerService):
-    """Timers of the backend's current key.
+    """Timer service whose timers are scoped to the backend's current key.
 
-    In batch mode time stands until the input ends, or that of the key. Then every timer fires, and
-    those that are set meanwhile are not kept, so that it comes to an end.
+    In BATCH mode, time does not advance until the end of the input or of the current key's records.
+    All timers then fire. Timers registered during that phase are discarded, so that it terminates.
 
     Attributes:
-        event, processing: the queues, which the operator fires.
+        event: The queue of event-time timers, which the operator fires.
+        processing: The queue of processing-time timers, which the operator fires.
     """
 
     def __init__(self, context: OperatorContext, backend: KeyedStateBackend) -> None:
@@ -74,11 +75,11 @@ class KeyedTimerService(UnkeyedTimerService):
         self.event = backend.timer_queue(EVENT_TIMERS)
         self.processing = backend.timer_queue(PROCESSING_TIMERS)
         self.over = False
-        #: The earliest time for which the engine was asked to call back (ms).
+        #: The earliest time for which a callback is scheduled, in ms.
         self._asked_ms: float = _NEVER
 
     def register_event_time_timer(self, timestamp: int) -> None:
-        """Ask for a call once the watermark reaches `timestamp`."""
+        """Register a timer that fires when the watermark reaches `timestamp`."""
         if not self.over:
             if timestamp > MAX_WATERMARK:
                 raise _beyond(timestamp)
@@ -87,7 +88,7 @@ class KeyedTimerService(UnkeyedTimerService):
             self.event.add(timestamp, self._backend.key)
 
     def register_processing_time_timer(self, timestamp: int) -> None:
-        """Ask for a call once processing time reaches `timestamp`."""
+        """Register a timer that fires when processing time reaches `timestamp`."""
         if not self.over:
             if timestamp > MAX_WATERMARK:
                 raise _beyond(timestamp)
@@ -103,12 +104,12 @@ class KeyedTimerService(UnkeyedTimerService):
     # ------------------------------------------------------------------------ for the operator
 
     def begin_key(self) -> None:
-        """The timers of a key have fired; time begins anew for the next one."""
+        """Reset the watermark for the next key, after the previous key's timers have fired."""
         self.watermark = NO_TIMESTAMP
         self.over = False
 
     def add(self, event_time: bool, timestamp_ms: int, key: Any, namespace: Any) -> None:
-        """Register a timer of a key and namespace."""
+        """Register a timer for a key and namespace."""
         if self.over:
             return
         if event_time:
@@ -118,13 +119,13 @@ class KeyedTimerService(UnkeyedTimerService):
             self.ask(timestamp_ms)
 
     def ask(self, timestamp_ms: int) -> None:
-        """Have the engine call when processing time reaches that."""
+        """Schedule a processing-time callback, unless an earlier one is already scheduled."""
         if timestamp_ms < self._asked_ms and not self._context.batch:
             self._asked_ms = timestamp_ms
             self._context.register_timer(timestamp_ms)
 
     def ask_again(self) -> None:
-        """Ask the engine for a call when the next processing-time timer is due."""
+        """Schedule a callback for the next processing-time timer."""
         self._asked_ms = _NEVER
         next_ms = self.processing.next_ms()
         if next_ms is not None:

@@ -1,16 +1,17 @@
-"""The operator of a sink: one writer. Who commits what it prepares depends on the job.
+"""The sink operator, which runs one writer. The commit strategy depends on the job.
 
-* With checkpoints the operator repeats its committables in every snapshot until one of them is part
-  of a complete checkpoint. The coordinator commits them then (`coordination.sink`).
-* Without checkpoints, a stream that ends has one moment at which nothing can be lost any more: all
-  subtasks have processed everything. The operator sends its committables to the coordinator.
-* A stream without an end and without checkpoints has neither moment. What its writer has ready is
-  committed *at once*, here: when the writer says so, every `sink.commit-interval`, and when the
-  task ends, also by cancellation or the failure of another operator.
+* With checkpointing, the operator includes its committables in every snapshot until one of these
+  snapshots is part of a completed checkpoint. The coordinator then commits them
+  (`coordination.sink`).
+* A bounded stream without checkpointing can commit safely only after all subtasks have processed
+  all input. The operator sends its committables to the coordinator when its input ends.
+* An unbounded stream without checkpointing has no safe commit point, so the operator itself commits
+  *immediately*. It commits on the writer's request, every `sink.commit-interval`, and when the task
+  ends, even through cancellation or the failure of another operator.
 
-A job without checkpoints can have savepoints. Its sinks wait for none, but a savepoint has what is
-prepared and not known to be committed, and the coordinator commits that when it is complete. So a
-result may be committed twice, which committers have to bear.
+A job without checkpointing can still take savepoints. Its sinks do not wait for them. However, a
+savepoint contains the committables that are not known to be committed, and the coordinator commits
+them when the savepoint completes. Committers must therefore tolerate duplicate commits.
 """
 
 from __future__ import annotations
@@ -46,38 +47,39 @@ from flowyarn_engine.state import pickling
 from flowyarn_engine.state.snapshot import Piece, items_of, items_piece
 
 WRITER_STATE = "writer"
-#: The name of the state of pickled committables. It is sent to the coordinator and never restored
-#: to an operator, so user functions must not have a state of that name.
+#: The name of the state that holds pickled committables. This state is sent to the coordinator and
+#: never restored to an operator, so user functions must not use the name.
 COMMITTABLES_STATE = "_committables"
-#: The first byte of committables that are items of a writer's state, by which `Sink.clean_up` tells
-#: them apart.
+#: The prefix byte that marks an entry among the committables as a writer state item, so that state
+#: items can be identified for `Sink.clean_up`.
 OF_STATE: Final = b"S"
 
-#: The first byte of events that bring committables to the coordinator: more events follow, or this
-#: is the last one.
+#: The prefix bytes of events that carry committables to the coordinator: `MORE` if further events
+#: follow, `LAST` for the final event.
 MORE: Final = b"+"
 LAST: Final = b"."
 
-#: The size of one event with committables, about: a control message may have 64 MiB.
+#: The approximate maximum size of an event with committables. Control messages are limited to 64
+#: MiB.
 EVENT_BYTES_MAX: Final = 1 << 20
 
-#: A stream without checkpoints commits at its end. There is no later moment for another try, so it
-#: tries this often.
+#: The number of commit attempts at the end of a stream without checkpointing, which has no later
+#: opportunity to retry.
 FINAL_COMMIT_TRIES: Final = 3
 
 
 def sink_id(job_id: str, operator_id: str) -> str:
-    """See `SinkWriterContext`."""
+    """Return the sink ID that `SinkWriterContext` exposes to writers."""
     return f"{job_id}-{operator_id[:8]}"
 
 
 def encode(item: Any) -> bytes:
-    """A committable as it travels."""
+    """Serialize a committable."""
     return pickling.dumps(item, "what a sink has prepared")
 
 
 def events_of(committables: Sequence[bytes]) -> Iterator[bytes]:
-    """The events that bring a subtask's committables to the coordinator."""
+    """Yield the events that carry a subtask's committables to the coordinator."""
     part: list[bytes] = []
     size = 0
     for committable in committables:
@@ -90,7 +92,7 @@ def events_of(committables: Sequence[bytes]) -> Iterator[bytes]:
 
 
 class _WriterContext:
-    """A `SinkWriterContext` over an operator's context; keeps the writer's own timers."""
+    """A `SinkWriterContext` that wraps an operator context and manages the writer's timers."""
 
     def __init__(self, context: OperatorContext) -> None:
         self._context = context
@@ -127,18 +129,18 @@ class _WriterContext:
         return self._context.user_code()
 
     def fire(self, now_ms: int) -> None:
-        """Call what is due."""
+        """Run the callbacks of all timers that are due."""
         while self._timers and self._timers[0][0] <= now_ms:
             heapq.heappop(self._timers)[2]()
 
 
 class _Whole:
-    """Entered around calls of a writer whose results are committed at once.
+    """A context manager around writer calls whose results are committed immediately.
 
-    Cancellation does not interrupt them: half a file would be all that is left.
+    Cancellation does not interrupt these calls, because that could leave a partially written file.
 
     Attributes:
-        failed: one of them raised an error: what the writer holds is not to be trusted.
+        failed: Whether a call raised an exception, in which case the writer's data is unreliable.
     """
 
     failed = False
@@ -171,10 +173,10 @@ class SinkWriterOperator(Operator[SinkSpec]):
         self._watermark = NO_TIMESTAMP
         self._recovered: list[Any] = []
         self._finished = False
-        #: Checkpoint id -> the committables prepared for it, until a checkpoint completes.
+        #: Maps checkpoint IDs to their prepared committables, until a checkpoint completes.
         self._prepared: dict[int, list[bytes]] = {}
-        #: Commits results at once, in streams that have neither checkpoints nor an end; None in all
-        #: others.
+        #: The committer for immediate commits in unbounded streams without checkpointing. None in
+        #: all other streams.
         self._committer: Committer | None = None
         self._ready: Sequence[Any] = ()
 
@@ -195,18 +197,18 @@ class SinkWriterOperator(Operator[SinkSpec]):
             self._writer_context.call_later(self._interval_ms, self._complete_regularly)
 
     def _calls(self) -> AbstractContextManager[None]:
-        """Entered around calls of the writer."""
+        """Return the context manager that wraps calls to the writer."""
         return self._whole if self.completes else self.context.user_code()
 
     def _complete_regularly(self) -> None:
-        """Commit what the writer has, as a checkpoint would."""
+        """Flush the writer, commit its results, and schedule the next periodic commit."""
         assert self._writer is not None
         self._writer.flush(False)
         self._commit_ready()
         self._writer_context.call_later(self._interval_ms, self._complete_regularly)
 
     def _commit_wanted(self) -> None:
-        """Commit what the writer has ready, if it said so and no checkpoint will."""
+        """Commit if the writer requested a commit and the operator commits immediately."""
         if self.completes and self._writer_context.commit_wanted:
             self._commit_ready()
 
@@ -248,7 +250,7 @@ class SinkWriterOperator(Operator[SinkSpec]):
                     self._commit_ready()
 
     def snapshot(self, checkpoint: CheckpointRequest) -> Iterator[Piece]:
-        """Writer state, and everything that is prepared and in no complete checkpoint."""
+        """Snapshot the writer state and all committables not yet in a completed checkpoint."""
         writer = self._writer
         assert writer is not None
         with self.context.user_code():
@@ -261,20 +263,25 @@ class SinkWriterOperator(Operator[SinkSpec]):
         return iter([items_piece(name, items) for name, items in pieces.items() if items])
 
     def _prepare(self, checkpoint_id: int) -> None:
-        """Take what is ready, for this checkpoint and those behind it."""
+        """Collect the writer's committables for this checkpoint and later checkpoints."""
         if self._writer is not None and self._sink.two_phase:
             ready = [*self._ready, *self._writer.prepare_commit()]
             self._prepared.setdefault(checkpoint_id, []).extend(map(encode, ready))
 
     def notify_checkpoint(self, checkpoint_id: int, completed: bool) -> None:
-        """What a complete checkpoint has is the coordinator's. (An aborted one's, the next has.)"""
+        """Drop the committables of a completed checkpoint, which the coordinator now owns.
+
+        The committables of an aborted checkpoint are included in the next checkpoint.
+        """
         if completed:
             self._prepared = {
-                one: prepared for one, prepared in self._prepared.items() if one > checkpoint_id
+                prepared_id: prepared
+                for prepared_id, prepared in self._prepared.items()
+                if prepared_id > checkpoint_id
             }
 
     def finish(self) -> None:
-        """Write out everything, and see to it that it is committed."""
+        """Flush the writer and ensure that its remaining results will be committed."""
         writer = self._writer
         assert writer is not None
         with self._calls():
@@ -301,13 +308,13 @@ class SinkWriterOperator(Operator[SinkSpec]):
         )
 
     def close(self) -> None:
-        """Close writer and committer, after what the writer has left of an endless stream."""
-        with self.context.user_code(), ExitStack() as closing:
+        """Close the writer and the committer, after a final commit if commits are immediate."""
+        with self.context.user_code(), ExitStack() as stack:
             if self._committer is not None:
-                closing.callback(self._committer.close)
+                stack.callback(self._committer.close)
             if self._writer is not None:
-                # An ExitStack calls the last callback first: the writer is closed before the rest.
-                closing.callback(self._writer.close)
+                # ExitStack runs callbacks in reverse order, so the writer is closed first.
+                stack.callback(self._writer.close)
                 if self.completes and not self._whole.failed:
                     self._writer.flush(True)
                     self._commit_ready()

@@ -1,4 +1,4 @@
-"""Sinks of one phase: print, collect, discard, and a user's SinkFunction."""
+"""Single-phase sinks: print, collect, discard, and user-defined `SinkFunction`s."""
 
 from __future__ import annotations
 
@@ -30,37 +30,39 @@ from flowyarn_engine.operators.registry import implements
 from flowyarn_engine.operators.sinks.operator import COMMITTABLES_STATE
 from flowyarn_engine.state.snapshot import Piece, items_piece
 
-#: Bytes of a chunk of collected records, about: small enough to interleave, large enough to carry.
+#: The approximate size of a chunk of collected records, in bytes. It is small enough to interleave
+#: with other messages and large enough to send efficiently.
 COLLECT_CHUNK_BYTES: Final = 256 * 1024
 
-#: What a chunk counts at least, towards what may be unfetched: a message has its price.
+#: The minimum size that a chunk counts toward the limit on unfetched bytes. It accounts for the
+#: overhead of a message.
 COLLECT_CHUNK_BYTES_MIN: Final = 4 * 1024
 
-#: With checkpoints: bytes that may wait for the next one, or for the client. They travel in one
-#: message, which may have 64 MiB.
+#: With checkpointing, the maximum number of bytes that wait for the next checkpoint or for the
+#: client. They are sent in one message, which is limited to 64 MiB.
 COLLECT_HELD_BYTES_MAX: Final = 32 << 20
 
-#: Records are pickled in portions of this many before their size is known.
+#: The number of records that are pickled together before their size is known.
 COLLECT_CHUNK_ROWS: Final = 4_096
 
 
 @implements(DiscardSpec)
 class DiscardOperator(Operator[DiscardSpec]):
-    """Takes records and drops them."""
+    """Discards all records."""
 
     takes_columns = True
     only_reads = True
 
     def process_batch(self, batch: RecordBatch, input_index: int = 0) -> None:
-        """Nothing is left to do."""
+        """Discard the batch."""
 
 
 @implements(PrintSpec)
 class PrintOperator(Operator[PrintSpec]):
-    """Writes records to standard output or error, a batch in one write.
+    """Writes records to standard output or standard error, with one write per batch.
 
-    A line begins with `identifier:N> `, `N> ` or `identifier> `: the 1-based subtask only where
-    there are several, as in Flink.
+    Each line starts with `identifier:N> `, `N> ` or `identifier> `. As in Flink, the 1-based
+    subtask number N is printed only if the parallelism is greater than 1.
     """
 
     only_reads = True
@@ -77,17 +79,16 @@ class PrintOperator(Operator[PrintSpec]):
 
     def process_batch(self, batch: RecordBatch, input_index: int = 0) -> None:
         prefix = self._prefix
-        with self.context.user_code():  # `__str__` of a record may be the user's code
+        with self.context.user_code():  # a record's `__str__` may be user code
             text = prefix + f"\n{prefix}".join(self._to_strings(batch.rows())) + "\n"
-            # `sys.stdout` is looked up for each batch, since a program may have redirected it
-            # meanwhile.
+            # Look up the stream for each batch, because the program may have redirected it.
             stream = sys.stderr if self.spec.to_error else sys.stdout
             stream.write(text)
             stream.flush()
 
 
 class _SinkContext(SinkFunction.Context):
-    """What `invoke` is told of a record; one object for all records of a subtask."""
+    """The context passed to `invoke`. One instance is reused for all records of a subtask."""
 
     def __init__(self, context: OperatorContext) -> None:
         self._clock = context.clock
@@ -109,7 +110,7 @@ class LegacySinkOperator(FunctionOperator[LegacySinkSpec]):
     """Calls `SinkFunction.invoke(value, context)`, or a plain callable, for each record."""
 
     def setup(self, context: OperatorContext, output: Output) -> None:
-        """No user code yet."""
+        """Create the sink context without running user code."""
         super().setup(context, output)
         self._sink_context = _SinkContext(context)
 
@@ -139,39 +140,38 @@ class LegacySinkOperator(FunctionOperator[LegacySinkSpec]):
 
 @implements(CollectSpec)
 class CollectOperator(Operator[CollectSpec]):
-    """Sends records to the client in chunks, by way of the JobManager.
+    """Sends records to the client in chunks, through the JobManager.
 
-    Without checkpoints each chunk goes at once; `window_bytes` may be unfetched. With checkpoints
-    chunks are part of the next one, and the client gets them when that is complete: a restart
-    repeats nothing. What the client has not fetched, or no checkpoint has, is limited there too: at
-    the limit the operator asks for a checkpoint. So a client that does not fetch slows the job
-    down, and nobody's memory fills.
+    Without checkpointing, each chunk is sent immediately, and up to `window_bytes` may be
+    unfetched. With checkpointing, chunks become part of the next checkpoint and reach the client
+    when it completes, so a restart produces no duplicates. The data that is unfetched or not yet
+    checkpointed is also limited, and the operator requests a checkpoint at the limit. A client that
+    does not fetch therefore backpressures the job, and memory use stays bounded.
     """
 
     only_reads = True
 
     def setup(self, context: OperatorContext, output: Output) -> None:
-        """Nothing is on its way yet."""
         super().setup(context, output)
         self._checkpointed = context.task.checkpointed
         self._waiting: deque[bytes] = deque()
         self._unacknowledged: deque[int] = deque()
         self._unacknowledged_bytes = 0
-        #: checkpoint id -> the chunks that it has first, until one is complete.
+        #: Maps checkpoint IDs to the chunks that each checkpoint first included, until a checkpoint
+        #: completes.
         self._prepared: dict[int, list[bytes]] = {}
-        #: Lengths of the chunks that are in complete checkpoints and that the client has not
-        #: fetched yet.
+        #: The lengths of the chunks in completed checkpoints that the client has not fetched yet.
         self._unfetched: deque[int] = deque()
         self._held_bytes = 0
         self._has_asked = False
 
     def restore(self, pieces: Iterable[Piece]) -> None:
-        """There is no state: what a complete checkpoint has is the client's."""
+        """Restore nothing, because the chunks of a completed checkpoint belong to the client."""
 
     def process_batch(self, batch: RecordBatch, input_index: int = 0) -> None:
         rows = batch.rows()
         chunks: list[bytes] = []
-        with self.context.user_code():  # pickling a record may call the user's code
+        with self.context.user_code():  # pickling a record may run user code
             for start in range(0, len(rows), COLLECT_CHUNK_ROWS):
                 chunks += _chunks(rows[start : start + COLLECT_CHUNK_ROWS])
         self._waiting.extend(chunks)
@@ -195,7 +195,7 @@ class CollectOperator(Operator[CollectSpec]):
             self.context.send_event(b"full")
 
     def snapshot(self, checkpoint: CheckpointRequest) -> Iterator[Piece]:
-        """All chunks that are in no complete checkpoint."""
+        """Snapshot all chunks that are not yet in a completed checkpoint."""
         # Without checkpoints all chunks were sent before the barrier passed.
         if not self._checkpointed:
             return iter([])
@@ -209,10 +209,15 @@ class CollectOperator(Operator[CollectSpec]):
         return iter([items_piece(COMMITTABLES_STATE, chunks)] if chunks else [])
 
     def notify_checkpoint(self, checkpoint_id: int, completed: bool) -> None:
-        """The client gets what a complete checkpoint has. (An aborted one's, the next has.)"""
+        """Mark the chunks of a completed checkpoint as waiting for the client to fetch them.
+
+        The chunks of an aborted checkpoint are included in the next checkpoint.
+        """
         if completed and self._checkpointed:
-            for one in [one for one in self._prepared if one <= checkpoint_id]:
-                self._unfetched.extend(map(len, self._prepared.pop(one)))
+            for prepared_id in [
+                prepared_id for prepared_id in self._prepared if prepared_id <= checkpoint_id
+            ]:
+                self._unfetched.extend(map(len, self._prepared.pop(prepared_id)))
             self._has_asked = False
             self._hold(0)
 
@@ -225,7 +230,7 @@ class CollectOperator(Operator[CollectSpec]):
             self._send()
 
     def resume(self) -> None:
-        """Go on when chunks were fetched meanwhile."""
+        """Resume sending if the client has fetched chunks in the meantime."""
         self._send()
 
     def _send(self) -> None:
@@ -233,7 +238,7 @@ class CollectOperator(Operator[CollectSpec]):
             chunk = self._waiting.popleft()
             try:
                 self.context.send_event(chunk)
-            except ClusterError as error:  # longer than a control message may be
+            except ClusterError as error:  # the chunk exceeds the size limit for control messages
                 raise _too_large(len(chunk)) from error
             counted = max(len(chunk), COLLECT_CHUNK_BYTES_MIN)
             self._unacknowledged.append(counted)
@@ -249,12 +254,12 @@ def _too_large(length: int) -> OutputError:
 
 
 def _chunks(rows: list[Any]) -> list[bytes]:
-    """The rows pickled, in pieces of about COLLECT_CHUNK_BYTES."""
+    """Pickle the rows into chunks of about `COLLECT_CHUNK_BYTES`."""
     try:
         data = pickle.dumps(rows, protocol=5)
     except (pickle.PicklingError, AttributeError, TypeError):
-        # Only cloudpickle can pickle lambdas and instances of classes that exist in the program's
-        # `__main__` only.
+        # Only cloudpickle can pickle lambdas and instances of classes that exist only in the
+        # program's `__main__`.
         from flowyarn.system import cloudpickle_io
 
         data = cloudpickle_io.dumps(rows, "a collected record")

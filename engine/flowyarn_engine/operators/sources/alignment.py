@@ -1,6 +1,6 @@
-"""A source reader's part in watermark alignment: it reports how far it is, and waits when told to.
+"""The reader side of watermark alignment: reports progress and pauses at the limit.
 
-What it is told comes from `coordination.alignment`, through the source's coordinator.
+The limit is computed in `coordination.alignment` and sent through the source's coordinator.
 """
 
 from __future__ import annotations
@@ -18,10 +18,10 @@ from flowyarn_engine.operators.sources.watermarks import SplitWatermarks
 
 
 class SourceAlignment:
-    """Keeps one reader from running ahead of the group's other ones.
+    """Keeps a reader from running ahead of the other readers in its watermark group.
 
     Attributes:
-        limit_ms: how far event time may come, for now.
+        limit_ms: The maximum event time that the reader may currently advance to.
     """
 
     def __init__(
@@ -37,7 +37,7 @@ class SourceAlignment:
         context.register_timer(self._due_ms)
 
     def report(self, now_ms: int) -> None:
-        """Tell the others how far this reader is, if it is time to."""
+        """Report the reader's event-time progress if the update interval has elapsed."""
         if self._ended or now_ms < self._due_ms:
             return
         self._say(self._watermarks.reached())
@@ -45,7 +45,7 @@ class SourceAlignment:
         self._context.register_timer(self._due_ms)
 
     def end(self) -> None:
-        """Nobody is to wait for this reader any more."""
+        """Report that other readers no longer need to wait for this reader."""
         self._ended = True
         self._say(MAX_WATERMARK)
 
@@ -55,10 +55,11 @@ class SourceAlignment:
             self._context.send_event(events.encode_time(events.REACHED, reached_ms))
 
     def waits(self, reader: SourceReader[Any]) -> bool:
-        """Pause the splits that are too far ahead; whether the reader is not to be polled at all.
+        """Pause the splits that are too far ahead, and return whether to skip polling.
 
         Raises:
-            ConfigurationError: only some are, and the reader cannot pause these alone.
+            ConfigurationError: If only some splits are too far ahead and the reader cannot pause
+                individual splits.
         """
         watermarks = self._watermarks
         if self.limit_ms == MAX_WATERMARK and not watermarks.paused:

@@ -1,6 +1,6 @@
-"""What a source's reader and its coordinator say to each other: one byte for the kind, then data.
+"""Events between a source reader and its coordinator: a kind byte followed by a body.
 
-The payloads are opened only by the job's own processes, never by the JobManager.
+Only the job's own processes decode the payloads. The JobManager never does.
 """
 
 from __future__ import annotations
@@ -9,49 +9,49 @@ from typing import Any, Final
 
 from flowyarn.system.cloudpickle_io import dumps, loads
 
-#: Reader to coordinator: asks for a split.
+#: Reader to coordinator: requests a split.
 REQUEST_SPLIT: Final = b"R"
-#: Coordinator to reader: brings splits to read, as made by `Source.serialize_splits`.
+#: Coordinator to reader: assigns splits, serialized by `Source.serialize_splits`.
 ADD_SPLITS: Final = b"A"
-#: Coordinator to reader: says that no more splits will come.
+#: Coordinator to reader: signals that no more splits will be assigned.
 NO_MORE_SPLITS: Final = b"N"
-#: Reader to coordinator: reports how far event time has come, as made by `encode_time`.
+#: Reader to coordinator: reports event-time progress, encoded by `encode_time`.
 REACHED: Final = b"W"
-#: Coordinator to reader: limits how far event time may go, as made by `encode_time`.
+#: Coordinator to reader: sets the maximum allowed event time, encoded by `encode_time`.
 LIMIT: Final = b"L"
-#: Reader to coordinator: the watermark of a split that has ended, as made by `encode_time`.
+#: Reader to coordinator: the watermark of a finished split, encoded by `encode_time`.
 SPLIT_WATERMARK: Final = b"F"
-#: Coordinator to reader: a watermark for the splits that follow, as made by `encode_time`.
+#: Coordinator to reader: a watermark for subsequent splits, encoded by `encode_time`.
 WATERMARK: Final = b"M"
-#: Either way: carries an event of the source's own, pickled.
+#: Either direction: carries a pickled source-specific event.
 SOURCE_EVENT: Final = b"E"
 
 
 def encode(kind: bytes, body: bytes = b"") -> bytes:
-    """An event as it travels."""
+    """Return the payload for an event with the given kind and body."""
     return kind + body
 
 
 def decode(payload: bytes) -> tuple[bytes, bytes]:
-    """An event's kind and body."""
+    """Split a payload into the event's kind and body."""
     return payload[:1], payload[1:]
 
 
 def encode_time(kind: bytes, timestamp_ms: int) -> bytes:
-    """An event about a time."""
+    """Encode an event whose body is a timestamp."""
     return kind + timestamp_ms.to_bytes(8, "big", signed=True)
 
 
 def decode_time(body: bytes) -> int:
-    """What `encode_time` was given."""
+    """Decode the timestamp in the body of an event created by `encode_time`."""
     return int.from_bytes(body, "big", signed=True)
 
 
 def encode_custom(event: Any) -> bytes:
-    """An event of the source's own."""
+    """Encode a source-specific event."""
     return SOURCE_EVENT + dumps(event, "an event of the source")
 
 
 def decode_custom(body: bytes) -> Any:
-    """What `encode_custom` was given."""
+    """Decode the body of an event created by `encode_custom`."""
     return loads(body)

@@ -1,17 +1,19 @@
-"""The operator of a SourceFunction: `run(ctx)` on a thread of its own, handed over in batches.
+"""The operator for a `SourceFunction`, which runs `run(ctx)` on a dedicated thread.
 
-The function pushes; the task pulls. Between them is a `Handoff`: what the function emits is
-appended there, the task takes all of it at once. The handoff is bounded, so a fast source waits.
+The function pushes records and the task pulls them, with a `Handoff` in between. The function
+appends to the handoff, and the task takes its entire contents as a batch. The handoff is bounded,
+so it backpressures a fast source.
 
-The checkpoint lock. A function that keeps a position changes it and emits under
-`ctx.get_checkpoint_lock()`. A barrier takes the same lock: whoever holds it has emitted and noted
-the position, or neither. The task's thread does not wait for the lock, because others need that
-thread: it tries to take it, and tries again when the function has let go of it. After letting go
-the function waits for a cut that wants the lock, and for room. It never waits inside the lock: no
-barrier could pass then.
+A function that tracks a position updates it and emits records while holding
+`ctx.get_checkpoint_lock()`. A barrier acquires the same lock, so a snapshot includes both the
+emission and the position update, or neither. The task thread has other work and never blocks on the
+lock. It tries to acquire the lock and retries after the function releases it. After releasing the
+lock, the function waits for any pending snapshot and for space in the handoff. It never waits while
+holding the lock, because that would block barriers.
 
-That a function has ended is state: it does not run again after a restore. One that keeps its
-position in state (`CheckpointedFunction`) goes on from there; any other begins anew.
+The state records whether a function has finished, and a finished function does not run again after
+a restore. A function that stores its position in state (`CheckpointedFunction`) resumes from that
+position. Any other function restarts from the beginning.
 """
 
 from __future__ import annotations
@@ -41,21 +43,22 @@ from flowyarn_engine.operators.operator import (
 from flowyarn_engine.operators.registry import implements
 from flowyarn_engine.state.snapshot import Piece, items_of, items_piece
 
-#: At most this many records wait between the function's thread and the task: more add latency.
+#: The maximum number of records buffered between the function's thread and the task. A larger
+#: buffer would add latency.
 HANDOFF_ROWS_MAX: Final = 2_048
 
-#: How long `close` waits for `run` to return after `cancel`, and again after interrupting it (s).
+#: Seconds that `close` waits for `run` to return after `cancel`, and again after interrupting it.
 CLOSE_TIMEOUT_S: Final = 0.2
 
-#: A watermark or status that lies in the handoff between records: (kind, time).
+#: A watermark or idle status between records in the handoff, as (kind, value).
 _Mark = tuple[str, int]
 
-#: The name of the union state that says for each subtask whether its function had ended.
+#: The name of the union state that records whether each subtask's function has finished.
 _ENDED: Final = "_ended"
 
 
 class _CheckpointLock:
-    """A re-entrant lock that calls `on_release` whenever its owner has let go of it for good."""
+    """A reentrant lock that calls `on_release` whenever its owner fully releases it."""
 
     def __init__(self, on_release: Callable[[], None]) -> None:
         self._lock = threading.RLock()
@@ -75,20 +78,23 @@ class _CheckpointLock:
             self._on_release()
 
     def try_take(self) -> bool:
-        """Take the lock if nobody else has it."""
+        """Try to acquire the lock without blocking, and return whether that succeeded."""
         return self._lock.acquire(blocking=False)
 
     def give_back(self) -> None:
-        """Let go of the lock after `try_take`."""
+        """Release the lock after a successful `try_take`."""
         self._lock.release()
 
 
 class Handoff(SourceFunction.SourceContext):
-    """What `run` is given, and what the task takes from. Made on the task's thread.
+    """The source context passed to `run`, which buffers records for the task.
+
+    It must be created on the task thread.
 
     Args:
-        wake: called when there is something to take, or the lock that `hold` did not get.
-        own: makes a record last that the function gives.
+        wake: Called when there is data to take, or when the lock that `hold` failed to acquire is
+            released.
+        own: Copies an emitted record if necessary, so that it is safe to retain.
     """
 
     def __init__(self, wake: Callable[[], None], own: Callable[[Any], Any] = own) -> None:
@@ -99,13 +105,13 @@ class Handoff(SourceFunction.SourceContext):
         self._task_thread = threading.get_ident()
         self._run_thread: int | None = None
         self.lock = _CheckpointLock(self._wait_for_task)
-        self._wanted = False  # the task's thread wants the checkpoint lock, or has it
-        self._taken = False  # the task's thread has the lock; only that thread reads this
-        #: At most this many records wait: as many as the task takes at once, and as many again.
+        self._wanted = False  # the task thread has requested or holds the checkpoint lock
+        self._taken = False  # the task thread holds the lock; read only by that thread
+        #: The maximum number of buffered records: up to twice the task's batch size.
         self.rows_max = HANDOFF_ROWS_MAX
         self._rows: list[Any] = []
         self._times: array[int] | None = None
-        # Watermarks and statuses, each with the number of records before it.
+        # Watermarks and idle statuses, each with the number of preceding records.
         self._marks: list[tuple[int, _Mark]] = []
         self._idle = False
         self._closed = False
@@ -120,12 +126,12 @@ class Handoff(SourceFunction.SourceContext):
             self._add(element, NO_TIMESTAMP)
 
     def collect_with_timestamp(self, element: Any, timestamp: int) -> None:
-        """Emit a record with its event time, in ms."""
+        """Emit a record with an event timestamp in milliseconds."""
         with self.lock:
             self._add(element, int(timestamp))
 
     def collect_all(self, elements: list[Any]) -> None:
-        """Emit many records without timestamps, for functions that have them by the batch."""
+        """Emit a batch of records without timestamps."""
         with self.lock, self._mutex:
             self._active()
             if self._times is not None:
@@ -134,13 +140,15 @@ class Handoff(SourceFunction.SourceContext):
             self._wake()
 
     def emit_watermark(self, mark: Any) -> None:
-        """Say that no older record will come."""
+        """Emit a watermark, which declares that no older record will follow."""
         timestamp = getattr(mark, "timestamp", mark)
         value = timestamp() if callable(timestamp) else timestamp
         self._mark(("watermark", int(value)))
 
     def mark_as_temporarily_idle(self) -> None:
-        """Say that nobody should wait for this source, until its next record."""
+        """Mark the source as idle until its next record, so that it does not hold back
+        watermarks.
+        """
         with self.lock, self._mutex:
             if not self._idle:
                 self._idle = True
@@ -151,7 +159,7 @@ class Handoff(SourceFunction.SourceContext):
         return self.lock
 
     def _add(self, element: Any, timestamp: int) -> None:
-        # A copy, since the function may reuse the object for its next record.
+        # Copy the record, because the function may reuse the object for its next record.
         element = self._own(element)
         with self._mutex:
             self._active()
@@ -176,7 +184,7 @@ class Handoff(SourceFunction.SourceContext):
             self._marks.append((len(self._rows), ("idle", 0)))
 
     def _wait_for_task(self) -> None:
-        """The lock was let go of: wait here while the task takes a cut, or is behind."""
+        """After a lock release, block while a snapshot is pending or the handoff is full."""
         thread = threading.get_ident()
         if thread == self._task_thread:
             return
@@ -189,7 +197,7 @@ class Handoff(SourceFunction.SourceContext):
                 raise TaskCancelled
 
     def run(self, function: Callable[[SourceFunction.SourceContext], None]) -> None:
-        """Run the function to its end, on this thread."""
+        """Run the function to completion on the calling thread."""
         self._run_thread = threading.get_ident()
         try:
             function(self)
@@ -205,19 +213,19 @@ class Handoff(SourceFunction.SourceContext):
     # ----------------------------------------------------------------------- the task's thread
 
     def take(self) -> tuple[list[Any], array[int] | None, list[tuple[int, _Mark]]]:
-        """Everything emitted since the last call: rows, timestamps, and what lies between rows."""
+        """Remove and return the buffered rows, their timestamps, and the markers between them."""
         with self._mutex:
-            taken = self._rows, self._times, self._marks
+            buffered = self._rows, self._times, self._marks
             self._rows, self._times, self._marks = [], None, []
             self._room.notify_all()
-        return taken
+        return buffered
 
     def hold(self) -> bool:
-        """Take the checkpoint lock, if the function does not have it.
+        """Acquire the checkpoint lock unless the function holds it.
 
         Returns:
-            Whether the function holds still now. If not, it will where it next lets go of the lock,
-            and `wake` is called then.
+            Whether the function is now paused. If not, it pauses when it next releases the lock,
+            and `wake` is called at that point.
         """
         with self._mutex:
             self._wanted = True
@@ -225,7 +233,7 @@ class Handoff(SourceFunction.SourceContext):
         return self._taken
 
     def let_go(self) -> None:
-        """Let the function go on, if it was to hold still."""
+        """Resume the function if it was paused or requested to pause."""
         if self._taken:
             self._taken = False
             self.lock.give_back()
@@ -234,7 +242,7 @@ class Handoff(SourceFunction.SourceContext):
             self._room.notify_all()
 
     def close(self) -> None:
-        """Let a waiting function go; it is interrupted when it next emits."""
+        """Unblock a waiting function. The function is interrupted when it next emits."""
         with self._mutex:
             self._closed = True
             self._room.notify_all()
@@ -245,19 +253,19 @@ class LegacySourceOperator(FunctionOperator[LegacySourceSpec], SourceOperator[Le
     """Runs one SourceFunction."""
 
     def setup(self, context: OperatorContext, output: Output) -> None:
-        """No thread yet: `open` starts it."""
+        """Create the handoff. The thread is started later, in `open`."""
         super().setup(context, output)
         self._handoff = Handoff(self._wake, self.own)
         self._thread: threading.Thread | None = None
         self._stopped = False
         self._woken = False
-        #: The checkpoint for which the function's thread must hold still; None while there is none.
+        #: The ID of the checkpoint for which the function's thread must pause, or None.
         self._cutting: int | None = None
-        #: Of restored subtasks: (parallelism, index) -> whether the function had ended.
+        #: Maps (parallelism, index) of restored subtasks to whether their function had finished.
         self._ended: dict[tuple[int, int], bool] = {}
 
     def open(self) -> None:
-        """Open the function and start its thread, unless it had ended."""
+        """Open the function and start its thread, unless it finished before the restore."""
         super().open()
         if self._had_ended():
             self._handoff.done = True
@@ -279,7 +287,8 @@ class LegacySourceOperator(FunctionOperator[LegacySourceSpec], SourceOperator[Le
     def poll(self, max_rows: int) -> str:
         handoff = self._handoff
         handoff.rows_max = min(2 * max_rows, HANDOFF_ROWS_MAX)
-        # Read before the records are taken: else the last ones, added in between, would be missed.
+        # Read the flag before taking the records. Otherwise, final records that are added in
+        # between would be lost.
         done = handoff.done
         if self._stopped and not done:
             done = handoff.hold()
@@ -291,30 +300,30 @@ class LegacySourceOperator(FunctionOperator[LegacySourceSpec], SourceOperator[Le
         return PollStatus.NOTHING
 
     def prepare_barrier(self, checkpoint: CheckpointRequest) -> None:
-        """Stop the function at a consistent point and emit what it has emitted until then."""
+        """Pause the function at a consistent point and emit its buffered records."""
         self._cutting = checkpoint.checkpoint_id
         self.resume()
 
     def resume(self) -> None:
-        """Try again to stop the function."""
+        """Retry pausing the function."""
         self.suspended = not self._handoff.hold()
         # Records emitted before the function's thread stops belong before the barrier.
         self._emit_all()
 
     @property
     def waits_for_mail(self) -> bool:
-        """Whether it waits until the function lets go of the lock."""
+        """Whether the operator is waiting for the function to release the checkpoint lock."""
         return self.suspended
 
     def snapshot(self, checkpoint: CheckpointRequest) -> Iterator[Piece]:
-        """Ask the function for its state, if it keeps some, and let it go on."""
+        """Snapshot the function's state, if any, and resume the function."""
         try:
             return super().snapshot(checkpoint)
         finally:
             self._let_go()
 
     def notify_checkpoint(self, checkpoint_id: int, completed: bool) -> None:
-        """A checkpoint is over, perhaps before its cut."""
+        """Resume the function if the checkpoint ended before its snapshot was taken."""
         if checkpoint_id == self._cutting:
             self._let_go()
         super().notify_checkpoint(checkpoint_id, completed)
@@ -326,32 +335,34 @@ class LegacySourceOperator(FunctionOperator[LegacySourceSpec], SourceOperator[Le
             self._handoff.let_go()
 
     def state_pieces(self) -> Iterator[Piece]:
-        """Take the function's state, and whether it has ended."""
+        """Return the function's state and a flag for whether the function has finished."""
         task, handoff = self.context.task, self._handoff
         ended = handoff.done and handoff.error is None
         item = ((task.parallelism, task.subtask_index), ended)
         return chain([items_piece(_ENDED, [item], "union")], super().state_pieces())
 
     def restore_piece(self, piece: Piece) -> None:
-        """Take back state; also that of other subtasks, if it says whether they had ended."""
+        """Restore a piece of state, including the finished flags of other subtasks."""
         if piece.state.name == _ENDED:
             self._ended.update(items_of(piece))
         else:
             super().restore_piece(piece)
 
     def _had_ended(self) -> bool:
-        """Whether this subtask's function had; with another parallelism, whether all had."""
+        """Return whether this subtask's function had finished. After rescaling, all must have."""
         task, ended = self.context.task, self._ended
         return ended.get(
             (task.parallelism, task.subtask_index), bool(ended) and all(ended.values())
         )
 
     def stop(self) -> None:
-        """Stop the function at a consistent point, for good; what it has emitted is taken."""
+        """Stop the function permanently at a consistent point. Buffered records are still
+        emitted.
+        """
         self._stopped = True
 
     def close(self) -> None:
-        """Cancel the function, wait a little, interrupt it, and close it."""
+        """Cancel the function, interrupt it if it does not return in time, and close it."""
         thread, self._thread = self._thread, None
         self._handoff.let_go()
         try:

@@ -1,4 +1,4 @@
-"""The operator of a FLIP-27 source: polls the reader, keeps its splits in the snapshot."""
+"""The operator for a FLIP-27 source, which polls the reader and snapshots its splits."""
 
 from __future__ import annotations
 
@@ -31,8 +31,8 @@ if TYPE_CHECKING:
     from flowyarn_engine.operators.sources.alignment import SourceAlignment
     from flowyarn_engine.operators.sources.watermarks import SplitWatermarks
 
-#: The name of the list state of splits. Each split is an item, so that a restore can spread them
-#: anew.
+#: The name of the list state that holds splits. Each split is a separate item, so that a restore
+#: can redistribute them.
 SPLITS_STATE = "splits"
 
 _STATUS = {
@@ -42,7 +42,7 @@ _STATUS = {
 
 
 class _ReaderContext:
-    """A `SourceReaderContext` over an operator's context."""
+    """A `SourceReaderContext` that wraps an operator context."""
 
     def __init__(
         self, context: OperatorContext, output: Output, of_time: frozenset[int | str] | None
@@ -50,13 +50,13 @@ class _ReaderContext:
         self._context = context
         chained = output.chained() if isinstance(output, ChainOutput) else []
         self.fields_read: frozenset[int | str] | None = None
-        # Under a debugger all fields are read: somebody may look at the whole record.
+        # Read all fields under a debugger, because the user may inspect the whole record.
         if isinstance(output, ChainOutput) and of_time is not None and not watched():
             read = output.fields_read()
             self.fields_read = None if read is None else read | of_time
-        on_columns = [one.takes_columns or one.tries_columns for one in chained]
-        self.columns_wanted = any(on_columns)
-        self.rows_wanted = not all(on_columns)
+        vectorized = [operator.takes_columns or operator.tries_columns for operator in chained]
+        self.columns_wanted = any(vectorized)
+        self.rows_wanted = not all(vectorized)
         self.source_id = f"{context.task.job_id}-{context.operator_id[:8]}"
         self.subtask_index = context.task.subtask_index
         self.parallelism = context.task.parallelism
@@ -78,8 +78,7 @@ class _ReaderContext:
             self._context.mailbox.post(self._on_wake)
 
     def _on_wake(self) -> None:
-        # Whether the mailbox has been woken. Any mail is enough: the task polls the source again
-        # after it.
+        # Only the flag needs to be reset, because the task polls the source after any mail.
         self._woken = False
 
 
@@ -105,11 +104,13 @@ class SourceReaderOperator(SourceOperator[SourceSpec]):
             self._restored.extend(items_of(piece))
 
     def open(self) -> None:
-        """Make the reader, give it restored splits, let it ask for more."""
+        """Create the reader, add the restored splits, and start the reader."""
         with self.context.user_code():
             self._open_watermarks()
-            of_time = frozenset() if self._watermarks is None else self._watermarks.fields_read
-            context = _ReaderContext(self.context, self.output, of_time)
+            timestamp_fields = (
+                frozenset() if self._watermarks is None else self._watermarks.fields_read
+            )
+            context = _ReaderContext(self.context, self.output, timestamp_fields)
             reader = self._source.create_reader(context)
             self._reader = reader
             with restoring(self.context.operator_name):
@@ -152,9 +153,9 @@ class SourceReaderOperator(SourceOperator[SourceSpec]):
             self._alignment = SourceAlignment(strategy.alignment, context, self._watermarks)
 
     def advance_processing_time(self, now_ms: int) -> None:
-        """Ask the watermark generators; report to other sources."""
+        """Run the periodic watermark generation and report progress for watermark alignment."""
         assert self._watermarks is not None, "a timer without watermarks"
-        # A busy task gets its timers late, so the clock is read here.
+        # Read the clock again, because timers fire late in a busy task.
         now_ms = self.context.clock.now_ms()
         if 0 < self._periodic_ms <= now_ms:
             with self.context.user_code():
@@ -181,8 +182,8 @@ class SourceReaderOperator(SourceOperator[SourceSpec]):
             if self._watermarks is not None and batch is not None:
                 batch = self._watermarks.stamp(polled.split_id, batch)
         if batch is not None:
-            # A user's reader may reuse its record objects, so records are copied if that is
-            # configured.
+            # A user-defined reader may reuse its record objects, so copy them unless object reuse
+            # is enabled.
             self.output.emit(batch if self._reuses_objects else batch.own_records())
         if polled.side is not None:
             self.output.emit_side(*polled.side)
@@ -202,7 +203,7 @@ class SourceReaderOperator(SourceOperator[SourceSpec]):
         return PollStatus.END
 
     def handle_event(self, payload: bytes) -> None:
-        """Splits, or the end of them, or something of the source's own."""
+        """Handle a coordinator event, such as a split assignment or a source-specific event."""
         reader = self._reader
         assert reader is not None, "an event before open"
         kind, body = events.decode(payload)
@@ -224,7 +225,7 @@ class SourceReaderOperator(SourceOperator[SourceSpec]):
                 reader.handle_source_event(events.decode_custom(body))
 
     def snapshot(self, checkpoint: CheckpointRequest) -> Iterator[Piece]:
-        """The reader's splits; serialised now, they are small."""
+        """Snapshot the reader's splits. They are small, so they are serialized synchronously."""
         reader = self._reader
         assert reader is not None, "a snapshot before open"
         with self.context.user_code():
@@ -238,11 +239,11 @@ class SourceReaderOperator(SourceOperator[SourceSpec]):
                 self._reader.notify_checkpoint_complete(checkpoint_id)
 
     def stop(self) -> None:
-        """Emit nothing more."""
+        """Stop emitting records."""
         self._stopped = True
 
     def close(self) -> None:
-        """Close the reader, and what the watermark strategy calls."""
+        """Close the reader and the functions that the watermark strategy calls."""
         reader, self._reader = self._reader, None
         try:
             if reader is not None:

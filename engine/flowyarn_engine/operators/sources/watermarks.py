@@ -1,12 +1,11 @@
-"""Event time at a source, split by split.
+"""Per-split timestamps and watermarks in a source.
 
-Splits are read at different paces, so each has an `EventTime` of its own and the source's watermark
-is the smallest of theirs. An idle split is left out of it, and a finished one does not count any
-more.
+Splits are read at different rates, so each split has its own `EventTime`. The source's watermark is
+the minimum of the split watermarks, excluding idle and finished splits.
 
-A split is *led* where its source says so (`Source.uses_enumerator_watermarks`): its watermark is
-the last one that the enumerator has sent before it. How far its own records have come, the
-enumerator is told when the split ends.
+A source can declare a split to be *enumerator-driven* (`Source.uses_enumerator_watermarks`). The
+watermark of such a split is the last watermark that the enumerator sent before the split. When the
+split finishes, the watermark of its own records is reported to the enumerator.
 """
 
 from __future__ import annotations
@@ -20,15 +19,17 @@ from flowyarn_engine.operators.operator import Output
 
 
 class SplitWatermarks:
-    """Gives the records of splits their timestamps, and emits the combined watermark.
+    """Assigns timestamps to the records of each split and emits the combined watermark.
 
     Args:
-        watermarks: False: timestamps only (batch mode, where event time only ends).
+        watermarks: If False, only assign timestamps. This is for batch mode, where event time
+            advances only at the end of the input.
 
     Attributes:
-        silent: there is nothing to ask for periodically.
-        fields_read: the fields of records that it looks at; None: whole records.
-        paused: splits that are too far ahead of other sources (watermark alignment).
+        silent: Whether periodic watermark generation is unnecessary.
+        fields_read: The record fields that the strategy reads, or None if it needs whole records.
+        paused: The splits that watermark alignment has paused for being too far ahead of other
+            sources.
     """
 
     def __init__(
@@ -45,12 +46,12 @@ class SplitWatermarks:
         self._without = self._new()
         self.silent = self._without.silent
         self.fields_read = self._without.fields_read
-        #: The watermark of the last split that ended. It is held back in case another split follows
-        #: at once.
+        #: The watermark of the last finished split. It is held back in case another split follows
+        #: immediately.
         self._left_ms = NO_TIMESTAMP
         self._rests = False
         self.paused: set[str] = set()
-        #: The enumerator's last watermark; and the splits that are led, with theirs.
+        #: The enumerator's last watermark, and the watermark of each enumerator-driven split.
         self._sent_ms = NO_TIMESTAMP
         self._led: dict[str, int] = {}
 
@@ -58,12 +59,12 @@ class SplitWatermarks:
         return EventTime(self._strategy, self._clock, watermarks=self._watermarks)
 
     def sent(self, timestamp_ms: int) -> None:
-        """The enumerator says how far time has come for the splits that follow."""
+        """Record the watermark that the enumerator sent for subsequent splits."""
         self._sent_ms = max(self._sent_ms, timestamp_ms)
         self.emit()
 
     def added(self, split_id: str, *, is_led: bool = False) -> None:
-        """A split will be read: until its first record nobody knows how far it is."""
+        """Register a split. Its event-time progress is unknown until its first record."""
         if split_id not in self._splits:
             self._splits[split_id] = self._new()
             self._without.stay_active()
@@ -74,45 +75,45 @@ class SplitWatermarks:
             self._say_idle(False)
 
     def stamp(self, split_id: str, batch: RecordBatch) -> RecordBatch:
-        """The batch with timestamps; with marks where a generator spoke. Runs user code."""
+        """Return the batch with timestamps and any generated watermarks. Runs user code."""
         self.added(split_id)
         split = self._splits[split_id]
         split.idle = False
         batch = split.assign(batch)
         if batch.watermarks and (len(self._splits) > 1 or self._led):
-            # With several splits, the watermarks of one mean nothing alone. They are removed, and
-            # the combined watermark follows the batch.
+            # With several splits, a single split's watermarks are not valid for the source. Remove
+            # them. The combined watermark follows the batch.
             batch = batch.with_watermarks()
         elif batch.watermarks:
             self._emitted = max(self._emitted, batch.watermarks[-1][1])
         return batch
 
     def finished(self, split_id: str) -> int:
-        """Nothing more comes from that split: it holds nothing back any more. Runs user code.
+        """Remove a finished split, so that it no longer holds back the watermark. Runs user code.
 
-        The next one (of many small files, say) may begin with older records. They are not late
-        because of this one, unless there is no next one for a while.
+        The next split may start with older records, for example when reading many small files. The
+        finished split does not make these records late, unless no split follows for a while.
 
         Returns:
-            What the enumerator is to be told: the watermark of its records, if it was led and has
-            one; else NO_TIMESTAMP.
+            The watermark to report to the enumerator. This is the watermark of the split's records
+            if the split was enumerator-driven and has one, and `NO_TIMESTAMP` otherwise.
         """
         split = self._splits.pop(split_id, None)
-        was_led = self._led.pop(split_id, None) is not None
+        enumerator_driven = self._led.pop(split_id, None) is not None
         self.emit()
-        if split is None or (self._splits and not was_led):
+        if split is None or (self._splits and not enumerator_driven):
             return NO_TIMESTAMP
         split.periodic()
-        if was_led:
+        if enumerator_driven:
             return split.watermark
         self._left_ms = split.watermark
         return NO_TIMESTAMP
 
     def periodic(self, late_ms: int) -> None:
-        """Ask every split how far it has come, and whether it is idle. Runs user code.
+        """Update the watermark and idleness of every split. Runs user code.
 
         Args:
-            late_ms: how much later than asked for the call comes.
+            late_ms: The delay of this call relative to its scheduled time.
         """
         for split_id, split in self._splits.items():
             if split_id in self.paused or split_id in self._led:
@@ -129,29 +130,31 @@ class SplitWatermarks:
             self._say_idle(True)
 
     def reached(self) -> int:
-        """How far the source has come; MAX_WATERMARK where nobody is to wait for it."""
+        """Return the source's event-time progress, or `MAX_WATERMARK` if the source is idle."""
         if self._idle:
             return MAX_WATERMARK
-        active = [self._reached(one) for one, split in self._splits.items() if not split.idle]
-        return min((one for one in active if one != NO_TIMESTAMP), default=self._emitted)
+        active = [self._reached(value) for value, split in self._splits.items() if not split.idle]
+        return min((value for value in active if value != NO_TIMESTAMP), default=self._emitted)
 
     def _reached(self, split_id: str) -> int:
-        # The records of a led split do not count: time only advances when it ends, so a pause
-        # because of them would last for ever.
+        # Ignore the records of an enumerator-driven split. Time advances only when that split
+        # finishes, so a pause caused by its records would never end.
         return self._led.get(split_id, self._splits[split_id].reached)
 
     def pause_beyond(self, limit_ms: int) -> tuple[set[str], set[str]]:
-        """Find the splits that are further than `limit_ms`: those to pause now, and to resume."""
+        """Mark the splits beyond `limit_ms` as paused, and return the IDs to pause and to
+        resume.
+        """
         ahead = {split_id for split_id in self._splits if self._reached(split_id) > limit_ms}
         before, self.paused = self.paused, ahead
         return ahead - before, before - ahead
 
     def all_paused(self) -> bool:
-        """Whether every split is to wait."""
+        """Return whether there are splits and all of them are paused."""
         return bool(self.paused) and len(self.paused) == len(self._splits)
 
     def emit(self) -> None:
-        """Emit the combined watermark if it advanced, and whether anybody is to wait for it."""
+        """Emit the combined watermark if it advanced, and the idle status if it changed."""
         splits = self._splits.values()
         if self._led or not splits:
             self._emit(min(self._led.values(), default=self._sent_ms))

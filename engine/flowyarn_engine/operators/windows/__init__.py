@@ -1,1 +1,1 @@
-"""Windows on keyed streams, and joins by window."""
+"""Windows on keyed streams, and window joins."""

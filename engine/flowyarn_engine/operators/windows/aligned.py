@@ -1,10 +1,10 @@
-"""Tumbling and sliding windows with the usual trigger: the fast way.
+"""The fast path for tumbling and sliding windows with the default trigger.
 
-These windows end for all keys at the same time. So there are no timers and no trigger state: a
-window keeps tables from key to contents, records get into it many at once, and when time passes its
-end all its keys fire: the watermark, or processing time, which is the same for a whole batch. Where
-late records are allowed it is kept then, apart from those that have to fire. Keys fire in the order
-of their first records.
+These windows end at the same time for all keys, so they need no per-key timers and no trigger
+state. Each window has tables that map keys to contents, and records are added in batches. All keys
+of a window fire when the watermark or processing time passes the window's end. Processing time is
+the same for a whole batch. With allowed lateness, a fired window is retained separately from the
+windows that have yet to fire. Keys fire in the order of their first records.
 """
 
 from __future__ import annotations
@@ -47,29 +47,29 @@ if TYPE_CHECKING:
 
 
 def is_aligned(spec: WindowSpec) -> bool:
-    """Whether the windows of a spec can be kept so."""
+    """Return whether `AlignedWindows` supports a window specification."""
     assigner, trigger = spec.assigner, spec.trigger
-    usual = EventTimeTrigger if assigner.is_event_time() else ProcessingTimeTrigger
-    if spec.evictor is not None or not (trigger is None or type(trigger) is usual):
+    default_trigger = EventTimeTrigger if assigner.is_event_time() else ProcessingTimeTrigger
+    if spec.evictor is not None or not (trigger is None or type(trigger) is default_trigger):
         return False
     if type(assigner) in (SlidingEventTimeWindows, SlidingProcessingTimeWindows):
-        # If windows slide by more than their length, a record in a gap between them can still be
-        # late: only the general windows handle that.
+        # If the slide exceeds the window size, a record in a gap between windows can still be late.
+        # Only the general implementation handles that case.
         return assigner._slide <= assigner._size  # type: ignore[no-any-return]
     kinds = (TumblingEventTimeWindows, TumblingProcessingTimeWindows)
     return type(assigner) in kinds and assigner.is_aligned
 
 
-#: With fewer windows for each record than this, adding the record to each window is cheaper than
-#: panes.
+#: The minimum number of windows per record for using panes. With fewer windows, it is cheaper to
+#: add the record to each window.
 _PANES_MIN: Final = 4
 
-#: A window's results are emitted in batches of at most this many.
+#: The maximum number of rows in a batch of window results.
 _ROWS_OUT_MAX: Final = 65_536
 
 
 class AlignedWindows(Windows):
-    """See the module's text."""
+    """Tumbling or sliding time windows that fire for all keys at the same time."""
 
     form = OPEN
     follows = (BY_WINDOW,)
@@ -85,10 +85,10 @@ class AlignedWindows(Windows):
         self._contents = operator.contents
         tumbling = self._slide == self._size
         self.gives_all = tumbling and not operator.lateness_ms
-        #: Whether a record needs to be copied for each window: functions may change records that
-        #: other windows have, too.
+        #: Whether records must be copied for each window, because functions may modify records that
+        #: other windows also hold.
         self._shares = not (tumbling or operator.only_reads or self._contents.are_records)
-        #: Whether the windows are reduced by a plain function; see `_reduced`.
+        #: Whether a reduce function aggregates the windows. See `_reduced`.
         reduces = isinstance(self._contents, Reduced)
         self._key_function = inline_key(operator.context.blob.keys[0]) if reduces else None
         self._panes: Panes | None = None
@@ -97,8 +97,11 @@ class AlignedWindows(Windows):
             self._use_memory()
 
     def _use_memory(self) -> None:
-        """Keep windows in panes where records would fall into many whose parts can be merged, and
-        built-in aggregates of columns in arrays."""
+        """Enable in-memory optimizations.
+
+        Panes are used if each record belongs to many windows and partial results can be merged.
+        Arrays are used for built-in aggregates of columns.
+        """
         operator, contents = self._operator, self._contents
         count, rest = divmod(self._size, self._slide)
         if operator.context.blob.facts.merges and count >= _PANES_MIN and not rest:
@@ -132,14 +135,15 @@ class AlignedWindows(Windows):
 
     def add_batch(self, batch: RecordBatch) -> bool:
         if self._dense is not None:
-            on_columns = batch.has_columns and not (batch.has_rows or batch.watermarks)
-            return on_columns and self._by_columns(batch, self._dense)
+            vectorized = batch.has_columns and not (batch.has_rows or batch.watermarks)
+            return vectorized and self._by_columns(batch, self._dense)
         return self._key_function is not None and self._reduced(batch)
 
     def _reduced(self, batch: RecordBatch) -> bool:
-        """Reduce a batch that falls into one window, computing its keys on the way.
+        """Reduce a batch that belongs to a single window, computing the keys inline.
 
-        So each record is touched once, while it is in the cache. False where it takes more.
+        Each record is accessed only once, while it is in the CPU cache. Return False if the batch
+        needs the general path.
         """
         stamps = self._stamps(batch)
         if stamps is None or batch.watermarks or batch.keys is not None:
@@ -159,7 +163,9 @@ class AlignedWindows(Windows):
         return True
 
     def _stamps(self, batch: RecordBatch) -> array[int] | None:
-        """The times by which the records of a batch get into windows; None where they have none."""
+        """Return the times that assign the batch's records to windows, or None if there are
+        none.
+        """
         operator = self._operator
         return batch.timestamps if operator.event_time else operator.now_for(len(batch))
 
@@ -182,7 +188,7 @@ class AlignedWindows(Windows):
         newest: Any,
         out: Chunk,
     ) -> Iterator[RecordBatch]:
-        """Records into windows: each window's start, and which records fall into it."""
+        """Add records to windows. `placed` pairs each window start with its record indexes."""
         late: list[int] = []
         fired: list[tuple[int, int]] = []
         shared = self._shares and not all_immutable(rows)
@@ -198,13 +204,13 @@ class AlignedWindows(Windows):
                     self._windows.reopen(start, _chosen(keys, members))
                 add(self._window(start), members)
             elif self._is_over(start, self._operator.lateness_ms):
-                # If even a record's newest window is gone, the record is late.
+                # A record is late if even its newest window has expired.
                 late.extend(i for i in members if newest[i] == start)
             else:
                 fired.extend((i, -start) for i in members)
         for i, start in sorted(fired):
-            # The window has fired already and is kept for late records: each of them makes it fire
-            # again.
+            # The window has already fired and is retained for late records. Each late record fires
+            # it again.
             window = self._window(-start, FIRED)
             yield from self._fire_keys(window, [add(window, (i,))], out)
         if late:
@@ -214,25 +220,27 @@ class AlignedWindows(Windows):
     def _into_panes(
         self, panes: Panes, placed: Placed, keys: list[Any], rows: list[Any]
     ) -> list[tuple[int, list[int]]]:
-        """Records into panes: each pane's start, and which records fall into it.
+        """Add records to panes. `placed` pairs each pane start with its record indexes.
 
         Returns:
-            The windows that want records for themselves, in the same form.
+            The windows that do not use panes, each with the indexes of the records to add to it.
         """
-        apart: dict[int, list[int]] = {}
+        direct: dict[int, list[int]] = {}
         for last, members in placed:
             starts = range(last, last - self._size, -self._slide)
             others = [start for start in starts if not self._is_paned(panes, start)]
             for start in others:
-                apart.setdefault(start, []).extend(members)
+                direct.setdefault(start, []).extend(members)
             if len(others) < panes.size:
                 pane = panes.writable(self._placement.number(last))
                 self._contents.add_to(pane, _chosen(keys, members), _chosen(rows, members))
-        return [(start, sorted(members)) for start, members in sorted(apart.items())]
+        return [(start, sorted(members)) for start, members in sorted(direct.items())]
 
     def _is_paned(self, panes: Panes, start: int) -> bool:
-        """Whether a window takes its records from panes. All do from their first record on, but for
-        those that have fired."""
+        """Return whether a window uses panes.
+
+        Every window uses panes from its first record, unless it has already fired.
+        """
         if start in self._windows.fired or self._is_over(start):
             return False
         if start not in self._windows.open:
@@ -240,7 +248,7 @@ class AlignedWindows(Windows):
         return self._window(start).dense is not None
 
     def _is_over(self, start: int, lateness_ms: int = 0) -> bool:
-        """Whether a window has fired for records that come now, and is not kept that long."""
+        """Return whether the window's end plus `lateness_ms` has passed for incoming records."""
         return start + self._size - 1 + lateness_ms <= self._operator.passed_ms
 
     def _window(self, start: int, name: str = OPEN) -> AlignedWindow:
@@ -251,7 +259,7 @@ class AlignedWindows(Windows):
     # -------------------------------------------------------------------------------- columns
 
     def _by_columns(self, batch: RecordBatch, dense: DenseWindows) -> bool:
-        """Add a batch on its columns; False where rows are needed after all."""
+        """Add a batch with vectorized operations. Return False if it must be added as rows."""
         stamps = self._stamps(batch)
         values = None if stamps is None else dense.values_of(batch)
         if stamps is None or values is None:
@@ -264,16 +272,16 @@ class AlignedWindows(Windows):
         rest: list[tuple[int, Sequence[int]]] = []
         for start, chosen in windows:
             takes_columns = not (start in self._windows.fired or self._is_over(start))
-            # Records of other windows are late: they are dropped, or make the window fire again one
-            # by one.
+            # Records for the other windows are late. They are dropped, or each of them fires the
+            # window again.
             if takes_columns:
                 if start not in self._windows.open:
                     self._window(start).dense = dense.new_window(values)
                 window = self._window(start).dense
                 takes_columns = dense.add(window, batch.columns(), chosen, numbers, values)
             if not takes_columns:
-                every = range(len(stamps))
-                rest.append((start, every if isinstance(chosen, slice) else chosen.tolist()))
+                all_indexes = range(len(stamps))
+                rest.append((start, all_indexes if isinstance(chosen, slice) else chosen.tolist()))
         if rest:
             self._operator.run_chunks(self._rest(batch, stamps, rest, newest))
         return True
@@ -285,7 +293,7 @@ class AlignedWindows(Windows):
         rest: list[tuple[int, Sequence[int]]],
         newest: Any,
     ) -> Iterator[RecordBatch]:
-        """Records of a batch that windows want as rows."""
+        """Add the records that could not be added as columns to their windows as rows."""
         keys = self._operator.keys_of(batch, 0)
         assert keys is not None, "windows need a key"
         out = Chunk(with_timestamps=True, private=not self._operator.only_reads)
@@ -312,20 +320,22 @@ class AlignedWindows(Windows):
         return self._last_ms(min(self._windows.open)) if self._windows.open else None
 
     def _ends_by(self, watermark: int) -> bool:
-        """Whether windows end by watermarks, or by this one: a batch's input ended."""
+        """Return whether a watermark can end windows: in event time, or at the end of batch
+        input.
+        """
         operator = self._operator
         return operator.event_time or (operator.context.batch and watermark == MAX_WATERMARK)
 
     def _last_ms(self, start: int) -> int:
-        """The last time of a window: one that would end after all time ends with it."""
+        """Return the maximum timestamp of a window, capped at `MAX_WATERMARK`."""
         return min(start + self._size - 1, MAX_WATERMARK)
 
     def _is_gone(self, start: int, now_ms: int) -> bool:
-        """Whether a window is not even kept for late records."""
+        """Return whether a window has expired, including its allowed lateness."""
         return min(self._last_ms(start) + self._operator.lateness_ms, MAX_WATERMARK) <= now_ms
 
     def _end_windows(self, now_ms: int, out: Chunk) -> Iterator[RecordBatch]:
-        """Fire windows whose last time is reached, and forget those that are over."""
+        """Fire the windows whose maximum timestamp has been reached, and drop expired windows."""
         windows = self._windows
         for start in sorted({*windows.open, *windows.fired} if windows.fired else windows.open):
             if self._last_ms(start) > now_ms:
@@ -341,7 +351,7 @@ class AlignedWindows(Windows):
                 windows.keep(start)
 
     def _fire_window(self, window: AlignedWindow, out: Chunk) -> Iterator[RecordBatch]:
-        """Emit what all keys have of a window: as columns, if it is in arrays."""
+        """Emit a window's results for all keys, as columns if the window is stored in arrays."""
         arrays: Any = window.dense
         if self._dense is None or arrays is None or self._operator.calls:
             yield from self._fire_keys(window, window.tables[0].key_chunks(CHUNK_ROWS_MAX), out)
@@ -362,7 +372,7 @@ class AlignedWindows(Windows):
             yield from self._operator.fire(window.window, keys, results, out)
 
     def _drop(self, start: int) -> None:
-        """A window is over for good."""
+        """Drop an expired window and clear its state."""
         for windows in (self._windows.open, self._windows.fired):
             window = windows.pop(start, None)
             if window is not None:
@@ -392,5 +402,5 @@ class AlignedWindows(Windows):
 
 
 def _chosen(values: list[Any], members: Sequence[int]) -> list[Any]:
-    """Those at some positions; the same list where these are all."""
+    """Return the values at the given indexes, or the same list if all are selected."""
     return values if len(members) == len(values) else [values[index] for index in members]

@@ -1,8 +1,8 @@
-"""What a key has of a window: how records get into it, and what comes out.
+"""The per-key contents of a window: how records are added and results are computed.
 
-Sessions, windows of a number of records and those of any trigger hold it as one value. Windows that
-end for all keys at once hold it in tables, and add many records at a time, so that nothing but the
-user's own function is called for each.
+Session windows, count windows and windows with arbitrary triggers store the contents as a single
+value. Aligned windows, which end for all keys at once, store the contents in tables. They add
+records in batches, so that only the user function is called for each record.
 """
 
 from __future__ import annotations
@@ -24,12 +24,12 @@ Tables = Sequence[StateTable]
 
 
 class Contents(ABC):
-    """What keys have of the windows of an operator.
+    """The representation of the per-key window contents of an operator.
 
     Attributes:
-        state: the kind of state that it is, as `StateTable.kind` has it.
-        form: the same in words, as in the types of tables.
-        tables: how many tables an aligned window has for it.
+        state: The kind of state, as in `StateTable.kind`.
+        form: The descriptive name of that kind, as used in table types.
+        tables: The number of tables that an aligned window needs for the contents.
     """
 
     state: ClassVar[str]
@@ -38,60 +38,62 @@ class Contents(ABC):
 
     @property
     def are_records(self) -> bool:
-        """Whether a window holds its records, not one value."""
+        """Whether a window stores its records rather than a single aggregated value."""
         return self.state == "list"
 
     @property
     def type_info(self) -> TypeInformation | None:
-        """The type of what windows give; None where it is not known."""
+        """The type of the window results, or None if it is unknown."""
         return None
 
     def learn(self, records: TypeInformation | None) -> None:  # noqa: B027
-        """Take the type of a batch, where it has one."""
+        """Record the type of an input batch, if it is known."""
 
     @abstractmethod
     def first(self, row: Any) -> Any:
-        """What a window holds after its first record."""
+        """Return the contents of a window after its first record."""
 
     @abstractmethod
     def add(self, row: Any, held: Any) -> Any:
-        """What a window holds after another record, given what it held."""
+        """Add a record to a window's contents and return the new contents."""
 
     @abstractmethod
     def merge(self, a: Any, b: Any) -> Any:
-        """What a window holds that was made of two, given what these held."""
+        """Merge the contents of two windows and return the result."""
 
     def result(self, key: Any, held: Any) -> Any:
-        """What the window of a key gives, or its function gets."""
+        """Return the result of a key's window, which is emitted or passed to the window
+        function.
+        """
         return held
 
     def of_records(self, key: Any, records: list[Any]) -> list[Any]:
-        """What a function gets of records that were kept for an evictor."""
+        """Return the window function's input for records that were retained for an evictor."""
         if not records:
             return []
-        held = self.first(records[0])
+        contents = self.first(records[0])
         for row in records[1:]:
-            held = self.add(row, held)
-        return [self.result(key, held)]
+            contents = self.add(row, contents)
+        return [self.result(key, contents)]
 
     # --------------------------------------------------------------------------------- tables
 
     @abstractmethod
     def add_to(self, held: dict[Any, Any], keys: Sequence[Any], rows: Sequence[Any]) -> None:
-        """Add records to what their keys have of a window."""
+        """Add records to the per-key contents of a window."""
 
     def add_all(self, tables: Tables, keys: Sequence[Any], rows: Sequence[Any]) -> None:
         """Add records to the tables of a window."""
         self.add_to(tables[0].writable(keys), keys, rows)
 
     def results(self, tables: Tables, keys: Sequence[Any]) -> list[Any]:
-        """What each key's window gives."""
+        """Return the window result for each key."""
         entries = tables[0].whole()
         return list(map(tables[0].get if entries is None else entries.get, keys))
 
 
 class Records(Contents):
-    """The records themselves."""
+    """Window contents that consist of the records themselves."""
 
     state, form = "list", "records"
 
@@ -118,11 +120,11 @@ class Records(Contents):
 
 
 class Reduced(Contents):
-    """One record, to which a function has reduced them.
+    """Window contents that a reduce function combines into a single record.
 
     Args:
-        function: the user's.
-        keep: makes last what it gives.
+        function: The user's reduce function.
+        keep: Copies the function's result if necessary, so that it is safe to retain.
     """
 
     state, form = "reducing", "reduced"
@@ -146,14 +148,14 @@ class Reduced(Contents):
             held[key] = row if before is None else reduce(before, row)
 
     def add_by(self, held: dict[Any, Any], key_of: Callable[[Any], Any], rows: list[Any]) -> None:
-        """The same, computing keys on the way; only a key that is new is looked at closely."""
+        """Add records like `add_to`, but compute keys inline and validate only new keys."""
         get, reduce = held.get, self._reduce
         for row in rows:
             key = key_of(row)
             try:
                 before = get(key)
             except TypeError:
-                before = None  # the key is not hashable: a list, most likely
+                before = None  # the key is not hashable, most likely a list
             if before is None:
                 key = usable_of(key, row)
                 before = get(key)
@@ -161,7 +163,7 @@ class Reduced(Contents):
 
 
 class Accumulated(Contents):
-    """An accumulator of the user's."""
+    """Window contents that consist of the accumulator of an `AggregateFunction`."""
 
     state, form = "aggregating", "accumulated"
 
@@ -169,7 +171,7 @@ class Accumulated(Contents):
         self._function = function
         self._keep = keep
         self._merge = combining(function.merge, keep)
-        if keep is as_it_is:  # if values need no copies, the user's method is called directly
+        if keep is as_it_is:  # if values need no copying, call the user's method directly
             self.add = function.add  # type: ignore[assignment, method-assign]
 
     def first(self, row: Any) -> Any:
@@ -186,9 +188,9 @@ class Accumulated(Contents):
         return self._keep(self._function.get_result(held))
 
     def of_records(self, key: Any, records: list[Any]) -> list[Any]:
-        # An aggregate of no records has a result; a reduce of none has not.
-        nothing = self._function.create_accumulator
-        return super().of_records(key, records) or [self.result(key, nothing())]
+        # Unlike a reduce, an aggregate has a result even if there are no records.
+        create_accumulator = self._function.create_accumulator
+        return super().of_records(key, records) or [self.result(key, create_accumulator())]
 
     def add_to(self, held: dict[Any, Any], keys: Sequence[Any], rows: Sequence[Any]) -> None:
         add = self._function.add
@@ -204,13 +206,13 @@ class Accumulated(Contents):
 
     def results(self, tables: Tables, keys: Sequence[Any]) -> list[Any]:
         keep, get_result = self._keep, self._function.get_result
-        return [keep(get_result(held)) for held in super().results(tables, keys)]
+        return [keep(get_result(accumulator)) for accumulator in super().results(tables, keys)]
 
 
 class Fields(Contents):
-    """Built-in aggregates of fields: the first record, and the state of each aggregate.
+    """Window contents for built-in field aggregates: the first record and each aggregate's state.
 
-    Each of them has a table of its own. As one value they are a list.
+    In aligned windows, each of these parts has its own table. As a single value, they form a list.
     """
 
     state, form = "aggregating", "accumulated"
@@ -237,8 +239,8 @@ class Fields(Contents):
         return held
 
     def merge(self, a: list[Any], b: list[Any]) -> list[Any]:
-        every = zip(self.fields.aggregates, a[1:], b[1:], strict=True)
-        return [a[0], *(aggregate.merge(*states) for aggregate, *states in every)]
+        aggregate_states = zip(self.fields.aggregates, a[1:], b[1:], strict=True)
+        return [a[0], *(aggregate.merge(*states) for aggregate, *states in aggregate_states)]
 
     def result(self, key: Any, held: list[Any]) -> Any:
         first, *states = held
@@ -268,13 +270,13 @@ def contents_of(
     records: TypeInformation | None,
     keep: Keep,
 ) -> Contents:
-    """What windows hold.
+    """Create the `Contents` for a window aggregation.
 
     Args:
-        aggregation: as in their spec.
-        key_fields: see `AggregateResults`.
-        records: their type, if it is known.
-        keep: makes last what the user's functions give.
+        aggregation: The aggregation from the window specification.
+        key_fields: See `AggregateResults`.
+        records: The type of the input records, or None if it is unknown.
+        keep: Copies the results of user functions if necessary, so that they are safe to retain.
     """
     if aggregation is None:
         return Records()

@@ -1,4 +1,4 @@
-"""What triggers, assigners, evictors and window functions may ask of the window operator."""
+"""The contexts passed to triggers, assigners, evictors and window functions."""
 
 from __future__ import annotations
 
@@ -20,30 +20,30 @@ if TYPE_CHECKING:
 
 
 class _Clock:
-    """Tells the time."""
+    """Provides the current processing time and watermark."""
 
     def __init__(self, operator: WindowOperator) -> None:
         self._operator = operator
 
     def get_current_processing_time(self) -> int:
-        """What the processing-time clock says."""
+        """Return the current processing time in milliseconds."""
         return self._operator.context.clock.now_ms()
 
     def get_current_watermark(self) -> int:
-        """The watermark."""
+        """Return the current watermark in milliseconds."""
         return self._operator.window_timers.watermark
 
 
 class EvictorContext(_Clock, Evictor.EvictorContext):
-    """Time for evictors."""
+    """Provides evictors with the current processing time and watermark."""
 
 
 class TriggerContext(_Clock, Trigger.OnMergeContext):
-    """Time, timers and state of the window at hand.
+    """Provides triggers with the time and with the timers and state of the current window.
 
     Attributes:
-        window: that window, set before each call.
-        merged: while windows merge: those that became it.
+        window: The current window, which is set before each call.
+        merged: During a merge, the windows that were merged into `window`.
     """
 
     def __init__(self, operator: WindowOperator) -> None:
@@ -88,7 +88,7 @@ class TriggerContext(_Clock, Trigger.OnMergeContext):
 
 
 class AssignerContext(_Clock, WindowAssigner.WindowAssignerContext):
-    """Time and state for assigners."""
+    """Provides window assigners with the time and the runtime context."""
 
     def __init__(self, operator: WindowOperator) -> None:
         super().__init__(operator)
@@ -99,10 +99,10 @@ class AssignerContext(_Clock, WindowAssigner.WindowAssignerContext):
 
 
 class ProcessContext(ProcessWindowFunction.Context[Any], ProcessAllWindowFunction.Context[Any]):
-    """What a window function with context is told.
+    """The context passed to process window functions.
 
     Attributes:
-        current: the window, set by the operator.
+        current: The current window, which is set by the operator.
     """
 
     def __init__(self, operator: WindowOperator) -> None:
@@ -133,7 +133,7 @@ class ProcessContext(ProcessWindowFunction.Context[Any], ProcessAllWindowFunctio
 
 
 class _NoWindowState(BackendStateStore):
-    """Windows that merge have no state of their own."""
+    """A state store that rejects all access, because merging windows have no per-window state."""
 
     def _state(self, descriptor: Any) -> Any:
         raise StateError(

@@ -1,6 +1,6 @@
-"""Windows of a number of records with the usual trigger: the fast way.
+"""The fast path for tumbling count windows with the default trigger.
 
-A key has how many records it had, and what the window holds that is being filled.
+The state of each key consists of its total record count and the contents of its current window.
 """
 
 from __future__ import annotations
@@ -24,12 +24,12 @@ from flowyarn_engine.operators.windows.restored import (
     type_of_tables,
 )
 
-#: The name of the assigner's state, for assigners that ask for it.
+#: The name of the state in which the count window assigner stores its counts when it is called.
 _COUNTS: Final = "tumble-count-assigner"
 
 
 def is_counted(spec: WindowSpec) -> bool:
-    """Whether the windows of a spec can be kept so."""
+    """Return whether `CountWindows` supports a window specification."""
     assigner, trigger = spec.assigner, spec.trigger
     return (
         type(assigner) is CountTumblingWindowAssigner
@@ -42,7 +42,7 @@ def is_counted(spec: WindowSpec) -> bool:
 
 
 class CountWindows(Windows):
-    """See the module's text."""
+    """Tumbling count windows that store one state entry per key."""
 
     form = COUNTED
     follows = (BY_WINDOW,)
@@ -74,11 +74,11 @@ class CountWindows(Windows):
         windows, size, contents = self._table.writable(keys), self._size, self._contents
         first, add = contents.first, contents.add
         for key, row in zip(keys, rows, strict=True):
-            count, held = windows.get(key) or (0, None)
-            count, held = count + 1, first(row) if held is None else add(row, held)
+            count, current = windows.get(key) or (0, None)
+            count, current = count + 1, first(row) if current is None else add(row, current)
             if count % size:
-                windows[key] = count, held
+                windows[key] = count, current
                 continue
             windows[key] = count, None
-            window, result = CountWindow(count // size - 1), contents.result(key, held)
+            window, result = CountWindow(count // size - 1), contents.result(key, current)
             yield from self._operator.fire(window, (key,), [result], out)

@@ -1,8 +1,8 @@
-"""The contents of one aligned window in arrays: built-in aggregates over columns.
+"""Array-based contents of aligned windows, for vectorized built-in aggregates.
 
-Records get into the window, and results out of it, without a Python object a key: see
-`aggregates.arrays`. Windows of one `DenseKeys` share the numbers of keys. `tables` gives the same
-contents as the dicts that `contents.Fields` works on.
+Adding records and emitting results creates no Python object per key (see `aggregates.arrays`).
+Windows that use the same `DenseKeys` share their key IDs. `tables` converts the contents to the
+dicts that `contents.Fields` works on.
 """
 
 from __future__ import annotations
@@ -29,17 +29,16 @@ from flowyarn_engine.operators.aggregates.results import AggregateResults
 
 _ALL: Final = slice(None)
 
-#: Keys are numbered anew when there are this many times more of them than the largest live window
-#: has.
+#: Key IDs are reassigned when they outnumber the keys of the largest live window by this factor.
 _STALE_FACTOR: Final = 4
 
 
 class DenseKeys:
-    """The numbers of the keys of some windows.
+    """Integer key IDs that several windows share.
 
     Args:
-        schema: of the records' columns.
-        columns: positions of the columns that make the key; none: all records have key 0.
+        schema: The Arrow schema of the records.
+        columns: The indexes of the key columns. If empty, all records have key 0.
     """
 
     def __init__(self, schema: pa.Schema, columns: Sequence[int]) -> None:
@@ -50,11 +49,11 @@ class DenseKeys:
 
     @property
     def values(self) -> list[Any]:
-        """The keys, by number."""
+        """The keys, indexed by key ID."""
         return self._index.values if self.columns else [0]
 
     def number(self, records: pa.RecordBatch, given: KeyIds | None = None) -> Array | None:
-        """The number of each record's key; None where the columns are not fit for it."""
+        """Return the key ID of each record, or None if the columns are not supported."""
         if records.schema != self.schema:
             return None
         if not self.columns:
@@ -62,30 +61,30 @@ class DenseKeys:
         return self._index.number([records.column(index) for index in self.columns], given)
 
     def stale(self, used: int) -> bool:
-        """Whether most numbers belong to keys of the past; `used`: keys of a window that ended."""
+        """Return whether most IDs are stale, given the key count `used` of an ended window."""
         self._largest = max(used, self._largest // 2)
         return len(self.values) > _STALE_FACTOR * self._largest
 
 
 class _BestRecords:
-    """Each key's best record, in columns: of a min_by or max_by."""
+    """The record that `min_by` or `max_by` selects for each key, in columnar form."""
 
     def __init__(self, aggregate: MinMaxBy) -> None:
         self._aggregate = aggregate
-        #: The greatest or least records of some batches: numbers of keys, values, records. A key
-        #: may be in several parts.
+        #: Candidates from one or more batches, as (key IDs, values, records). A key may occur in
+        #: several parts.
         self._parts: list[tuple[Array, Array, pa.RecordBatch]] = []
 
     def add(self, numbers: Array, values: Array, take: Callable[[Array], pa.RecordBatch]) -> None:
-        """Add records, given their keys and values; `take` gives those at some positions."""
+        """Add records by key ID and value. `take` returns the records at the given positions."""
         best = self._best(numbers, values)
         self._parts.append((numbers[best], values[best], take(best)))
-        held = [len(numbers) for numbers, _, _ in self._parts]
-        if sum(held) > _STALE_FACTOR * held[0] + CAPACITY_MIN:
+        part_sizes = [len(numbers) for numbers, _, _ in self._parts]
+        if sum(part_sizes) > _STALE_FACTOR * part_sizes[0] + CAPACITY_MIN:
             self._merge()
 
     def _best(self, numbers: Array, values: Array) -> Array:
-        """Where each key's best record is, in the order of the numbers."""
+        """Return the position of each key's best record, ordered by key ID."""
         least, position = self._aggregate.least, np.arange(len(numbers))
         by_position = position if least == self._aggregate.first else -position
         order = np.lexsort((by_position, values, numbers))[:: 1 if least else -1]
@@ -101,27 +100,27 @@ class _BestRecords:
         self._parts = [(numbers[best], values[best], record.take(pa.array(best)))]
 
     def of(self, numbers: Array) -> tuple[Array, pa.RecordBatch]:
-        """The values and the records of keys."""
+        """Return the best values and records for the given key IDs."""
         if len(self._parts) > 1:
             self._merge()
-        (known, values, records) = self._parts[0]
-        at = np.searchsorted(known, numbers)
-        return values.take(at), records.take(pa.array(at))
+        (key_ids, values, records) = self._parts[0]
+        positions = np.searchsorted(key_ids, numbers)
+        return values.take(positions), records.take(pa.array(positions))
 
     def frozen(self) -> _BestRecords:
-        """A copy that does not change any more."""
-        one = copy.copy(self)
-        one._parts = list(self._parts)
-        return one
+        """Return a copy that is unaffected by later updates."""
+        clone = copy.copy(self)
+        clone._parts = list(self._parts)
+        return clone
 
 
 class DenseWindow:
-    """The contents of one window.
+    """The contents of one window, stored in arrays.
 
     Args:
-        keys: numbers its keys.
-        fields: what is computed.
-        values: the aggregated column of each aggregate (None for a count).
+        keys: The key IDs that the window uses.
+        fields: The aggregates to compute.
+        values: The input column of each aggregate, or None for a count.
     """
 
     def __init__(
@@ -135,7 +134,7 @@ class DenseWindow:
             for index, aggregate in enumerate(fields.aggregates)
             if isinstance(aggregate, MinMaxBy)
         }
-        #: Numbers of the window's keys in the order of their first records, and those records.
+        #: The window's key IDs in order of first occurrence, and the first record of each key.
         self._order: list[Array] = []
         self._firsts: list[pa.RecordBatch] = []
 
@@ -149,13 +148,13 @@ class DenseWindow:
         numbers: Array,
         values: Sequence[Array | None],
     ) -> bool:
-        """Add records, if they fit: see `AggregateArrays.fits`.
+        """Add records and return True, or return False if `AggregateArrays.fits` rejects them.
 
         Args:
-            columns: of a batch.
-            positions: of the records in it; None for all.
-            numbers: of their keys.
-            values: the aggregated column of each aggregate (None for a count).
+            columns: The columns of the batch.
+            positions: The positions of the records in the batch, or None for all records.
+            numbers: The key IDs of the records.
+            values: The input column of each aggregate, or None for a count.
         """
         self._arrays.make_room(len(self.keys.values))
         if not self._arrays.fits(numbers, values):
@@ -167,8 +166,8 @@ class DenseWindow:
         counts = self._arrays.counts
         fresh = np.flatnonzero(counts[numbers] == 0)
         if len(fresh):
-            # Numpy keeps the last of several values written to one place. In reverse order that is
-            # the first record of a key.
+            # NumPy keeps the last of several values assigned to one index, so assigning in reverse
+            # order selects the first record of each key.
             owners = numbers[fresh]
             first = np.empty(len(counts), np.int64)
             first[owners[::-1]] = fresh[::-1]
@@ -183,29 +182,29 @@ class DenseWindow:
         return True
 
     def frozen(self) -> DenseWindow:
-        """A copy that does not change any more."""
-        one = copy.copy(self)
-        one._arrays = self._arrays.frozen()
-        one._best = {index: best.frozen() for index, best in self._best.items()}
-        one._order, one._firsts = list(self._order), list(self._firsts)
-        return one
+        """Return a copy that is unaffected by later updates."""
+        clone = copy.copy(self)
+        clone._arrays = self._arrays.frozen()
+        clone._best = {index: best.frozen() for index, best in self._best.items()}
+        clone._order, clone._firsts = list(self._order), list(self._firsts)
+        return clone
 
     # ---------------------------------------------------------------------------------- results
 
     def _first_records(self) -> pa.RecordBatch:
-        """The first record of each key, in the order of these records."""
+        """Return the first record of each key, in arrival order."""
         if len(self._firsts) > 1:
             self._firsts = pa.Table.from_batches(self._firsts).combine_chunks().to_batches()
         return self._firsts[0]
 
     def _in_order(self) -> Array:
-        """The numbers of the keys, in the order of their first records."""
+        """Return the key IDs in order of first occurrence."""
         if len(self._order) > 1:
             self._order = [np.concatenate(self._order)]
         return self._order[0]
 
     def results(self) -> pa.RecordBatch:
-        """What the window gives."""
+        """Return the window's results, one record per key."""
         order = self._in_order()
         if self._best:
             return self._best[0].of(order)[1]
@@ -214,10 +213,10 @@ class DenseWindow:
         return self._fields.columns(keys, firsts, self._arrays.results(order))
 
     def tables(self, part: slice = _ALL) -> list[dict[Any, Any]]:
-        """The contents as dicts from key: first records, then the states of each aggregate.
+        """Return the contents as dicts by key: the first records, then each aggregate's states.
 
         Args:
-            part: of which keys, in the order of their first records.
+            part: The slice of keys to include, in order of first occurrence.
         """
         order, values = self._in_order()[part], self.keys.values
         firsts = self._first_records().slice(part.start or 0, len(order))
@@ -226,21 +225,21 @@ class DenseWindow:
         for index, best in self._best.items():
             extremes, records = best.of(order)
             states[index] = list(zip(extremes.tolist(), self._rows(records), strict=True))
-        return [dict(zip(keys, of, strict=True)) for of in (self._rows(firsts), *states)]
+        return [dict(zip(keys, column, strict=True)) for column in (self._rows(firsts), *states)]
 
     def _rows(self, records: pa.RecordBatch) -> list[Any]:
         return RecordBatch(None, records, type_info=self._fields.records).rows()
 
 
 class DenseWindows:
-    """Windows in arrays, while records come as columns that are fit for it.
+    """Manager of array-based windows, used while records arrive in supported columns.
 
     Args:
-        fields: what is computed.
-        key_fields: of what fields the key is made; none for windows of all records.
+        fields: The aggregates to compute.
+        key_fields: The fields that form the key. Empty for non-keyed windows.
 
     Attributes:
-        keys: numbers the keys of new windows; None until there is one.
+        keys: The key IDs for new windows, or None until they are needed.
     """
 
     def __init__(self, fields: AggregateResults, key_fields: tuple[int | str, ...]) -> None:
@@ -253,7 +252,7 @@ class DenseWindows:
         )
 
     def values_of(self, batch: RecordBatch) -> Sequence[Array | None] | None:
-        """The aggregated column of each aggregate; None for records that have to be rows."""
+        """Return each aggregate's input column, or None if the batch must be processed as rows."""
         if self._are_rows or batch.type_info is None:
             return None
         columns = batch.columns()
@@ -262,14 +261,14 @@ class DenseWindows:
         return field_columns(self._fields.aggregates, columns)
 
     def number(self, batch: RecordBatch) -> Array | None:
-        """The number of each record's key; None where the columns are not fit for it."""
+        """Return the key ID of each record, or None if the columns are not supported."""
         columns = batch.columns()
         if self.keys is None:
             self.keys = DenseKeys(columns.schema, column_indices(columns.schema, self._key_fields))
         return self.keys.number(columns, batch.key_numbers)
 
     def new_window(self, values: Sequence[Array | None]) -> DenseWindow:
-        """A window without records; see `DenseWindow`."""
+        """Create an empty `DenseWindow`."""
         assert self.keys is not None, "keys are numbered"
         return DenseWindow(self.keys, self._fields, values)
 
@@ -281,7 +280,7 @@ class DenseWindows:
         numbers: Array,
         values: Sequence[Array | None],
     ) -> bool:
-        """Add the records at `chosen` to a window; False for one that takes rows."""
+        """Add the records at `chosen` to a window. Return False if they must be added as rows."""
         if not isinstance(window, DenseWindow) or window.keys is not self.keys:
             return False
         parts = [None if column is None else column[chosen] for column in values]
@@ -289,10 +288,10 @@ class DenseWindows:
         return window.add(columns, positions, numbers[chosen], parts)
 
     def forget(self, window: object) -> None:
-        """A window is over: where most numbers are those of keys of the past, begin anew."""
+        """Handle the end of a window by resetting the key IDs if most are stale."""
         keys = self.keys
         if not isinstance(window, DenseWindow) or keys is None or window.keys is not keys:
             return
         if keys.stale(len(window)):
-            # Windows in this form take rows from now on, and new windows begin with new numbers.
+            # Existing dense windows take rows from now on, and new windows use new key IDs.
             self.keys = None

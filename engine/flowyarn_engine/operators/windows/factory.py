@@ -1,4 +1,4 @@
-"""How the windows of a spec are kept: in a fast way where their rules are plain, or the general."""
+"""Selection of the window implementation: a fast path if one applies, else the general one."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from flowyarn_engine.operators.windows.sessions import SessionWindows, is_sessio
 
 
 def windows_for(spec: WindowSpec) -> type[Windows]:
-    """What keeps the windows of a spec."""
+    """Return the `Windows` implementation for a spec."""
     if is_aligned(spec):
         return AlignedWindows
     if is_session(spec):
@@ -22,5 +22,5 @@ def windows_for(spec: WindowSpec) -> type[Windows]:
 
 @implements(WindowSpec)
 def create_window(spec: WindowSpec) -> WindowOperator:
-    """The operator for a window spec, not yet set up."""
+    """Create the operator for a window spec, without setting it up."""
     return WindowOperator(spec, windows_for(spec))

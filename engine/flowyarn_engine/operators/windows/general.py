@@ -1,8 +1,8 @@
-"""Windows by any assigner, trigger and evictor.
+"""Window implementation for arbitrary assigners, triggers and evictors.
 
-The decisions are those of the API's objects; here is kept what they need. State stands by key and
-window; for windows that merge, by key and state window. A window has timers of its trigger's and
-one that deletes it when it ends (plus the lateness).
+The API objects make the decisions, and this module stores their state. State is scoped by key and
+window, or by key and state window for merging windows. Each window has its trigger's timers and a
+cleanup timer at its end plus the allowed lateness.
 """
 
 from __future__ import annotations
@@ -43,7 +43,7 @@ from flowyarn_engine.state.timers import TimerQueue
 
 
 class GeneralWindows(Windows):
-    """See the module's text."""
+    """Windows that delegate to the assigner, trigger and evictor for every record."""
 
     form = BY_WINDOW
 
@@ -53,8 +53,8 @@ class GeneralWindows(Windows):
         self._assigner = spec.assigner
         self._trigger = spec.trigger or spec.assigner.get_default_trigger(None)
         self._evictor = spec.evictor
-        # A count window that is full gets no more records and must fire then: otherwise its
-        # contents would stay for ever.
+        # A full count window receives no more records, so it must be purged when it fires.
+        # Otherwise its contents would be retained indefinitely.
         self._fires_when_full = type(self._trigger) is CountTrigger and isinstance(
             spec.assigner, (CountTumblingWindowAssigner, CountSlidingWindowAssigner)
         )
@@ -82,7 +82,7 @@ class GeneralWindows(Windows):
             self._sets: Any = self._backend.get_state(descriptor)
 
     def put(self, restored: Restored) -> None:
-        # Restored contents count as if the default trigger had seen all records so far.
+        # Treat restored contents as if the default trigger had seen all earlier records.
         key, window, contents, due = restored
         self._backend.key, self._cursor.key = key, (key, window)
         if self._records is None:
@@ -118,7 +118,8 @@ class GeneralWindows(Windows):
             if self._is_late(window):
                 continue
             if not skipped and self._records is None:
-                # A copy, since a reduce function may change a record that another window has, too.
+                # Copy the record, because a reduce function may mutate it and another window shares
+                # it.
                 row = operator.own(row)
             skipped = False
             self._cursor.key = (key, state_window)
@@ -132,21 +133,23 @@ class GeneralWindows(Windows):
             if result.is_purge() or (result.is_fire() and self._fires_when_full):
                 self._table.delete((key, state_window))
             self._register_cleanup_timer(window)
-        # A record without any window (a user's assigner may give none) is late only by its own
-        # time.
+        # A custom assigner may return no windows. Such a record is late only if its own timestamp
+        # is late.
         if skipped and operator.event_time and time + operator.lateness_ms <= operator.passed_ms:
             late.append((row, time))
 
     def _hold(self, row: Any, time: int) -> None:
-        """Add a record to the window that the cursor is at."""
+        """Add a record to the window at the cursor."""
         if self._records is not None:
             self._records.add(row if self._evictor is None else TimestampedValue(row, time))
             return
-        held, contents = self._cell.read(), self._contents
-        self._cell.write(contents.first(row) if held is None else contents.add(row, held))
+        accumulator, contents = self._cell.read(), self._contents
+        self._cell.write(
+            contents.first(row) if accumulator is None else contents.add(row, accumulator)
+        )
 
     def _merged(self, window: Any) -> tuple[Any, Any]:
-        """What a new window and those that it touches become, and where its state stands."""
+        """Merge a new window with overlapping windows. Return the result and its state window."""
         state_windows = self._state_windows()
         merged = merge_into(state_windows, window, self._assigner, self._on_merge)
         state_window = state_windows[merged]
@@ -156,19 +159,19 @@ class GeneralWindows(Windows):
         return merged, state_window
 
     def _state_windows(self) -> dict[Any, Any]:
-        """The windows of the current key, where they merge, and where the state of each stands."""
+        """Return the current key's mapping from merging windows to their state windows."""
         return dict(self._sets.value() or {})
 
     def _on_merge(
         self, result: Any, merged: Iterable[Any], state_window: Any, state_windows: list[Any]
     ) -> None:
-        """Windows became one: so do their timers, their trigger's state and their contents."""
+        """Merge the timers, trigger state and contents of merged windows."""
         context, event_time = self._trigger_context, self._operator.event_time
         context.window, context.merged = result, list(merged)
         now = self._timers.watermark if event_time else context.get_current_processing_time()
         ends = map(self._cleanup_time, context.merged)
-        # Processing time may have gone on since the record came, so the other merged windows may be
-        # over as well.
+        # Processing time may have advanced since the record arrived, so the other merged windows
+        # may have expired too.
         if self._cleanup_time(result) <= now < max(ends):
             raise ProgramError(
                 f"{type(self._assigner).__name__} merged windows into one that is over: {result}",
@@ -194,12 +197,12 @@ class GeneralWindows(Windows):
     def _fire_window(
         self, key: Any, window: Any, state_window: Any, out: Chunk
     ) -> Iterator[RecordBatch]:
-        """Emit what a window gives, if it holds anything."""
+        """Emit the results of a window unless it is empty."""
         operator, evictor = self._operator, self._evictor
         self._cursor.key = (key, state_window)
         if self._records is None:
-            held = self._cell.read()
-            result = None if held is None else self._contents.result(key, held)
+            accumulator = self._cell.read()
+            result = None if accumulator is None else self._contents.result(key, accumulator)
             if result is not None:
                 yield from operator.fire(window, (key,), [result], out)
             return
@@ -228,7 +231,7 @@ class GeneralWindows(Windows):
             if self._merging:
                 state_window = self._state_windows().get(window)
                 if state_window is None:
-                    # The window was merged into another one since, and its trigger did not delete
+                    # The window has been merged into another window, and its trigger did not delete
                     # the timer.
                     continue
             context.window = window
@@ -243,7 +246,7 @@ class GeneralWindows(Windows):
             if event_time == self._operator.event_time and time == self._cleanup_time(window):
                 self._delete_window(key, window, state_window)
 
-    # -------------------------------------------------------------------------------- the end
+    # ------------------------------------------------------------------------------------- cleanup
 
     def _cleanup_time(self, window: Any) -> int:
         end: int = window.max_timestamp()
@@ -254,12 +257,12 @@ class GeneralWindows(Windows):
 
     def _register_cleanup_timer(self, window: Any) -> None:
         time = self._cleanup_time(window)
-        # A window that ends with time itself (MAX_WATERMARK) needs no clean-up timer.
+        # A window that ends at MAX_WATERMARK needs no cleanup timer.
         if time != MAX_WATERMARK:
             self._timers.add(self._operator.event_time, time, self._backend.key, window)
 
     def _delete_window(self, key: Any, window: Any, state_window: Any) -> None:
-        """The window ended: contents, trigger's and function's state go."""
+        """Delete an expired window's contents, trigger state and function state."""
         self._table.delete((key, state_window))
         context = self._trigger_context
         context.window = window

@@ -1,7 +1,7 @@
-"""Joins of two keyed streams by window: join and coGroup.
+"""Window joins of two keyed streams: join and coGroup.
 
-Both inputs' records go into the same windows, each with its side, and the windows are those of any
-other stream: aligned ones, sessions, or the general kind.
+Records of both inputs are tagged with their input index and added to the same windows. These use
+the same implementations as any other stream: aligned, session or general.
 """
 
 from __future__ import annotations
@@ -18,9 +18,9 @@ from flowyarn_engine.operators.windows.operator import WindowOperator
 
 
 class _JoinWindow(WindowFunction[Any, Any, Any, Any]):
-    """Gives the user's function what a window holds of both inputs.
+    """Window function that passes the records of both inputs to the user's function.
 
-    A window's elements are `(input, record)`.
+    The elements of a window are `(input, record)` pairs.
     """
 
     def __init__(self, spec: WindowJoinSpec) -> None:
@@ -51,7 +51,7 @@ class _JoinWindow(WindowFunction[Any, Any, Any, Any]):
 
 @implements(WindowJoinSpec)
 def create_window_join(spec: WindowJoinSpec) -> WindowOperator:
-    """The operator for a join by windows."""
+    """Create the operator for a window join."""
     windows = WindowSpec(
         assigner=spec.assigner,
         trigger=spec.trigger,

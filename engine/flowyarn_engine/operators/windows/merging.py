@@ -1,8 +1,7 @@
-"""Windows that grow together (sessions): which windows a key has, and where their state stands.
+"""Tracking of each key's merging windows, such as sessions, and their state namespaces.
 
-When windows merge, their state would have to move. Instead each window is mapped to a *state
-window*: the namespace in which its contents stand, which is that of one of the windows it was
-merged from.
+To avoid moving state on every merge, each window is mapped to a *state window*. The state window is
+the namespace that stores the contents, and is inherited from one of the merged windows.
 """
 
 from __future__ import annotations
@@ -12,13 +11,13 @@ from typing import Any
 
 from flowyarn.datastream.window_assigner import MergingWindowAssigner
 
-#: Called after a merge with (merged window, windows it was made of, its state window, state windows
-#: to merge into that one).
+#: Called after a merge with (resulting window, source windows, resulting state window, state
+#: windows to merge into it).
 OnMerge = Callable[[Any, Collection[Any], Any, list[Any]], None]
 
 
 class _Collect(MergingWindowAssigner.MergeCallback[Any]):
-    """Remembers which windows become one."""
+    """Merge callback that records the requested merges."""
 
     def __init__(self) -> None:
         self.merges: list[tuple[Any, list[Any]]] = []
@@ -33,16 +32,16 @@ def merge_into(
     assigner: MergingWindowAssigner[Any, Any],
     on_merge: OnMerge,
 ) -> Any:
-    """Add a window to those of a key, and merge what has to be merged.
+    """Add a window to a key's windows and perform the resulting merges.
 
     Args:
-        state_windows: of each window of the key; changed in place.
-        window: the new one.
-        assigner: says which windows merge.
-        on_merge: see `OnMerge`.
+        state_windows: The state window of each of the key's windows. Modified in place.
+        window: The new window.
+        assigner: The assigner that decides which windows merge.
+        on_merge: The callback for each merge. See `OnMerge`.
 
     Returns:
-        The window that it became.
+        The window that `window` was merged into, or `window` if it was not merged.
     """
     if window in state_windows:
         return window
@@ -54,17 +53,17 @@ def merge_into(
             merged.remove(window)
             merged_new = True
             result = merge_result
-        kept, *others = [state_windows.pop(old) for old in _in_order(merged)]
-        state_windows[merge_result] = kept
+        state_window, *others = [state_windows.pop(old) for old in _in_order(merged)]
+        state_windows[merge_result] = state_window
         if merged != [merge_result]:
-            on_merge(merge_result, merged, kept, others)
+            on_merge(merge_result, merged, state_window, others)
     if not merged_new:
         state_windows[window] = window
     return result
 
 
 def _in_order(windows: list[Any]) -> list[Any]:
-    """Windows in a fixed order, where they have one."""
+    """Return the windows sorted, or unchanged if they are not comparable."""
     try:
         return sorted(windows)
     except TypeError:

@@ -1,10 +1,10 @@
-"""Windows on a keyed stream: records get into them, and what they hold leaves when they fire.
+"""The window operator, which adds keyed records to windows and emits results when they fire.
 
-`WindowOperator` is what all windows share: time, the user's functions, results and late records.
-How windows are kept, and when they fire, is up to its `Windows`. `general.py` asks any assigner,
-trigger and evictor. `aligned.py`, `sessions.py` and `counted.py` have plain rules and do the same,
-record for record, in less time; only the order in which windows fire that end at the same time is
-their own. `choice.py` says which it is.
+`WindowOperator` handles time, user functions, results and late records for all windows. Its
+`Windows` implementation stores the windows and decides when they fire. `general.py` supports any
+assigner, trigger and evictor. `aligned.py`, `sessions.py` and `counted.py` are fast paths for
+simple cases. They emit the same records, except that windows with the same end may fire in a
+different order. `factory.py` selects the implementation.
 """
 
 from __future__ import annotations
@@ -39,16 +39,19 @@ if TYPE_CHECKING:
 
 
 class Windows(ABC):
-    """How the windows of an operator are kept, and when they fire.
+    """Strategy for storing and firing the windows of an operator.
 
     Args:
-        operator: theirs, while it is set up.
+        operator: The owning operator, which is still being set up.
 
     Attributes:
-        form: the first of the tables in which they are kept, see `restored.py`.
-        follows: the other forms whose restored windows they can go on with.
-        takes_many: many records of any keys at once cost far less than one after the other.
-        gives_all: a window fires once, is over then, and has shared its records with no other.
+        form: The name of the first state table, which identifies the state layout. See
+            `restored.py`.
+        follows: The other state layouts from which windows can be restored.
+        takes_many: Whether adding a batch with mixed keys is much cheaper than adding its records
+            one at a time.
+        gives_all: Whether each window fires once, expires immediately and shares no records with
+            other windows.
     """
 
     form: str
@@ -61,65 +64,65 @@ class Windows(ABC):
 
     @abstractmethod
     def open(self) -> None:
-        """Make the state, or look up what is restored.
+        """Create the state or look up the restored state.
 
         Raises:
-            StateError: the restored windows are not those of the program.
+            StateError: If the restored windows are incompatible with the program.
         """
 
     @abstractmethod
     def put(self, restored: Restored) -> None:
-        """Go on with a window that was kept in another form; called after `open`."""
+        """Add a window that was restored from another state layout. Called after `open`."""
 
     def add_batch(self, batch: RecordBatch) -> bool:
-        """Add a whole batch in a faster way than by `add`; False where there is none."""
+        """Add a whole batch through a fast path. Return False if `add` must be used instead."""
         return False
 
     @abstractmethod
     def add(
         self, keys: list[Any], rows: list[Any], timestamps: array[int] | None, out: Chunk
     ) -> Iterator[RecordBatch]:
-        """Add records, of which there is one at least, and emit what fires by them."""
+        """Add one or more records and emit the results of the windows that they fire."""
 
     def ends_at(self, watermark: int) -> bool:
-        """Whether windows without timers end by a watermark."""
+        """Return whether the watermark ends any window that has no timer."""
         return False
 
     def end(self, watermark: int, out: Chunk) -> Iterator[RecordBatch]:
-        """A watermark came, and timers have fired: end windows without."""
+        """End the windows that have no timer, after the watermark's timers have fired."""
         return iter(())
 
     def fire(self, queue: TimerQueue, time_ms: int, out: Chunk) -> Iterator[RecordBatch]:
-        """Time has come so far: fire the timers that are due, or what else ends by the clock."""
+        """Fire the timers due by `time_ms` and any processing-time windows that end by then."""
         return iter(())
 
     def next_ms(self) -> int | None:
-        """When the next window without a timer ends by the clock."""
+        """Return the processing time at which the next window without a timer ends, or None."""
         return None
 
     def snapshot(self) -> Iterator[Piece]:
-        """Take what is not in the backend's tables now."""
+        """Snapshot the state that is currently outside the backend's tables."""
         return iter(())
 
 
 class WindowOperator(RowProcessOperator[WindowSpec]):
-    """See the module's text.
+    """Operator that runs the windows of a keyed stream or a window join.
 
     Args:
-        make_windows: how they are kept.
-        joins: records of two inputs get into the same windows, each as `(input, record)`.
+        make_windows: The window implementation.
+        joins: Whether the records of two inputs share the windows, as `(input, record)` pairs.
 
     Attributes:
-        windows: as above.
-        window_timers: timers by key and window.
-        cursor: what state by key and window is looked up by.
-        contents: what a key has of a window.
-        event_time: windows end by it, not by the clock.
-        lateness_ms: how long windows are kept behind their end. By the clock nothing is late.
-        key_fields: of what fields the key is made: none for windows of all records; None: it is
-            computed.
-        calls: the windows' contents go to a function of the user's.
-        clears: that has something to clear when a window is over.
+        windows: The instance of `make_windows`.
+        window_timers: The timers, scoped by key and window.
+        cursor: The current lookup key for state that is scoped by key and window.
+        contents: The representation of one key's contents in a window.
+        event_time: Whether the windows use event time instead of processing time.
+        lateness_ms: The allowed lateness. Always 0 in processing time.
+        key_fields: The fields that form the key. Empty for non-keyed windows, and None for a
+            computed key.
+        calls: Whether the window contents are passed to a user function.
+        clears: Whether that function has a `clear` method to call when a window expires.
     """
 
     def __init__(self, spec: WindowSpec, make_windows: type[Windows], joins: bool = False) -> None:
@@ -128,8 +131,8 @@ class WindowOperator(RowProcessOperator[WindowSpec]):
         self._joins = joins
         self.handles_watermarks = not joins
         self.takes_columns = make_windows.takes_many and isinstance(spec.aggregation, tuple)
-        # Whether BATCH mode leaves the input unsorted: windows that hold one value for each key
-        # take many keys at once at little cost.
+        # BATCH mode can leave the input unsorted if the windows store one value per key and handle
+        # many keys at once cheaply.
         self.keeps_keys = make_windows.takes_many and spec.aggregation is not None
 
     def setup(self, context: OperatorContext, output: Output) -> None:
@@ -156,8 +159,8 @@ class WindowOperator(RowProcessOperator[WindowSpec]):
         self.windows = self._make_windows(self)
 
     def sees_order(self) -> bool:
-        # Built-in aggregates on columns do not depend on the order of records, unless a function
-        # gets the first record of each window.
+        # Vectorized built-in aggregates do not depend on record order, unless a function receives
+        # the first record of each window.
         return not self.takes_columns or self.spec.function is not None
 
     def has_timers(self) -> bool:
@@ -171,9 +174,9 @@ class WindowOperator(RowProcessOperator[WindowSpec]):
             self.windows.put(restored)
 
     def state_pieces(self) -> Iterator[Piece]:
-        # The windows are cut now; their snapshot is written later, in pieces.
-        written = self.windows.snapshot()
-        return chain(super().state_pieces(), written)
+        # Take the snapshot of the windows now. It is written later, in pieces.
+        window_pieces = self.windows.snapshot()
+        return chain(super().state_pieces(), window_pieces)
 
     # -------------------------------------------------------------------------------- records
 
@@ -202,31 +205,31 @@ class WindowOperator(RowProcessOperator[WindowSpec]):
         return self.windows.add(keys[start:end], batch.rows()[start:end], timestamps, out)
 
     def now_for(self, count: int) -> array[int]:
-        """The processing time, for so many records."""
+        """Return the current processing time, repeated `count` times."""
         return array("q", [self.context.clock.now_ms()]) * count
 
     def times_of(self, rows: list[Any], times: array[int] | None) -> array[int]:
-        """The times by which records get into windows: their timestamps, or now for all of them.
+        """Return the times for window assignment: the timestamps or the current processing time.
 
         Raises:
-            ProgramError: one has none.
+            ProgramError: If a record has no timestamp in event time.
         """
         if not self.event_time:
             return self.now_for(len(rows))
         if times is None or NO_TIMESTAMP in times:
             first = rows[0 if times is None else times.index(NO_TIMESTAMP)]
-            # The assigner is called for the error that it raises about records without timestamps.
+            # Let the assigner raise its error about records without timestamps.
             self.spec.assigner.assign_windows(first, NO_TIMESTAMP, self.assigner_context)
         assert times is not None, "the assigner refused"
         return times
 
     @property
     def passed_ms(self) -> int:
-        """Up to when windows are over for records that come now."""
+        """The time up to which windows have ended for newly arriving records."""
         return self.timers.watermark if self.event_time else NO_TIMESTAMP
 
     def emit_late(self, late: list[tuple[Any, int]], out: Chunk) -> Iterator[RecordBatch]:
-        """Records and their times came too late for any window."""
+        """Emit late `(record, timestamp)` pairs to the side output, or count them as dropped."""
         if self.spec.late_tag is None:
             self._late_dropped.inc(len(late))
             return
@@ -243,13 +246,17 @@ class WindowOperator(RowProcessOperator[WindowSpec]):
     def fire(
         self, window: Any, keys: Iterable[Any], results: list[Any], out: Chunk
     ) -> Iterator[RecordBatch]:
-        """Emit what a window gives for some keys, given the `Contents.result` of each."""
+        """Emit a window's results for `keys`, given the `Contents.result` of each key."""
         if self.calls:
-            held: Iterable[list[Any]]
-            held = results if self.contents.are_records else ([result] for result in results)
+            elements_per_key: Iterable[list[Any]]
+            elements_per_key = (
+                results if self.contents.are_records else ([result] for result in results)
+            )
             if not self.windows.gives_all:
-                held = (self.own_elements(list(elements)) for elements in held)
-            yield from self.apply(window, keys, held, out)
+                elements_per_key = (
+                    self.own_elements(list(elements)) for elements in elements_per_key
+                )
+            yield from self.apply(window, keys, elements_per_key, out)
             return
         out.with_timestamps()
         out.rows.extend(results if self.only_reads else own_all(results))
@@ -260,7 +267,7 @@ class WindowOperator(RowProcessOperator[WindowSpec]):
     def apply(
         self, window: Any, keys: Iterable[Any], elements: Iterable[list[Any]], out: Chunk
     ) -> Iterator[RecordBatch]:
-        """Emit what the window's function makes of the elements of each key."""
+        """Apply the window function to the elements of each key and emit its results."""
         backend, function = self.keyed_backend(), self._call
         self._process_context.current = window
         out.with_timestamps()
@@ -272,11 +279,11 @@ class WindowOperator(RowProcessOperator[WindowSpec]):
         return self._call_each(zip(keys, elements, repeat(time)), backend, call, out)
 
     def own_elements(self, elements: list[Any]) -> list[Any]:
-        """What a window holds, for a function that may change it: it may be asked for again."""
+        """Copy the elements if the function may mutate them, since the window may fire again."""
         return elements if self.only_reads else own_all(elements)
 
     def clear(self, window: Any, keys: Iterable[Any]) -> None:
-        """A window of these keys is over: let its function clear what it has of it."""
+        """Call the function's `clear` method for each key of an expired window."""
         backend = self.keyed_backend()
         self._process_context.current = window
         for key in keys if self.clears else ():
@@ -319,7 +326,7 @@ def _unused(value: Any, context: Any) -> None:
 def _window_call(
     spec: WindowSpec, process_context: Any
 ) -> Callable[[Any, Any, list[Any]], Iterable[Any] | None]:
-    """How the user's function is called with (key, window, elements); none gives the elements."""
+    """Adapt the user function to `(key, window, elements)`. The default returns the elements."""
     function = spec.function
     if function is None:
         return lambda key, window, elements: elements

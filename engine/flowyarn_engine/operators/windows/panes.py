@@ -1,8 +1,8 @@
-"""Sliding windows by panes: a record is added once, however many windows it falls into.
+"""Pane-based sliding windows, which add each record once regardless of window overlap.
 
-A pane is as long as windows are apart. What keys have of a pane is kept in a dict, and a window is
-the panes in it, merged. Neighbouring panes are merged in pairs, these in pairs again, and so on:
-a window takes the largest such blocks that fit into it, most of which the last one has made.
+A pane is one slide long and stores an accumulator per key in a dict. A window is the merge of its
+panes. Adjacent panes are merged pairwise into a binary tree of blocks. A window uses the largest
+blocks that fit, most of which were already computed for the previous window.
 """
 
 from __future__ import annotations
@@ -15,7 +15,7 @@ from flowyarn.records.values import all_immutable, own
 
 _ALL: Final = slice(None)
 
-#: Key -> its accumulator, for some panes.
+#: Key -> accumulator, for a pane or a range of panes.
 Accumulators = dict[Any, Any]
 
 
@@ -23,8 +23,8 @@ class Panes:
     """The panes of an operator.
 
     Args:
-        size: how many there are in a window.
-        merge: the user's; changes neither of its arguments.
+        size: The number of panes per window.
+        merge: The user's merge function, which must not modify its arguments.
     """
 
     def __init__(self, size: int, merge: Callable[[Any, Any], Any]) -> None:
@@ -36,18 +36,18 @@ class Panes:
         self._frozen: Panes | None = None
 
     def writable(self, pane: int) -> Accumulators:
-        """What keys have of a pane, to be changed at once."""
+        """Return a pane's accumulators for immediate modification, invalidating cached blocks."""
         self._frozen = None
         for level in range(1, self.size.bit_length() + 1):
             self._blocks.pop((level, pane >> level), None)
         return self._blocks.setdefault((0, pane), {})
 
     def new_window(self, first: int) -> PanedWindow:
-        """A window that begins with a pane, and takes its records from there."""
+        """Create a window backed by the panes starting at `first`."""
         return PanedWindow(self, first)
 
     def window(self, first: int) -> Accumulators:
-        """What keys have of the window that begins with a pane; not to be changed."""
+        """Return the accumulators of the window starting at pane `first`. Do not modify them."""
         merged: Accumulators = {}
         end = first + self.size
         while first < end:
@@ -78,25 +78,27 @@ class Panes:
         return merged
 
     def forget(self, pane: int) -> None:
-        """No window wants this pane any more, nor any before it."""
-        over = [
+        """Evict `pane` and all earlier panes, which no window needs anymore."""
+        expired = [
             (level, number) for level, number in self._blocks if (number + 1 << level) <= pane + 1
         ]
-        for block in over:
+        for block in expired:
             del self._blocks[block]
 
     def frozen(self) -> Panes:
-        """The panes as they are now."""
+        """Return a snapshot of the panes."""
         if self._frozen is None:
             self._frozen = Panes(self.size, self._merge)
             self._frozen._blocks = {
-                at: entries.copy() for at, entries in self._blocks.items() if at[0] == 0
+                block_id: entries.copy()
+                for block_id, entries in self._blocks.items()
+                if block_id[0] == 0
             }
         return self._frozen
 
 
 class PanedWindow:
-    """A window whose contents are in panes, as `DenseWindow` is one whose are in arrays."""
+    """A window whose contents are stored in panes, analogous to `DenseWindow` for arrays."""
 
     def __init__(self, panes: Panes, first: int) -> None:
         self._panes = panes
@@ -110,17 +112,17 @@ class PanedWindow:
         return len(self._merged())
 
     def _merged(self) -> Mapping[Any, Any]:
-        """The contents of a window that does not change any more."""
+        """Return the cached merged contents. The window must no longer change."""
         if self._entries is None:
             self._entries = self._panes.window(self._first)
         return self._entries
 
     def frozen(self) -> PanedWindow:
-        """A copy that does not change any more."""
+        """Return a copy that is unaffected by later updates."""
         return PanedWindow(self._panes.frozen(), self._first)
 
     def tables(self, part: slice = _ALL) -> Sequence[dict[Any, Any]]:
-        """The contents as a dict from key; see `DenseWindow.tables`."""
+        """Return the contents as a single dict by key. See `DenseWindow.tables`."""
         entries = self._panes.window(self._first) if part is _ALL else self._merged()
         chosen = dict(islice(entries.items(), part.start, part.stop))
         if not all_immutable(chosen.values()):

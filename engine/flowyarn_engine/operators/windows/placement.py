@@ -1,4 +1,4 @@
-"""Into which aligned windows the records of a batch fall, by their times. Pure."""
+"""Side-effect-free assignment of a batch's records to aligned windows by timestamp."""
 
 from __future__ import annotations
 
@@ -11,14 +11,13 @@ from flowyarn.common.time import NO_TIMESTAMP
 if TYPE_CHECKING:
     from flowyarn_engine.operators.aggregates.builtin import Array
 
-#: With this many records or more numpy is faster than a loop.
+#: The minimum number of records for which NumPy is faster than a loop.
 _NUMPY_ROWS_MIN: Final = 64
 
-#: A batch of columns is filtered once for each window: with more windows than this, rows are
-#: faster.
+#: A columnar batch is filtered once per window, so rows are faster above this many windows.
 _WINDOWS_MAX: Final = 64
 
-#: Event times beyond this (ms, either way) may overflow 64 bits in additions.
+#: Timestamps (ms) with a larger absolute value may overflow 64 bits in additions.
 _TIME_MAX: Final = 1 << 62
 
 #: Pairs of a window's start and the positions of its records in the batch.
@@ -26,7 +25,7 @@ Placed = Iterable[tuple[int, Sequence[int]]]
 
 
 class Placement:
-    """Windows of one size, one every `slide_ms`; all times in ms."""
+    """Assignment to windows of `size_ms` that start every `slide_ms`, in milliseconds."""
 
     def __init__(self, size_ms: int, slide_ms: int, offset_ms: int) -> None:
         self._size = size_ms
@@ -34,32 +33,32 @@ class Placement:
         self._offset = offset_ms
 
     def of_rows(self, times: array[int]) -> tuple[Sequence[int] | Array, Placed]:
-        """The start of the newest window of each time, and all windows."""
+        """Return the start of each timestamp's newest window, and the positions per window."""
         placed = self.of_columns(times) if len(times) >= _NUMPY_ROWS_MIN else None
         if placed is not None:
             newest, windows = placed
-            every = range(len(times))
+            all_positions = range(len(times))
             return newest, [
-                (start, every if isinstance(chosen, slice) else chosen.tolist())
+                (start, all_positions if isinstance(chosen, slice) else chosen.tolist())
                 for start, chosen in windows
             ]
         starts = [time - (time - self._offset) % self._slide for time in times]
         members: dict[int, list[int]] = {}
         for index, (start, time) in enumerate(zip(starts, times, strict=True)):
-            for one in range(start, time - self._size, -self._slide):
-                members.setdefault(one, []).append(index)
+            for window_start in range(start, time - self._size, -self._slide):
+                members.setdefault(window_start, []).append(index)
         return starts, sorted(members.items())
 
     def of_panes(self) -> Placement:
-        """Where the newest window of each time is: what begins with it until the next one."""
+        """Return the placement for panes, which extend from one window start to the next."""
         return Placement(self._slide, self._slide, self._offset)
 
     def number(self, start: int) -> int:
-        """Which of all windows one is, by its start."""
+        """Return the index of the window that begins at `start`."""
         return (start - self._offset) // self._slide
 
     def of_all(self, stamps: array[int]) -> int | None:
-        """The start of the one window into which all times fall, if they do."""
+        """Return the start of the tumbling window that contains all timestamps, or None."""
         if self._size != self._slide:
             return None
         first = min(stamps)
@@ -67,9 +66,9 @@ class Placement:
         return start if first != NO_TIMESTAMP and max(stamps) < start + self._size else None
 
     def of_columns(self, stamps: array[int]) -> tuple[Array, Iterator[tuple[int, Any]]] | None:
-        """The same with positions as an array, or a slice that means all.
+        """Like `of_rows`, but return positions as an array, or as a slice for all records.
 
-        None where the windows are too many, or a time is none, or too far away.
+        Return None if there are too many windows, or if a timestamp is missing or out of range.
         """
         import numpy as np
 

@@ -1,7 +1,7 @@
-"""The forms in which windows are kept, and how one goes on with what another has kept.
+"""Window state layouts (forms) and migration between them on restore.
 
-A program may give its windows another trigger before it goes on from a savepoint. What was restored
-is taken out of its tables then, window by window, and put into those of the new form.
+A program may change its window trigger before it restores from a savepoint. The restored windows
+are then moved, one at a time, from their tables to the tables of the new layout.
 """
 
 from __future__ import annotations
@@ -27,15 +27,15 @@ if TYPE_CHECKING:
 BY_WINDOW: Final = "window/window-contents"
 MERGING_SET: Final = "merging-window-set"
 
-#: The state names of the other forms: aligned windows that are to fire and those that have fired
-#: (their namespace is the start of the window), sessions by key, and for count windows (number of
-#: records, contents) by key.
+#: The state names of the other layouts. Pending and fired aligned windows use the window start as
+#: their namespace. Sessions are stored by key, and count windows as (record count, contents) by
+#: key.
 OPEN: Final = "_windows"
 FIRED: Final = "_fired-windows"
 SESSIONS: Final = "_sessions"
 COUNTED: Final = "_counted"
 
-#: The first table of each form -> the tables that show whether a savepoint has windows in it.
+#: The first table of each layout -> the tables to check for windows restored in that layout.
 _FORMS: Final = {
     BY_WINDOW: (BY_WINDOW,),
     OPEN: (f"{OPEN}/0", f"{FIRED}/0"),
@@ -43,7 +43,7 @@ _FORMS: Final = {
     COUNTED: (COUNTED,),
 }
 
-#: Keys are read from a table in portions of this many.
+#: The number of keys to read from a table at a time.
 _KEYS_AT_ONCE: Final = 1024
 
 _HINT: Final = (
@@ -53,10 +53,10 @@ _HINT: Final = (
 
 
 class Restored(NamedTuple):
-    """A window of a key.
+    """A restored window of one key.
 
     Attributes:
-        due: it has not fired yet.
+        due: Whether the window has yet to fire.
     """
 
     key: Any
@@ -66,10 +66,10 @@ class Restored(NamedTuple):
 
 
 def restored_windows(operator: WindowOperator) -> Iterator[Restored]:
-    """Take the restored windows that are kept in another form than the operator's.
+    """Remove and yield the restored windows whose layout differs from the operator's.
 
     Raises:
-        StateError: they are not those of the program.
+        StateError: If the restored windows are incompatible with the program.
     """
     backend, windows = operator.keyed_backend(), operator.windows
     for form, tables in _FORMS.items():
@@ -79,15 +79,15 @@ def restored_windows(operator: WindowOperator) -> Iterator[Restored]:
             raise _others(operator)
         for queue in (operator.window_timers.event, operator.window_timers.processing):
             for _ in queue.due(MAX_WATERMARK):
-                pass  # every form registers timers of its own, so restored ones are dropped
+                pass  # each layout registers its own timers, so drop the restored timers
         yield from _TAKE[form](operator)
 
 
 def contents_table(operator: WindowOperator) -> StateTable:
-    """The table `BY_WINDOW`.
+    """Return the `BY_WINDOW` table.
 
     Raises:
-        StateError: its restored contents are of another kind or type.
+        StateError: If the restored contents have a different state kind or type.
     """
     state_kind = operator.contents.state if operator.spec.evictor is None else "list"
     table = operator.keyed_backend().table(BY_WINDOW, state_kind, by_namespace=True)
@@ -96,14 +96,14 @@ def contents_table(operator: WindowOperator) -> StateTable:
 
 
 def type_of_tables(operator: WindowOperator, saved: str = "", *more: str) -> str:
-    """The type of the tables in which one of the plain forms is kept, see `state.types`.
+    """Return the type of the state tables of a fast-path layout. See `state.types`.
 
     Args:
-        saved: that of the restored table, if it is known.
-        more: what else must not change.
+        saved: The type of the restored table, or an empty string if unknown.
+        more: Further properties that must not change across a restore.
 
     Raises:
-        StateError: the restored windows are not those of the program.
+        StateError: If the restored windows are incompatible with the program.
     """
     name = f"the state of windows in {operator.context.operator_name}"
     time = "event time" if operator.event_time else "processing time"
@@ -112,7 +112,7 @@ def type_of_tables(operator: WindowOperator, saved: str = "", *more: str) -> str
 
 
 def _type_of_contents(operator: WindowOperator) -> TypeInformation:
-    """The type of the records that a window keeps, or of the one to which it reduces them."""
+    """Return the type of a window's buffered records or reduced value."""
     records = operator.context.blob.input_type()
     if records is None or operator.spec.evictor or operator.contents.state == "aggregating":
         return PickledBytesTypeInfo()
@@ -129,18 +129,18 @@ def _others(operator: WindowOperator) -> StateError:
 
 
 def _by_window(operator: WindowOperator) -> Iterator[Restored]:
-    """Take the windows of any trigger."""
+    """Remove and yield the windows stored in the general layout."""
     backend, table = operator.keyed_backend(), contents_table(operator)
     merges = isinstance(operator.spec.assigner, MergingWindowAssigner)
     sets = backend.table(MERGING_SET, "value", by_namespace=False) if merges else None
     watermark = operator.context.task.restored_watermark if operator.event_time else None
     for (key, window), contents in table.items():
         if operator.contents.are_records and isinstance(contents[0], TimestampedValue):
-            # The savepoint's windows had an evictor, which keeps records with their timestamps.
+            # The savepoint's windows had an evictor, so records are stored with their timestamps.
             raise _others(operator)
         if sets is not None:
             merged = sets.get(key).items()
-            window = next(one for one, state_window in merged if state_window == window)
+            window = next(candidate for candidate, state_window in merged if state_window == window)
         due = watermark is None or window.max_timestamp() > watermark
         yield Restored(key, window, contents, due)
     for emptied in (table,) if sets is None else (table, sets):
@@ -150,7 +150,7 @@ def _by_window(operator: WindowOperator) -> Iterator[Restored]:
 
 
 def _aligned(operator: WindowOperator) -> Iterator[Restored]:
-    """Take the tumbling or sliding windows."""
+    """Remove and yield the restored tumbling or sliding windows."""
     backend, size_ms = operator.keyed_backend(), operator.spec.assigner._size
     for form in (OPEN, FIRED):
         names = list(takewhile(backend.namespaces, (f"{form}/{index}" for index in count())))
@@ -166,7 +166,7 @@ def _aligned(operator: WindowOperator) -> Iterator[Restored]:
 
 
 def _sessions(operator: WindowOperator) -> Iterator[Restored]:
-    """Take the sessions."""
+    """Remove and yield the restored sessions."""
     table = operator.keyed_backend().table(SESSIONS, "value", by_namespace=False)
     type_of_tables(operator, table.type)
     for key, sessions in table.items():

@@ -1,9 +1,9 @@
-"""Sessions with the usual trigger: the fast way.
+"""Fast path for session windows with the default trigger.
 
-A key has a list of its open sessions, in order. A record that falls into the last one, as nearly
-all do, extends it and is added to what it holds: no window, trigger or set of windows is asked. A
-session has one timer, for when it would have ended as it was begun; if that rings too early, it is
-set again.
+Each key has a sorted list of open sessions. Nearly all records fall into the last session. They
+extend it and are added to its contents without involving a window object, trigger or merging window
+set. A session has one timer, registered for its initial end. If the session has been extended when
+the timer fires, the timer is registered again.
 """
 
 from __future__ import annotations
@@ -34,7 +34,7 @@ from flowyarn_engine.operators.windows.restored import (
 )
 from flowyarn_engine.state.timers import TimerQueue
 
-#: The assigners of sessions, each with its default trigger.
+#: Session assigner -> its default trigger.
 _USUAL_TRIGGERS: Final[dict[type, type]] = {
     EventTimeSessionWindows: EventTimeTrigger,
     DynamicEventTimeSessionWindows: EventTimeTrigger,
@@ -46,22 +46,22 @@ _START: Final = attrgetter("start")
 
 
 def is_session(spec: WindowSpec) -> bool:
-    """Whether the windows of a spec can be kept so."""
-    usual = _USUAL_TRIGGERS.get(type(spec.assigner))
+    """Return whether `SessionWindows` supports a spec."""
+    default_trigger = _USUAL_TRIGGERS.get(type(spec.assigner))
     return (
-        usual is not None
-        and (spec.trigger is None or type(spec.trigger) is usual)
+        default_trigger is not None
+        and (spec.trigger is None or type(spec.trigger) is default_trigger)
         and spec.evictor is None
     )
 
 
 class Session:
-    """A session of a key.
+    """A session of one key.
 
     Attributes:
-        start, end: of its window (ms).
-        contents: its records, or what they were aggregated to.
-        due: it has to fire when it ends. One that did is kept for late records.
+        start, end: The window bounds in milliseconds.
+        contents: The records or their aggregate.
+        due: Whether the session has yet to fire. A fired session is retained for late records.
     """
 
     __slots__ = ("contents", "due", "end", "start")
@@ -77,14 +77,14 @@ class Session:
 
 
 class SessionWindows(Windows):
-    """See the module's text."""
+    """Session windows with the default trigger, stored as a sorted list per key."""
 
     form = SESSIONS
     follows = (BY_WINDOW,)
 
     def __init__(self, operator: WindowOperator) -> None:
         super().__init__(operator)
-        #: The gap that ends a session (ms); None if each record says its own.
+        #: The session gap in milliseconds, or None for a dynamic gap.
         self._gap: int | None = getattr(operator.spec.assigner, "_session_gap", None)
         self._contents = operator.contents
         self._lateness_ms = operator.lateness_ms
@@ -120,15 +120,15 @@ class SessionWindows(Windows):
                 if session.due and session.start <= time <= session.end:
                     if until > session.end:
                         session.end = until
-                    held = session.contents
-                    session.contents = first(row) if held is None else add(row, held)
+                    contents = session.contents
+                    session.contents = first(row) if contents is None else add(row, contents)
                     continue
             merged = self._session_of(key, sessions or [], time, until)
             if merged is None:
                 late.append((row, time))
                 continue
-            held = merged.contents
-            merged.contents = first(row) if held is None else add(row, held)
+            contents = merged.contents
+            merged.contents = first(row) if contents is None else add(row, contents)
             # The session has fired already: each late record makes it fire again.
             if not merged.due:
                 yield from self._fire_session(key, merged, out)
@@ -136,7 +136,7 @@ class SessionWindows(Windows):
             yield from self._operator.emit_late(late, out)
 
     def _end_of(self, row: Any, time: int) -> int:
-        """Where the window of a record ends that says so itself."""
+        """Return the end of a record's window for a dynamic gap."""
         operator = self._operator
         [window] = operator.spec.assigner.assign_windows(row, time, operator.assigner_context)
         end: int = window.end
@@ -145,22 +145,24 @@ class SessionWindows(Windows):
     def _session_of(
         self, key: Any, sessions: list[Session], start: int, end: int
     ) -> Session | None:
-        """What a record's own window and the sessions that it touches become.
+        """Merge a record's window with the overlapping sessions and return the resulting session.
 
-        None for a record that is too late for any.
+        Return None if the record is too late for any session.
         """
         passed_ms = self._operator.passed_ms
-        # A session later than all others can overlap none of them.
+        # A window that starts after the last session ends cannot overlap any session.
         is_newest = not sessions or start > sessions[-1].end
-        near = [] if is_newest else sessions
-        touched = [session for session in near if session.start <= end and session.end >= start]
-        if touched:
-            session, *others = touched
+        candidates = [] if is_newest else sessions
+        overlapping = [
+            session for session in candidates if session.start <= end and session.end >= start
+        ]
+        if overlapping:
+            session, *others = overlapping
             session.start = min(session.start, start)
-            session.end = max(end, *(merged.end for merged in touched))
+            session.end = max(end, *(merged.end for merged in overlapping))
             for other in others:
                 session.contents = self._contents.merge(session.contents, other.contents)
-            sessions = [kept for kept in sessions if kept not in others]
+            sessions = [candidate for candidate in sessions if candidate not in others]
         elif self._last_ms(end) + self._lateness_ms <= passed_ms:
             return None
         else:
@@ -175,16 +177,16 @@ class SessionWindows(Windows):
 
     @staticmethod
     def _last_ms(end: int) -> int:
-        """The last time of a session: one that would end after all time ends with it."""
+        """Return the maximum timestamp of a session, capped at `MAX_WATERMARK`."""
         return min(end - 1, MAX_WATERMARK)
 
     def _set_timer(self, key: Any, session: Session) -> None:
-        """Ask for a call when a session fires, or when it is over."""
+        """Register a timer for the session's end, or for its cleanup if it has already fired."""
         last_ms = self._last_ms(session.end)
-        rings_ms = last_ms if session.due else min(last_ms + self._lateness_ms, MAX_WATERMARK)
-        self._queue.add(rings_ms, key)
+        timer_ms = last_ms if session.due else min(last_ms + self._lateness_ms, MAX_WATERMARK)
+        self._queue.add(timer_ms, key)
         if not self._operator.event_time:
-            self._operator.window_timers.ask(rings_ms)
+            self._operator.window_timers.ask(timer_ms)
 
     # --------------------------------------------------------------------------------- firing
 
@@ -193,22 +195,22 @@ class SessionWindows(Windows):
         for time, key, _ in queue.due(time_ms):
             sessions = table.get(key) or []
             # Sessions that begin later have timers of their own.
-            begun = bisect_right(sessions, time, key=_START)
-            kept = []
-            for session in sessions[:begun]:
+            started_count = bisect_right(sessions, time, key=_START)
+            retained = []
+            for session in sessions[:started_count]:
                 last_ms = self._last_ms(session.end)
-                rings = session.due
+                was_due = session.due
                 if session.due and last_ms <= time:
                     session.due = False
                     yield from self._fire_session(key, session, out)
                 if min(last_ms + lateness_ms, MAX_WATERMARK) <= time:
                     self._operator.clear(TimeWindow(session.start, session.end), (key,))
                     continue
-                kept.append(session)
-                if rings:
+                retained.append(session)
+                if was_due:
                     self._set_timer(key, session)
-            if kept or begun < len(sessions):
-                table.put(key, kept + sessions[begun:])
+            if retained or started_count < len(sessions):
+                table.put(key, retained + sessions[started_count:])
             elif sessions:
                 table.delete(key)
 

@@ -1,8 +1,8 @@
-"""Event-time windows of queries: a table for each, from keys to what they have of it.
+"""Event-time windows for queries, with one keyed state table per window.
 
-A window is over for all keys at the same time. So there are no timers: records get into its table
-many at once, and when the watermark passes its end all results leave together, and the table goes.
-Records that come later are dropped.
+A window ends for all keys at the same time, so no timers are needed. Records are added to the
+window's table in bulk. When the watermark passes the end of the window, all results are emitted and
+the table is deleted. Late records are dropped.
 """
 
 from __future__ import annotations
@@ -26,16 +26,16 @@ _WINDOWS: Final = "windows"
 
 @implements(WindowTablesSpec)
 class WindowTablesOperator(FunctionOperator[WindowTablesSpec]):
-    """See the module's text."""
+    """Operator that runs a query's event-time windows, with one state table per window."""
 
     def __init__(self, spec: WindowTablesSpec) -> None:
         super().__init__(spec)
         self._watermark = NO_TIMESTAMP
-        #: The end of each window that has a table -> the last moment of the window (ms).
+        #: The end of each window that has a table -> the window's maximum timestamp (ms).
         self._last_ms: dict[int, int] = {}
 
     def open(self) -> None:
-        """Open the function; know the time and the windows again."""
+        """Open the function and restore the watermark and the open windows."""
         super().open()
         self._late = self.context.metrics.counter(LATE_RECORDS)
         restored_ms = self.context.task.restored_watermark
@@ -68,10 +68,10 @@ class WindowTablesOperator(FunctionOperator[WindowTablesSpec]):
         return True
 
     def process_watermark(self, timestamp_ms: int) -> None:
-        """Emit the results of windows that are over, then pass the watermark on."""
+        """Emit the results of the windows that have ended, then forward the watermark."""
         self._watermark = max(self._watermark, timestamp_ms)
-        over = sorted([end for end, last_ms in self._last_ms.items() if last_ms <= timestamp_ms])
-        self.run_chunks(self._results(over), lambda: self.output.emit_watermark(timestamp_ms))
+        ended = sorted([end for end, last_ms in self._last_ms.items() if last_ms <= timestamp_ms])
+        self.run_chunks(self._results(ended), lambda: self.output.emit_watermark(timestamp_ms))
 
     def awaits_event_time(self) -> bool:
         return bool(self._last_ms)

@@ -1,4 +1,4 @@
-"""The aligned windows that there are, each with what all keys have of it: see `aligned.py`."""
+"""Storage for aligned windows, each with the contents of all keys. See `aligned.py`."""
 
 from __future__ import annotations
 
@@ -17,18 +17,19 @@ if TYPE_CHECKING:
 
 
 class AlignedTables:
-    """The windows of an operator.
+    """The aligned windows of an operator.
 
     Args:
-        backend: keeps their tables.
-        size_ms: how long a window is.
-        count: how many tables one has.
-        type_text: their type, see `restored.type_of_tables`.
+        backend: The state backend that stores the windows' tables.
+        size_ms: The window size.
+        count: The number of tables per window.
+        type_text: The type of the tables. See `restored.type_of_tables`.
 
     Attributes:
-        open: by start: windows that have to fire.
-        fired: those that did and are kept for late records. A key is in both only where it came
-            from several subtasks, and then once.
+        open: The windows that have yet to fire, by start time.
+        fired: The fired windows that are retained for late records, by start time. A window is in
+            both dicts only if it was restored from several subtasks, and each key is then in only
+            one of the two.
     """
 
     def __init__(
@@ -42,14 +43,14 @@ class AlignedTables:
         self.fired: dict[int, AlignedWindow] = {}
 
     def window(self, start: int, name: str = OPEN) -> AlignedWindow:
-        """The window that begins then, made or found."""
+        """Return the window that begins at `start`, creating it if necessary."""
         windows = self.open if name == OPEN else self.fired
         if start not in windows:
             windows[start] = AlignedWindow(self, name, start)
         return windows[start]
 
     def reopen(self, start: int, keys: Iterable[Any]) -> None:
-        """Let keys fire once more: after a restore time starts anew, for windows that fired too."""
+        """Move keys of a fired window back to `open`, because a restore resets the watermark."""
         tables = zip(self.fired[start].tables, self.window(start).tables, strict=True)
         for fired, window in tables:
             for key in dict.fromkeys(keys):
@@ -59,25 +60,25 @@ class AlignedTables:
                     window.put(key, value)
 
     def keep(self, start: int) -> None:
-        """Keep a window that fired for late records."""
+        """Retain a fired window for late records."""
         window = self.open.pop(start)
-        before = self.fired.setdefault(start, window)
-        if before is window:
+        retained = self.fired.setdefault(start, window)
+        if retained is window:
             window.keep()
             return
-        for kept, table in zip(before.tables, window.tables, strict=True):
+        for fired_table, table in zip(retained.tables, window.tables, strict=True):
             for keys in table.key_chunks(CHUNK_ROWS_MAX):
-                kept.put_all({key: table.get(key) for key in keys})
+                fired_table.put_all({key: table.get(key) for key in keys})
         window.drop()
 
 
 class AlignedWindow:
-    """A window of all keys: its contents are in tables or, at first, in arrays or panes.
+    """A window for all keys, stored in state tables or initially in arrays or panes.
 
     Attributes:
-        name: of its tables: whether it has to fire.
-        window: which it is.
-        dense: the contents while they are in arrays or panes.
+        name: The base name of the tables, `OPEN` or `FIRED`.
+        window: The time window.
+        dense: The contents while they are stored in arrays or panes, otherwise None.
     """
 
     __slots__ = ("_tables", "_windows", "dense", "name", "window")
@@ -94,27 +95,27 @@ class AlignedWindow:
 
     @property
     def tables(self) -> list[StateTable]:
-        """The contents in tables, where they stay from now on."""
+        """The state tables. Accessing them permanently moves dense contents into the tables."""
         if not self._tables:
             backend, start = self._windows.backend, self.window.start
             self._tables = [backend.namespace(name, start) for name in self._names(self.name)]
             for table in self._tables:
                 table.type = table.type or self._windows.type
             dense, self.dense = self.dense, None
-            if dense:  # a dense form whose first records did not fit has stayed empty
+            if dense:  # a dense window is empty if its first records did not fit
                 for table, entries in zip(self._tables, dense.tables(), strict=True):
                     table.put_all(entries)
         return self._tables
 
     def keep(self) -> None:
-        """It fired, and is kept for late records."""
+        """Mark the window as fired and retain it for late records."""
         if self.dense is None:
             for table, name in zip(self.tables, self._names(FIRED), strict=True):
                 self._windows.backend.rename_namespace(table.name, self.window.start, name)
         self.name = FIRED
 
     def drop(self) -> None:
-        """It is over for good."""
+        """Delete the window's state."""
         if self.dense is None:
             for table in self.tables:
                 self._windows.backend.drop_namespace(table.name, self.window.start)

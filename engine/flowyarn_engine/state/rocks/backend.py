@@ -1,7 +1,7 @@
-"""Keyed state on disk: the `rocksdb` backend, for more state than fits into memory.
+"""The `rocksdb` backend, which stores keyed state on disk so that it can exceed memory.
 
-State objects, operators and the format of snapshots are those of the hashmap backend; only the
-tables are others (see `rocks_rows`). So a snapshot of one backend can be restored by the other.
+It shares its state objects, operators and snapshot format with the hashmap backend. Only the tables
+differ (see `rocks.rows`), so either backend can restore a snapshot of the other.
 """
 
 from __future__ import annotations
@@ -33,23 +33,24 @@ from flowyarn_engine.state.snapshot import Piece, PieceFiles
 from flowyarn_engine.state.table import StateTable
 from flowyarn_engine.state.values import Keep
 
-#: The cache of Python objects in front of RocksDB may take this part of RocksDB's memory in
-#: addition.
+#: The size of the Python object cache in front of RocksDB, as a fraction of RocksDB's memory. The
+#: cache uses this memory in addition to RocksDB's.
 _OBJECTS_RATIO: Final = 0.25
 
-#: The object cache is divided by at least this many tables: a window operator has several.
+#: The minimum number of tables assumed to share the object cache. A window operator has several
+#: tables.
 _TABLES_MIN: Final = 4
 
 
 class RocksDBStateBackend(KeyedStateBackend):
-    """Keeps keyed state in a RocksDB of its own.
+    """A backend that stores keyed state in its own RocksDB database.
 
     Args:
-        max_parallelism: the number of key groups.
-        clock: tells the processing time that time-to-live goes by.
-        configuration: the job's options.
-        work_dir: the slot's work directory, or "".
-        key_groups: those of this subtask; all, if not given.
+        max_parallelism: The number of key groups.
+        clock: The source of processing time for state time-to-live (TTL).
+        configuration: The job's options.
+        work_dir: The slot's work directory, or an empty string.
+        key_groups: The key groups of this subtask. Defaults to all key groups.
     """
 
     _tables: dict[str | Namespace, RocksRows]  # type: ignore[assignment]
@@ -67,14 +68,14 @@ class RocksDBStateBackend(KeyedStateBackend):
         self._store = RocksStore(configuration, work_dir)
         self._cache_bytes = int(memory_bytes(configuration) * _OBJECTS_RATIO) // _TABLES_MIN
         self._live: dict[int, RocksRows] = {}
-        #: Free numbers of tables: those of dropped tables, and the first that was never used.
+        #: Available table numbers: the numbers of dropped tables, and the first number never used.
         self._free: list[int] = []
         self._unused = 0
 
     def new_table(
         self, name: str, kind: str, by_namespace: bool = False, with_ttl: bool = False
     ) -> RocksRows:
-        """An empty table that `table` does not know."""
+        """Create an empty table without registering it for lookup through `table`."""
         if self._free:
             number = self._free.pop()
         else:
@@ -122,18 +123,18 @@ class RocksDBStateBackend(KeyedStateBackend):
         self._free.append(table.number)
 
     def new_timer_queue(self) -> RocksTimerQueue:
-        """A queue that `timer_queue` does not know."""
-        taken = [queue.number for queue in self._queues.values()]
-        return RocksTimerQueue(self._store, _unused_queue(taken))
+        """Create a timer queue without registering it for lookup through `timer_queue`."""
+        used_numbers = [queue.number for queue in self._queues.values()]
+        return RocksTimerQueue(self._store, _unused_queue(used_numbers))
 
     def snapshot(self, as_files: bool = False) -> Iterator[Piece]:
-        """Take the state as it is now, all tables in one view of the database, or as its files."""
+        """Take a snapshot of all tables from one view of the database, or as database files."""
         for table in self._live.values():
             table.write_back()
         if not as_files:
             return super().snapshot()
-        held = [(name, queue.snapshot_cached()) for name, queue in self._queues.items()]
-        timers = (self._timers(name, part) for name, parts in held for part in parts)
+        cached_timers = [(name, queue.snapshot_cached()) for name, queue in self._queues.items()]
+        timers = (self._timers(name, part) for name, parts in cached_timers for part in parts)
         return chain([self._frozen()], timers)
 
     def _frozen(self) -> Piece:
@@ -147,7 +148,7 @@ class RocksDBStateBackend(KeyedStateBackend):
         return database_piece(database, files, self._store.rows_estimated, self._key_groups)
 
     def restore(self, piece: Piece) -> None:
-        """Take a piece of state back; the files of a first database are gone on with."""
+        """Restore a piece. An empty backend adopts the files of a database piece directly."""
         if piece.files is None:
             super().restore(piece)
         elif self._live or any(self._queues.values()):
@@ -156,7 +157,7 @@ class RocksDBStateBackend(KeyedStateBackend):
             self._go_on_with(piece, piece.files)
 
     def _go_on_with(self, piece: Piece, files: PieceFiles) -> None:
-        """Open the files as they are, and drop what is of other subtasks' key groups."""
+        """Open the database files directly and drop the key groups of other subtasks."""
         database = database_of(piece)
         self._store.go_on_with(database.manifest, files)
         first, last = self._key_groups
@@ -174,15 +175,15 @@ class RocksDBStateBackend(KeyedStateBackend):
         for name in self._queues.keys() - numbers.keys():
             numbers[name] = _unused_queue(numbers.values())
         for name, number in numbers.items():
-            # Operators have created their own queues by now; this creates those that only the
-            # snapshot has.
+            # Operators have already created their queues. This creates any queue that exists only
+            # in the snapshot.
             self.timer_queue(name)
             queue = self._queues[name]
             queue.number = number
             queue.take_stored(self._is_own if foreign else None)
 
     def _add(self, piece: Piece) -> None:
-        """Add what is in the files of another database: rows stay as they are."""
+        """Import the contents of another database, copying its rows unchanged."""
         database = database_of(piece)
         view = view_of(piece, str(self._store.directory))
         first, last = self._key_groups
@@ -207,5 +208,5 @@ class RocksDBStateBackend(KeyedStateBackend):
 
 
 def _unused_queue(taken: Collection[int]) -> int:
-    """The least number of a queue of timers that is not taken."""
-    return next(one for one in count(NUMBERS_MAX + 1) if one not in taken)
+    """Return the lowest unused timer queue number."""
+    return next(number for number in count(NUMBERS_MAX + 1) if number not in taken)

@@ -1,10 +1,12 @@
-"""Lists and maps of keys in RocksDB: a row for each value of a map, and for each piece of a list.
+"""List state and map state in RocksDB, with one row per map entry or list piece.
 
-So a value of a map is read and written alone, and adding to a list reads nothing. In memory stands,
-of keys used lately, what was read or changed: a `CachedCollection`. As in `rocks_table`, `entries`
-are those that may have changes, and become `_clean` when they are written.
+A map entry can therefore be read and written on its own, and appending to a list needs no read. For
+recently used keys, a `CachedCollection` holds the parts that were read or changed. As in the
+`table` module, `entries` holds the collections that may be dirty, and they move to `_clean` when
+they are written back.
 
-Maps are iterated in the order of their keys' encodings (integers ascending), whatever is in memory.
+Maps are iterated in the order of their encoded keys (integers ascending), regardless of which
+entries are cached.
 """
 
 from __future__ import annotations
@@ -28,15 +30,15 @@ from flowyarn_engine.state.values import Keep, check_elements
 
 _MISSING: Final = object()
 
-#: A map with more entries than this is never held whole in memory: it is read from its rows for
-#: each iteration.
+#: A map with more entries than this is never loaded into memory completely. Each iteration reads it
+#: from RocksDB.
 MAP_HELD_MAX: Final = 1024
 
-#: A row holds at most this many values of a list.
+#: The maximum number of list values per row.
 PIECE_VALUES_MAX: Final = 256
 
-#: A list is rewritten when it is read if it has more pieces than this, and more than twice as many
-#: as it needs.
+#: A list is compacted on read if it has more pieces than this and more than twice as many as it
+#: needs.
 _PIECES_MIN: Final = 8
 
 _pack_int = struct.Struct(">Q").pack
@@ -44,24 +46,24 @@ _INT_BIAS: Final = 1 << 63
 
 
 def encode_part(part: Any) -> bytes:
-    """The bytes of a key within a map, or of a piece's number; those of integers are in order."""
+    """Encode a map key or a piece number. The encoding preserves the order of integers."""
     if type(part) is int and -_INT_BIAS <= part < _INT_BIAS:
         return b"i" + _pack_int(part + _INT_BIAS)
     encoded = encode_key(part)
-    if encoded[:1] == b"i":  # 1.0 and 1 are the same key of a map, so they need the same bytes
+    if encoded[:1] == b"i":  # 1.0 and 1 are the same map key, so they need the same encoding
         return b"i" + _pack_int(int.from_bytes(encoded[1:], "little", signed=True) + _INT_BIAS)
     return encoded
 
 
 class CachedCollection:
-    """What memory has of one key's list or map.
+    """The cached portion of one key's list or map.
 
     Attributes:
-        parts: values by key within the map, or pieces by number; DELETED where there is none.
-        changed: those of them that RocksDB does not have so.
-        complete: RocksDB has no others.
-        last: of a list, the number of the piece that was added to last.
-        size: about how many values these are.
+        parts: Values by map key, or list pieces by number. `DELETED` marks an absent part.
+        changed: The keys of the dirty parts, which may differ from RocksDB.
+        complete: Whether all parts in RocksDB are cached.
+        last: For a list, the number of the most recently added piece.
+        size: The approximate number of cached values.
     """
 
     __slots__ = ("changed", "complete", "last", "parts", "size")
@@ -74,17 +76,17 @@ class CachedCollection:
         self.size = 0
 
     def set(self, part: Any, value: Any) -> None:
-        """Set a part, or delete it."""
+        """Set a part and mark it dirty. The value `DELETED` deletes the part."""
         self.parts[part] = value
         self.changed[part] = None
 
     def alive(self) -> dict[Any, Any]:
-        """The parts that are there."""
+        """Return the cached parts that are not deleted."""
         return {part: value for part, value in self.parts.items() if value is not DELETED}
 
 
 class RocksCollections(RocksRows):
-    """The lists or maps of one state."""
+    """The table of one list state or map state."""
 
     __slots__ = ("_size",)
 
@@ -93,37 +95,37 @@ class RocksCollections(RocksRows):
         self._size = 0
 
     def held(self, key: Any) -> CachedCollection:
-        """What memory has of a key's collection, to be changed before anybody else is asked for."""
+        """Return a key's cached collection. Make any changes before requesting another key's."""
         if self._size >= self._limit:
             self.write_back()
-        held: CachedCollection | None = self.entries.get(key)
-        if held is None:
-            held = self.entries[key] = self._clean.pop(key, None) or CachedCollection()
-            self._size += held.size + 1
-        return held
+        collection: CachedCollection | None = self.entries.get(key)
+        if collection is None:
+            collection = self.entries[key] = self._clean.pop(key, None) or CachedCollection()
+            self._size += collection.size + 1
+        return collection
 
     def grown(self, held: CachedCollection, by: int) -> None:
-        """So many values were added to what memory holds."""
+        """Account for `by` values that were added to a cached collection."""
         held.size += by
         self._size += by
 
     def read(self, key: Any, part: Any) -> Any:
-        """One value of a map; DELETED where there is none."""
-        held = self.held(key)
-        value = held.parts.get(part, _MISSING)
+        """Return one value of a key's map, or `DELETED` if it is absent."""
+        collection = self.held(key)
+        value = collection.parts.get(part, _MISSING)
         if value is _MISSING:
-            if held.complete:
+            if collection.complete:
                 return DELETED
             data = self._store.get(self._row_key(key) + encode_part(part))
-            value = held.parts[part] = DELETED if data is None else pickling.loads(data)
-            self.grown(held, 1)
+            value = collection.parts[part] = DELETED if data is None else pickling.loads(data)
+            self.grown(collection, 1)
         if not (value is DELETED or is_immutable(value)):
-            # The caller may change the value in place, so it counts as changed.
-            held.changed[part] = None
+            # The caller may mutate the value in place, so mark it dirty.
+            collection.changed[part] = None
         return value
 
     def complete(self, key: Any, held: CachedCollection, parts_max: float = float("inf")) -> bool:
-        """Bring all of a key's collection into memory, if that is not too much."""
+        """Load a key's whole collection, or return False if it has over `parts_max` parts."""
         if held.complete:
             return True
         values: dict[Any, Any] = {}
@@ -137,17 +139,17 @@ class RocksCollections(RocksRows):
         return True
 
     def map_items(self, key: Any) -> Collection[tuple[Any, Any]]:
-        """The entries of a key's map, in the order of their keys' encodings."""
-        held = self.held(key)
-        if not self.complete(key, held, MAP_HELD_MAX):
+        """Return the entries of a key's map, ordered by encoded map key."""
+        collection = self.held(key)
+        if not self.complete(key, collection, MAP_HELD_MAX):
             return MapView(self, key)
-        alive = held.alive()
+        alive = collection.alive()
         if not all_immutable(alive.values()):
-            held.changed.update(dict.fromkeys(alive))
+            collection.changed.update(dict.fromkeys(alive))
         return [(part, alive[part]) for part in sorted(alive, key=encode_part)]
 
     def parts(self, key: Any) -> Iterator[tuple[Any, Any]]:
-        """The parts of a key's collection that RocksDB has, in order."""
+        """Yield the parts of a key's collection that are stored in RocksDB, in order."""
         for _, data in self._store.rows(self._row_key(key)):
             stream = io.BytesIO(data)
             value = pickling.load(stream)
@@ -156,16 +158,18 @@ class RocksCollections(RocksRows):
     # ------------------------------------------------------------------------------------ lists
 
     def append(self, key: Any, values: list[Any]) -> None:
-        """Add to a list, without reading it."""
+        """Append values to a key's list without reading the list."""
         if not values:
             return
-        held = self.held(key)
-        piece: Any = held.parts[held.last] if held.last in held.changed else DELETED
+        collection = self.held(key)
+        piece: Any = (
+            collection.parts[collection.last] if collection.last in collection.changed else DELETED
+        )
         if piece is DELETED or len(piece) >= PIECE_VALUES_MAX:
             piece = []
-            self._add_piece(held, piece)
+            self._add_piece(collection, piece)
         piece.extend(values)
-        self.grown(held, len(values))
+        self.grown(collection, len(values))
 
     def _add_piece(self, held: CachedCollection, piece: list[Any]) -> None:
         self.last_piece += 1
@@ -173,74 +177,78 @@ class RocksCollections(RocksRows):
         held.set(self.last_piece, piece)
 
     def values(self, key: Any) -> list[Any]:
-        """A key's list. Its values may be changed in place."""
-        held = self.held(key)
-        self.complete(key, held)
-        pieces = held.alive()
+        """Return a key's list. The caller may mutate its values in place."""
+        collection = self.held(key)
+        self.complete(key, collection)
+        pieces = collection.alive()
         values = list(chain.from_iterable(pieces.values()))
         if len(pieces) > max(_PIECES_MIN, 2 * len(values) // PIECE_VALUES_MAX):
             for number in pieces:
-                held.set(number, DELETED)
+                collection.set(number, DELETED)
             for first in range(0, len(values), PIECE_VALUES_MAX):
-                self._add_piece(held, values[first : first + PIECE_VALUES_MAX])
+                self._add_piece(collection, values[first : first + PIECE_VALUES_MAX])
         elif not all_immutable(values):
-            held.changed.update(dict.fromkeys(pieces))
+            collection.changed.update(dict.fromkeys(pieces))
         return values
 
     def delete(self, key: Any) -> None:
-        held = self.held(key)
-        if held.complete:
-            for part in held.alive():
-                held.set(part, DELETED)
+        collection = self.held(key)
+        if collection.complete:
+            for part in collection.alive():
+                collection.set(part, DELETED)
             return
         self._store.delete_rows(self._row_key(key))
-        held.parts, held.changed, held.complete = {}, {}, True
+        collection.parts, collection.changed, collection.complete = {}, {}, True
 
     def put_all(self, entries: Mapping[Any, Any]) -> None:
-        """Set the collections of several keys that have none."""
-        for key, whole in entries.items():
+        """Append to the lists, or add to the maps, of several keys."""
+        for key, collection in entries.items():
             if self.kind == "list":
-                self.append(key, whole)
+                self.append(key, collection)
                 continue
-            for part, value in whole.items():
+            for part, value in collection.items():
                 self.set(key, part, value)
 
     def set(self, key: Any, part: Any, value: Any) -> None:
-        """Set a value of a map, or delete it."""
-        held = self.held(key)
-        if part not in held.parts:
-            self.grown(held, 1)
-        held.set(part, value)
+        """Set one value of a key's map. The value `DELETED` removes the entry."""
+        collection = self.held(key)
+        if part not in collection.parts:
+            self.grown(collection, 1)
+        collection.set(part, value)
 
     def write_back(self) -> None:
         entries: dict[Any, CachedCollection] = self.entries
         if not entries:
             return
         batch = self._store.new_batch()
-        for key, held in entries.items():
-            if not held.changed:
+        for key, collection in entries.items():
+            if not collection.changed:
                 continue
             start, key_data = self._row_key(key), self._key_data(key)
-            for part in held.changed:
-                value = held.parts[part]
+            for part in collection.changed:
+                value = collection.parts[part]
                 if value is DELETED:
                     batch.delete(start + encode_part(part))
-                    del held.parts[part]
+                    del collection.parts[part]
                 else:
                     data = self._dumps(value) + self._dumps(part) + key_data
                     batch.put(start + encode_part(part), data)
-            held.changed = {}
+            collection.changed = {}
         size = max(self._size, 1)
-        # A collection that fills the cache alone is dropped: it would be written again with each
-        # change.
-        self._clean = {key: held for key, held in entries.items() if held.size < self._limit // 4}
+        # Evict a collection that is large enough to fill the cache by itself. Otherwise, every
+        # change would trigger another write.
+        self._clean = {
+            key: collection
+            for key, collection in entries.items()
+            if collection.size < self._limit // 4
+        }
         self.entries, self._size = {}, 0
         if len(batch):
             self._write(batch, size)
 
 
 class MapView(Collection[Any]):
-    """The entries of a map that is too large to be held: read anew whenever it is iterated."""
+    """A view of a map that is too large to cache. Each iteration reads from RocksDB."""
 
     def __init__(self, table: RocksCollections, key: Any, index: int | None = None) -> None:
         self._table = table
@@ -248,7 +256,7 @@ class MapView(Collection[Any]):
         self._index = index
 
     def of(self, index: int) -> MapView:
-        """The keys (0) or values (1) alone."""
+        """Return a view of only the keys (index 0) or only the values (index 1)."""
         return MapView(self._table, self._key, index)
 
     def __iter__(self) -> Iterator[Any]:
@@ -261,11 +269,11 @@ class MapView(Collection[Any]):
         return sum(1 for _ in self._table.parts(self._key))
 
     def __contains__(self, value: object) -> bool:
-        return any(value == one for one in self)
+        return any(value == item for item in self)
 
 
 class RocksMapState(MapState[Any, Any]):
-    """A map a key. What iterates over a large one reads it as it goes."""
+    """Map state in RocksDB. Large maps are read lazily during iteration."""
 
     def __init__(
         self, table: RocksCollections, cursor: Cursor | KeyedStateBackend, keep: Keep
@@ -275,7 +283,7 @@ class RocksMapState(MapState[Any, Any]):
         self._keep = keep
 
     def get(self, key: Any) -> Any:
-        """The value under `key`, or None."""
+        """Return the value for `key`, or None if it is absent."""
         value = self._table.read(self._cursor.key, key)
         return None if value is DELETED else value
 
@@ -305,7 +313,7 @@ class RocksMapState(MapState[Any, Any]):
         return items.of(1) if isinstance(items, MapView) else [value for _, value in items]
 
     def is_empty(self) -> bool:
-        """Whether there is nothing."""
+        """Return whether the map has no entries."""
         return next(iter(self.items()), None) is None
 
     def clear(self) -> None:
@@ -313,7 +321,7 @@ class RocksMapState(MapState[Any, Any]):
 
 
 class RocksListState(MergingListState):
-    """A list a key. It must fit into memory when it is read, not when it is added to."""
+    """List state in RocksDB. A list must fit in memory to be read, but not to be appended to."""
 
     def __init__(
         self, table: RocksCollections, cursor: Cursor | KeyedStateBackend, keep: Keep
@@ -323,7 +331,7 @@ class RocksListState(MergingListState):
         self._keep = keep
 
     def get(self) -> list[Any]:
-        """The values of the current key, in the order in which they were added."""
+        """Return the values of the current key in insertion order."""
         return self._table.values(self._cursor.key)
 
     def add(self, value: Any) -> None:
@@ -336,7 +344,7 @@ class RocksListState(MergingListState):
         self._table.append(self._cursor.key, added)
 
     def update(self, values: Iterable[Any]) -> None:
-        """Replace the list; an empty one forgets it."""
+        """Replace the list. An empty `values` clears the state."""
         replaced = list(values)
         self.clear()
         self.add_all(replaced)
@@ -345,7 +353,7 @@ class RocksListState(MergingListState):
         self._table.delete(self._cursor.key)
 
     def merge_namespaces(self, key: Any, target: Any, sources: Iterable[Any]) -> None:
-        """Merge a key's lists in some namespaces into the one in `target`."""
+        """Merge a key's lists from the `sources` namespaces into the `target` namespace."""
         for source in sources:
             values = self._table.values((key, source))
             self._table.delete((key, source))

@@ -1,8 +1,8 @@
-"""Directories of databases. Each goes with its process, however that ends: what a killed one has
-left, the next one removes that makes a directory in the same place.
+"""Temporary database directories that are cleaned up however their process exits.
 
-Whoever uses a directory holds a lock in it, which the system takes back from a process that is
-gone.
+A process holds a file lock in each directory that it uses, and the operating system releases the
+lock when the process exits. Directories left by a killed process are removed by the next process
+that creates a directory in the same location.
 """
 
 from __future__ import annotations
@@ -19,21 +19,21 @@ from typing import Final
 _PREFIX: Final = "flowyarn-rocksdb-"
 _LOCK: Final = "in-use"
 
-#: Directories that this process has searched for databases of dead processes.
+#: Base directories that this process has already scanned for stale databases.
 _swept: Final[set[str]] = set()
 
 
 class DatabaseDirectory:
-    """A new directory, which is removed with this object, or by `remove`.
+    """A new directory that is deleted by `remove` or when this object is garbage collected.
 
     Args:
-        base: where it is made; None: among the temporary files.
+        base: The parent directory, or None for the system's temporary directory.
 
     Attributes:
-        path: the directory.
+        path: The path of the directory.
 
     Raises:
-        OSError: it cannot be made.
+        OSError: If the directory cannot be created.
     """
 
     def __init__(self, base: str | None = None) -> None:
@@ -46,7 +46,7 @@ class DatabaseDirectory:
 
 
 def _made(base: str) -> tuple[Path, int]:
-    """A new directory with its lock."""
+    """Create and lock a directory. Return its path and the lock's file descriptor."""
     while True:
         path = Path(tempfile.mkdtemp(prefix=_PREFIX, dir=base))
         try:
@@ -59,18 +59,19 @@ def _made(base: str) -> tuple[Path, int]:
 
 
 def remove_left(base: str) -> None:
-    """Remove the directories there whose processes are gone."""
+    """Remove the database directories in `base` whose processes have exited."""
     for path in Path(base).glob(f"{_PREFIX}*"):
-        # The directory belongs to another user, or has no lock yet because it is just being made.
+        # Skip directories that are in use, belong to another user, or are still being created and
+        # have no lock file yet.
         with suppress(OSError):
             _remove(path, _locked(path))
 
 
 def _locked(path: Path, flags: int = 0) -> int:
-    """Take the lock of a directory.
+    """Lock a directory and return the lock's file descriptor.
 
     Raises:
-        OSError: somebody has it, or there is none.
+        OSError: If the lock is already held or the lock file does not exist.
     """
     lock = os.open(path / _LOCK, os.O_RDWR | os.O_CLOEXEC | flags, 0o600)
     try:

@@ -1,8 +1,8 @@
-"""A whole database as one piece of a snapshot: its files as they are, and not its entries.
+"""Native snapshots: one snapshot piece that holds a database's files instead of its entries.
 
-Files of tables never change, so checkpoints share them: `Piece.files`. What is small, and another
-each time, is in `Piece.data`: which states the database has, and its manifest. Who does not go on
-with the files as they are gets the entries that are in them.
+SST files are immutable, so checkpoints share them through `Piece.files`. `Piece.data` holds the
+small metadata that differs in every snapshot: the list of states and the manifest. Readers that do
+not restore the files directly can extract the entries from them.
 """
 
 from __future__ import annotations
@@ -23,8 +23,8 @@ from flowyarn_engine.state.rocks.timers import timers_in
 from flowyarn_engine.state.snapshot import DATABASE, Piece, StateInfo
 from flowyarn_engine.state.table import PIECE_ENTRIES
 
-#: The version of RocksDB snapshots. It grows when older versions can no longer read the rows or
-#: their description. Since version 2 tables may have numbers of 8 bytes.
+#: The format version of RocksDB snapshots. It is incremented when older versions can no longer read
+#: the rows or their metadata. Since version 2, table numbers may be 8 bytes long.
 FORMAT_VERSION: Final = 2
 
 _pack_group = struct.Struct(">H").pack
@@ -32,13 +32,13 @@ _pack_group = struct.Struct(">H").pack
 
 @dataclass(frozen=True)
 class Database:
-    """What a database has.
+    """The metadata of a database snapshot.
 
     Attributes:
-        manifest: its small files, by name.
-        tables: of each the first part of its rows' keys, the number of its last piece of a list,
-            and the state.
-        timers: of each queue the first part of its rows' keys, and its name.
+        manifest: The contents of the manifest files, by file name.
+        tables: For each table, the number that prefixes its row keys, the number of its last list
+            piece, and its state's metadata.
+        timers: For each timer queue, the number that prefixes its row keys and its name.
     """
 
     manifest: dict[str, bytes]
@@ -49,27 +49,27 @@ class Database:
 def database_piece(
     database: Database, files: LinkedFiles, entries: int, key_groups: tuple[int, int]
 ) -> Piece:
-    """The piece of a database that has about so many entries."""
-    told = {"format": FORMAT_VERSION, **asdict(database)}
+    """Create the snapshot piece of a database. `entries` is the estimated entry count."""
+    metadata = {"format": FORMAT_VERSION, **asdict(database)}
     info = StateInfo(DATABASE, content=DATABASE, key_groups=key_groups)
-    return Piece(info, entries, pickle.dumps(told, 5), files)
+    return Piece(info, entries, pickle.dumps(metadata, 5), files)
 
 
 def database_of(piece: Piece) -> Database:
-    """What is in the files of a piece.
+    """Return the database metadata stored in a snapshot piece.
 
     Raises:
-        StateError: a newer flowyarn wrote them.
+        StateError: If the piece was written in a newer format.
     """
-    told = pickle.loads(piece.data)
-    version = told.pop("format")
+    metadata = pickle.loads(piece.data)
+    version = metadata.pop("format")
     if version > FORMAT_VERSION:
         raise StateError(
             f"the files of RocksDB are of format {version}, {FORMAT_VERSION} is understood",
             hint="take a savepoint with the version of flowyarn that wrote them: all can read it",
         )
-    tables = [(number, last, _state(**state)) for number, last, state in told.pop("tables")]
-    return Database(tables=tables, **told)
+    tables = [(number, last, _state(**state)) for number, last, state in metadata.pop("tables")]
+    return Database(tables=tables, **metadata)
 
 
 def _state(key_groups: Any, **state: Any) -> StateInfo:
@@ -77,40 +77,40 @@ def _state(key_groups: Any, **state: Any) -> StateInfo:
 
 
 def view_of(piece: Piece, directory: str | None = None) -> StoreView:
-    """The rows that are in the files of a piece, which are brought to a directory for that.
+    """Fetch the files of a piece into a new directory and return a view of their rows.
 
     Args:
-        directory: where that is made; None: among the temporary files.
+        directory: The parent of the new directory, or None for the system's temporary directory.
     """
     assert piece.files is not None, "the piece of a database"
     return StoreView.restored(database_of(piece).manifest, piece.files, directory)
 
 
 def rows_of(view: StoreView, table: int, groups: range) -> Iterator[tuple[bytes, bytes]]:
-    """The rows of a table that belong to some key groups."""
+    """Iterate over the rows of a table that belong to the key groups in `groups`."""
     start = table_prefix(table)
     return chain.from_iterable(view.rows(start + _pack_group(group)) for group in groups)
 
 
 def entries_in(piece: Piece, groups: range, directory: str | None = None) -> Iterator[Piece]:
-    """What is in the files of a piece, as the pieces of a savepoint.
+    """Yield the contents of a database piece as pieces in savepoint format.
 
     Args:
-        groups: the key groups whose entries are wanted; timers come all.
-        directory: as that of `view_of`.
+        groups: The key groups whose entries to include. Timers are not filtered by key group.
+        directory: The parent directory for the fetched files, as in `view_of`.
     """
     first, last = piece.state.key_groups
-    wanted = range(max(first, groups.start), min(last + 1, groups.stop))
-    if not wanted:
+    overlap = range(max(first, groups.start), min(last + 1, groups.stop))
+    if not overlap:
         return
     database, view = database_of(piece), view_of(piece, directory)
     for number, _, state in database.tables:
-        info = replace(state, key_groups=(wanted.start, wanted.stop - 1))
-        rows = rows_of(view, number, wanted)
+        info = replace(state, key_groups=(overlap.start, overlap.stop - 1))
+        rows = rows_of(view, number, overlap)
         entries = entries_of(rows, number, info.content, info.by_namespace)
-        while portion := list(islice(entries, PIECE_ENTRIES)):
-            keys, values = [key for key, _ in portion], [value for _, value in portion]
-            yield Piece(info, len(portion), pickling.dumps((keys, values), f"state {info.name!r}"))
+        while chunk := list(islice(entries, PIECE_ENTRIES)):
+            keys, values = [key for key, _ in chunk], [value for _, value in chunk]
+            yield Piece(info, len(chunk), pickling.dumps((keys, values), f"state {info.name!r}"))
     for number, name in database.timers:
         info = StateInfo(name, content=TIMERS, key_groups=piece.state.key_groups)
         for part in timers_in(view, number):

@@ -1,10 +1,12 @@
-"""What the tables of the rocksdb backend share: rows, and how entries are made of them.
+"""The row format and the base class of the state tables in the RocksDB backend.
 
-A row's key is table number, key group, the length of the key's canonical encoding, that encoding,
-and the namespace; so the rows of a key group stand together, and those of a key in it. Its value
-are pickles: the value, then the key, where it cannot be had back from its encoding. A list's row is
-a piece of it and a map's one of its values: their rows' keys go on with the number of the piece or
-the key within the map, which stands between the other two pickles as well.
+A row key consists of the table number, the key group, the length of the key's canonical encoding,
+that encoding, and the namespace. The rows of a key group are therefore contiguous, and so are the
+rows of each key. A row value contains the pickled value, followed by the pickled key if the key
+cannot be decoded from the row key.
+
+A list has one row per piece, and a map has one row per entry. The piece number or map key is
+appended to the row key. It is also pickled in the row value, between the value and the key.
 """
 
 from __future__ import annotations
@@ -26,55 +28,55 @@ from flowyarn_engine.state.table import PIECE_ENTRIES, Part, StateTable
 if TYPE_CHECKING:
     import rocksdict
 
-#: Limits of the number of cached entries. It begins small, until their size is known, and is capped
-#: so that writing them at a barrier takes some 30 ms.
+#: Bounds for the number of cached entries. The limit starts low until the entry size is known. It
+#: is capped so that flushing the cache at a checkpoint barrier takes about 30 ms.
 _ENTRIES_MIN: Final = 256
 _ENTRIES_MAX: Final = 16_384
 
-#: The memory of a cached entry: a fixed part (bytes), and bytes for each byte of its pickle.
+#: Estimated memory per cached entry: a fixed overhead in bytes plus a multiple of its pickled size.
 _ENTRY_BYTES: Final = 300
 _BYTES_PER_PICKLED_BYTE: Final = 3
 
-#: Kinds of state whose rows hold parts of a value -> the type that the parts make together.
+#: The collection type of each kind of state whose values span several rows.
 COLLECTIONS: Final[dict[str, Any]] = {"list": list, "map": dict}
 
 #: The first bytes of every pickle that `pickling` writes.
 _PICKLE: Final = b"\x80\x05"
 
-#: Numbers of tables are below this and take 2 bytes in a row's key; the numbers above belong to
-#: timers.
+#: Two-byte table numbers are below this limit. Higher two-byte numbers are reserved for timers.
 NUMBERS_MAX: Final = 0xFF00
 
-#: Every window may have a table, so 2 bytes can run out. Numbers from this on take 8 bytes, and
-#: their first bytes are those of no short number.
+#: Each window may have its own table, so two-byte numbers can run out. Numbers from this value up
+#: take 8 bytes, and their first two bytes never match a two-byte number.
 _WIDE: Final = 0xFFFF << 48
 
 _pack_narrow = struct.Struct(">HHI").pack
 _pack_wide = struct.Struct(">QHI").pack
 
-#: Sizes of what stands between a table's number and the key of an entry: key group, and length of
-#: the key.
+#: Sizes of the header between the table number and the entry's key: the key group alone, and the
+#: key group plus the key length.
 _GROUP_BYTES: Final = 2
 _HEAD_BYTES: Final = 6
 
 _pack_length = struct.Struct(">I").pack
 _pack_group = struct.Struct(">H").pack
 
-#: Rows are added in batches of this many.
+#: The number of rows per write batch when rows are copied.
 _ADDED_AT_ONCE: Final = 1024
 
 
 class RocksRows(StateTable):
-    """What a state's tables in RocksDB share: keys of rows, writing, sweeping, snapshots.
+    """Base class of RocksDB state tables, with row keys, writes, TTL cleanup and snapshots.
 
     Args:
-        store: where rows stand.
-        number: the table's, first part of its rows' keys.
-        name: the state's, for errors.
-        cache_bytes: about how much memory cached entries may take.
+        store: The database that stores the rows.
+        number: The table number, which prefixes its row keys.
+        name: The state name, for error messages.
+        cache_bytes: The approximate memory limit for cached entries.
 
     Attributes:
-        last_piece: the highest number of a piece of any list: those of a key are in their order.
+        last_piece: The highest piece number used by any list. Piece numbers define the order within
+            a list.
     """
 
     __slots__ = (
@@ -112,21 +114,21 @@ class RocksRows(StateTable):
         self._cache_bytes = cache_bytes
         self._clean: dict[Any, Any] = {}
         self._limit = _ENTRIES_MIN
-        #: The row at which the search for expired entries goes on; "" at the beginning.
+        #: The row key at which TTL cleanup resumes. Empty means the start of the table.
         self._swept = b""
 
     def write_back(self) -> None:
-        """Bring RocksDB up to date."""
+        """Flush cached changes to RocksDB."""
         raise NotImplementedError
 
     def items(self) -> Iterator[tuple[Any, Any]]:
-        """Every key with its value."""
+        """Iterate over all (key, value) pairs."""
         self.write_back()
         rows = self._store.rows(self._prefix())
         return entries_of(rows, self.number, self.kind, self.by_namespace)
 
     def key_chunks(self, size: int) -> Iterator[list[Any]]:
-        """The keys, some at a time."""
+        """Yield the keys in lists of at most `size` keys."""
         chunk: list[Any] = []
         for key, _ in self.items():
             chunk.append(key)
@@ -142,17 +144,17 @@ class RocksRows(StateTable):
         self._store.delete_prefix(self._prefix())
 
     def keep_only(self, key_groups: tuple[int, int]) -> None:
-        """Delete the rows of other key groups."""
+        """Delete the rows outside the inclusive range `key_groups`."""
         start, (first, last) = self._prefix(), key_groups
         self._store.delete_between(start, start + _pack_group(first))
         self._store.delete_between(start + _pack_group(last + 1), after_prefix(start))
 
     def add_rows(self, rows: Iterator[tuple[bytes, bytes]], number: int) -> None:
-        """Add the rows of a table of the same state, which has that number."""
+        """Copy rows from another table of the same state. `number` identifies the source table."""
         start, skipped = self._prefix(), len(table_prefix(number))
-        while portion := list(islice(rows, _ADDED_AT_ONCE)):
+        while chunk := list(islice(rows, _ADDED_AT_ONCE)):
             batch = self._store.new_batch()
-            for row, data in portion:
+            for row, data in chunk:
                 batch.put(start + row[skipped:], data)
             self._store.write(batch)
 
@@ -162,9 +164,9 @@ class RocksRows(StateTable):
         return table_prefix(self.number)
 
     def _row_key(self, key: Any) -> bytes:
-        """The key of an entry's row, or what the keys of its rows begin with."""
-        own, namespace = key if self.by_namespace else (key, None)
-        encoded = encode_key(own)
+        """Return an entry's row key, or the common prefix if the entry has several rows."""
+        record_key, namespace = key if self.by_namespace else (key, None)
+        encoded = encode_key(record_key)
         group = key_group_of_encoded(encoded, self._max_parallelism)
         start = self._pack_head(self.number, group, len(encoded)) + encoded
         if not self.by_namespace:
@@ -173,7 +175,7 @@ class RocksRows(StateTable):
         return start + _pack_length(len(encoded)) + encoded
 
     def _write(self, batch: rocksdict.WriteBatch, entries: int) -> None:
-        """Write the rows of so many cached entries, and learn from their size."""
+        """Write a batch for `entries` cached entries and adapt the cache limit to their size."""
         entry_bytes = batch.size_in_bytes() // entries
         self._store.write(batch)
         room = self._cache_bytes // (_ENTRY_BYTES + entry_bytes * _BYTES_PER_PICKLED_BYTE)
@@ -182,14 +184,16 @@ class RocksRows(StateTable):
             self._sweep(2 * entries)
 
     def _key_data(self, key: Any) -> bytes:
-        """What a row's value says of the key: nothing where the row's key says it all."""
+        """Return the pickled key, or empty bytes if it can be decoded from the row key."""
         return b"" if type(key) in DECODABLE_KEYS else self._dumps(key)
 
     def _dumps(self, value: Any) -> bytes:
         return pickling.dumps(value, f"a value of state {self.name!r}")
 
     def _sweep(self, rows_max: int) -> None:
-        """Delete what is expired of the next rows; over time all rows have their turn."""
+        """Check the next `rows_max` rows and delete the expired rows. Calls cycle through the
+        table.
+        """
         ttl = self.ttl
         assert ttl is not None, "called with time-to-live only"
         now_ms = ttl.now_ms()
@@ -208,69 +212,69 @@ class RocksRows(StateTable):
     # ----------------------------------------------------------------------------- snapshots
 
     def snapshot(self, now_ms: int) -> Iterator[Part]:
-        """Take the entries as they are now."""
+        """Take a point-in-time snapshot of the entries."""
         self.write_back()
         return self._written(self._store.view(), now_ms)
 
     def _written(self, view: StoreView, now_ms: int) -> Iterator[Part]:
         rows = view.rows(self._prefix())
         entries = entries_of(rows, self.number, self.kind, self.by_namespace)
-        while portion := list(islice(entries, PIECE_ENTRIES)):
-            yield self.part(portion, now_ms)
+        while chunk := list(islice(entries, PIECE_ENTRIES)):
+            yield self.part(chunk, now_ms)
 
 
 def table_prefix(number: int) -> bytes:
-    """What the keys of a table's rows begin with."""
+    """Return the prefix of a table's row keys."""
     return number.to_bytes(2 if number < _WIDE else 8, "big")
 
 
 def number_after(number: int) -> int:
-    """The number that follows another one of a table."""
+    """Return the table number that follows `number`."""
     return _WIDE if number == NUMBERS_MAX else number + 1
 
 
 def entries_of(
     rows: Iterable[tuple[bytes, bytes]], table: int, kind: str, by_namespace: bool
 ) -> Iterator[tuple[Any, Any]]:
-    """The entries that the rows of the table of that number hold."""
+    """Decode rows of the table numbered `table` into (key, value) entries."""
     start = len(table_prefix(table)) + _HEAD_BYTES
-    make = COLLECTIONS.get(kind)
-    if make is None:
+    collection_type = COLLECTIONS.get(kind)
+    if collection_type is None:
         for row, data in rows:
-            if data.rfind(_PICKLE):  # a key that was pickled, too, stands behind the value
+            if data.rfind(_PICKLE):  # a pickled key may follow the value
                 stream = io.BytesIO(data)
                 value = pickling.load(stream)
                 yield _key_of(row[start:], stream, by_namespace), value
             else:
                 yield decode_key(row[start:]), pickling.loads(data)
         return
-    for owner, parts in groupby(rows, partial(_owner, start, by_namespace)):
-        whole: Any = make()
+    for prefix, parts in groupby(rows, partial(_owner, start, by_namespace)):
+        collection: Any = collection_type()
         for _, data in parts:
             stream = io.BytesIO(data)
             value = pickling.load(stream)
-            if make is list:
+            if collection_type is list:
                 pickling.load(stream)
-                whole.extend(value)
+                collection.extend(value)
             else:
-                whole[pickling.load(stream)] = value
-        yield _key_of(owner[start:], stream, by_namespace), whole
+                collection[pickling.load(stream)] = value
+        yield _key_of(prefix[start:], stream, by_namespace), collection
 
 
 def _key_of(encoded: bytes, rest: io.BytesIO, by_namespace: bool) -> Any:
-    """The key of an entry: the rest of its row's value, if there is one, or in the row's key."""
+    """Return an entry's key from the rest of the row value if present, or from the row key."""
     data = rest.read()
     if not data:
         return decode_key(encoded)
     key = pickling.loads(data)
     if by_namespace:
         return usable(key[0]), key[1]
-    # A NaN that was pickled is another object now, unequal to the one that the state knows.
+    # An unpickled NaN is a new object that does not equal the NaN used as the state key.
     return usable(key)
 
 
 def _owner(start: int, by_namespace: bool, row: tuple[bytes, bytes]) -> bytes:
-    """What the keys of all rows of one entry begin with; its own key begins at `start`."""
+    """Return the key prefix shared by all rows of an entry. Its encoded key begins at `start`."""
     key = row[0]
     end = start + int.from_bytes(key[start - _HEAD_BYTES + _GROUP_BYTES : start], "big")
     if by_namespace:
@@ -279,10 +283,10 @@ def _owner(start: int, by_namespace: bool, row: tuple[bytes, bytes]) -> bytes:
 
 
 def encode_namespace(namespace: Any) -> bytes:
-    """The bytes of a window: its class and what is in it. Equal windows give equal bytes.
+    """Encode a window from its class and attributes. Equal windows have equal encodings.
 
     Raises:
-        TypeMismatchError: a window of the user's holds something that has no encoding.
+        TypeMismatchError: If a user-defined window has an attribute that cannot be encoded.
     """
     window_class = type(namespace)
     values = getattr(namespace, "__dict__", None)
@@ -291,9 +295,9 @@ def encode_namespace(namespace: Any) -> bytes:
         if window_class.__module__ == "builtins":
             return encode_key(namespace)
         return encode_key((window_class.__module__, window_class.__qualname__))
-    held = [(name, getattr(namespace, name)) for name in sorted({*slots, *(values or ())})]
+    attributes = [(name, getattr(namespace, name)) for name in sorted({*slots, *(values or ())})]
     try:
-        return encode_key((window_class.__module__, window_class.__qualname__, *held))
+        return encode_key((window_class.__module__, window_class.__qualname__, *attributes))
     except TypeMismatchError as error:
         raise TypeMismatchError(
             f"the window {namespace!r} cannot be kept in RocksDB",

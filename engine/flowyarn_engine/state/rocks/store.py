@@ -1,11 +1,11 @@
-"""One RocksDB of one operator: its directory, its share of memory, its rows.
+"""The RocksDB database of one operator, with its directory and its share of memory.
 
-All databases of a slot share one block cache and one budget for write buffers, so their memory
-has one limit whatever the number of operators. There is no write-ahead log: after a failure state
-comes from a checkpoint, never from this directory.
+All databases in a slot share one block cache and one write buffer budget, so a single memory limit
+applies regardless of the number of operators. The write-ahead log is disabled because state is
+always restored from a checkpoint after a failure, never from this directory.
 
-*Pitfall of rocksdict*: iterators of its `Snapshot` see what was written after it (its `get` does
-not). A consistent view is therefore a `Checkpoint`: hard links to the files, opened for reading.
+In rocksdict, iterators of a `Snapshot` see later writes, although its `get` does not. Consistent
+views therefore use a `Checkpoint`, which is a set of hard links to the files, opened read-only.
 """
 
 from __future__ import annotations
@@ -34,37 +34,37 @@ from flowyarn_engine.state.snapshot import PieceFiles
 if TYPE_CHECKING:
     import rocksdict
 
-#: The largest write buffer: a snapshot waits until the buffer is flushed.
+#: The write buffer size is capped because a snapshot waits for the buffer to be flushed.
 _WRITE_BUFFER_BYTES_MAX: Final = 32 << 20
 _WRITE_BUFFER_BYTES_MIN: Final = 1 << 20
 
-#: Bits of the bloom filters for each key. With 10, 1 % of the lookups of absent keys read a block
-#: in vain.
+#: Bloom filter bits per key. With 10 bits, 1% of the lookups of absent keys read a block
+#: unnecessarily.
 _BLOOM_BITS: Final = 10
 
-#: The part of a write buffer that its bloom filter takes.
+#: The fraction of a write buffer that is used for its Bloom filter.
 _BUFFER_BLOOM_RATIO: Final = 0.1
 
 #: The size of a block on disk: 4 KiB, Flink's default.
 _BLOCK_BYTES: Final = 4096
 
-#: Rows are deleted in batches of this many.
+#: The number of rows per write batch when rows are deleted.
 _DELETED_AT_ONCE: Final = 1024
 
-#: The limit of open files: each costs some KiB beside the cache.
+#: The maximum number of open files. Each file uses a few KiB in addition to the cache.
 _OPEN_FILES_MAX: Final = 512
 
-#: The limit of unmerged files where merging is expensive: a lookup has to search each of them.
+#: The number of files that triggers compaction when compaction is expensive. A lookup has to search
+#: each uncompacted file.
 _FILES_UNMERGED_MAX: Final = 8
 
-#: All files are merged when outdated rows take more than this percentage of the live ones.
+#: A full compaction runs when obsolete rows exceed this percentage of the size of the live rows.
 _OUTDATED_PERCENT_MAX: Final = 100
 
-#: The name of the database's directory within the directory of the store.
+#: The name of the database subdirectory in the store's directory.
 _DATABASE: Final = "db"
 
-#: Files of tables end with `.sst` and never change. The files `CURRENT` and `MANIFEST-...` say
-#: which tables are valid.
+#: SST files are immutable. The `CURRENT` and `MANIFEST-...` files record which SST files are live.
 _TABLE: Final = ".sst"
 _MANIFEST: Final = ("CURRENT", "MANIFEST-")
 
@@ -73,12 +73,12 @@ _numbers = itertools.count()
 
 
 def memory_bytes(configuration: Mapping[str, str]) -> int:
-    """The memory of all databases of a slot."""
+    """Return the memory budget shared by all databases in a slot, in bytes."""
     return Configuration(dict(configuration)).get(options.ROCKSDB_MEMORY)
 
 
 class SharedMemory:
-    """What the databases of one process share: one per size asked for."""
+    """The block cache and write buffer manager shared by a process's databases of equal budget."""
 
     _made: weakref.WeakValueDictionary[tuple[int, float], SharedMemory] = (
         weakref.WeakValueDictionary()
@@ -98,7 +98,7 @@ class SharedMemory:
 
     @classmethod
     def of(cls, capacity: int, write_ratio: float) -> SharedMemory:
-        """The memory of that size in this process."""
+        """Return this process's shared instance for these settings, creating it if needed."""
         with cls._making:
             memory = cls._made.get((capacity, write_ratio))
             if memory is None:
@@ -107,10 +107,10 @@ class SharedMemory:
 
 
 class LinkedFiles:
-    """The tables of a database as they were: links in a directory, which goes with this object.
+    """Hard links to the SST files of a snapshot, deleted when this object is garbage collected.
 
     Attributes:
-        paths: where each file is, by a name that no other file ever has.
+        paths: The local path of each file, by its globally unique name.
     """
 
     def __init__(self, directory: Path, paths: Mapping[str, str]) -> None:
@@ -119,20 +119,23 @@ class LinkedFiles:
 
     @property
     def names(self) -> Collection[str]:
-        """What they are called."""
+        """The globally unique names of the files."""
         return self.paths.keys()
 
     def fetch(self, paths: Mapping[str, str]) -> None:
-        """Have files at these paths."""
+        """Link or copy files to the destinations in `paths`, which is keyed by file name."""
         for name, path in paths.items():
             try:
                 os.link(self.paths[name], path)
-            except OSError:  # hard links do not reach another disk
+            except OSError:  # hard links cannot cross file systems
                 shutil.copyfile(self.paths[name], path)
 
 
 class StoreView:
-    """The rows as they were; may be read on another thread. Its files go with it."""
+    """A point-in-time view of the rows that may be read from another thread.
+
+    Its files are deleted when the view is garbage collected.
+    """
 
     _directory: DatabaseDirectory | None = None
 
@@ -146,23 +149,25 @@ class StoreView:
     def restored(
         cls, manifest: Mapping[str, bytes], files: PieceFiles, directory: str | None = None
     ) -> StoreView:
-        """The rows of a database whose files are brought here first, into a directory of their own.
+        """Fetch a database's files into a new directory and open a view of them.
 
         Args:
-            manifest, files: those of `freeze`.
-            directory: where that is made; None: among the temporary files.
+            manifest: The manifest files returned by `freeze`.
+            files: The SST files returned by `freeze`.
+            directory: The parent of the new directory, or None for the system's temporary
+                directory.
         """
         from rocksdict import Options
 
-        own = DatabaseDirectory(directory)
-        path = own.path / _DATABASE
+        view_directory = DatabaseDirectory(directory)
+        path = view_directory.path / _DATABASE
         _bring(path, manifest, files)
         view = cls(path, Options(raw_mode=True))
-        view._directory = own
+        view._directory = view_directory
         return view
 
     def rows(self, prefix: bytes) -> Iterator[tuple[bytes, bytes]]:
-        """Rows whose keys start so, in the order of their keys."""
+        """Iterate over the rows whose keys start with `prefix`, in key order."""
         return _rows(self._database, prefix)
 
     def __del__(self) -> None:
@@ -171,18 +176,18 @@ class StoreView:
 
 
 class RocksStore:
-    """A database in a directory of its own.
+    """A RocksDB database in its own directory.
 
     Args:
-        configuration: `state.backend.rocksdb.*` and `io.tmp.dirs`.
-        work_dir: the slot's work directory; "" where it has none.
+        configuration: The options, including `state.backend.rocksdb.*` and `io.tmp.dirs`.
+        work_dir: The slot's working directory, or "" if it has none.
 
     Attributes:
-        directory: removed by `close`.
+        directory: The store's directory, which `close` removes.
 
     Raises:
-        ConfigurationError: `state.backend.rocksdb.localdir` names no local directory.
-        OutputError: the directory cannot be made or written.
+        ConfigurationError: If `state.backend.rocksdb.localdir` contains a non-local path.
+        OutputError: If the directory cannot be created or is not writable.
     """
 
     def __init__(self, configuration: Mapping[str, str], work_dir: str = "") -> None:
@@ -213,8 +218,8 @@ class RocksStore:
         self._batch = rocksdict.WriteBatch
         self._views = 0
         self._view: weakref.ref[StoreView] | None = None
-        #: Name of a file in this database -> its name for all time, in checkpoints. New files get
-        #: that from `_mark`.
+        #: Maps the local names of restored files to their permanent names in checkpoints. The
+        #: permanent names of new files are prefixed with `_mark`.
         self._names: dict[str, str] = {}
         self._mark = os.urandom(8).hex()
 
@@ -222,15 +227,15 @@ class RocksStore:
         import rocksdict
 
         self._database = rocksdict.Rdict(str(self.directory / _DATABASE), self._options)
-        #: Gives the bytes under a key, or None; for a list of keys, a list.
+        #: Returns the bytes stored under a key, or None. For a list of keys, it returns a list.
         self.get: Any = self._database.get
 
     def go_on_with(self, manifest: Mapping[str, bytes], files: PieceFiles) -> None:
-        """Take over what another database had when it was frozen; this one is empty.
+        """Restore this empty store from the files that another store's `freeze` returned.
 
         Raises:
-            FlowyarnError: the files cannot be had.
-            StateError: they do not make a database.
+            FlowyarnError: If the files cannot be fetched.
+            StateError: If the files do not form a valid database.
         """
         self._database.close()
         path = self.directory / _DATABASE
@@ -242,7 +247,7 @@ class RocksStore:
             raise StateError("the files of RocksDB cannot be opened", detail=str(error)) from error
 
     def new_batch(self) -> rocksdict.WriteBatch:
-        """An empty batch of writes."""
+        """Return an empty write batch."""
         return self._batch(raw_mode=True)
 
     def write(self, batch: rocksdict.WriteBatch) -> None:
@@ -258,41 +263,41 @@ class RocksStore:
             ) from error
 
     def delete_prefix(self, prefix: bytes) -> None:
-        """Delete all rows whose keys start so: for tables.
+        """Delete all rows whose keys start with `prefix`. This is used to drop tables.
 
-        Many rows are deleted by a mark, which makes reading slower: thousands of small windows that
-        end one after the other must not leave one each.
+        Only large tables are deleted with a range tombstone. Range tombstones slow down reads, so
+        thousands of small windows that end in succession must not leave one each.
         """
-        portion = list(islice(self.rows(prefix), _DELETED_AT_ONCE))
-        if len(portion) == _DELETED_AT_ONCE:
+        chunk = list(islice(self.rows(prefix), _DELETED_AT_ONCE))
+        if len(chunk) == _DELETED_AT_ONCE:
             self.delete_between(prefix, after_prefix(prefix))
-        elif portion:
+        elif chunk:
             batch = self.new_batch()
-            for row, _ in portion:
+            for row, _ in chunk:
                 batch.delete(row)
             self.write(batch)
 
     def delete_between(self, first: bytes, end: bytes) -> None:
-        """Delete the rows from the first to before the end, by a mark as `delete_prefix` does."""
+        """Delete the rows from `first` (inclusive) to `end` (exclusive) with a range tombstone."""
         batch = self.new_batch()
         batch.delete_range(first, end)
         self.write(batch)
 
     def delete_rows(self, prefix: bytes) -> None:
-        """Delete the rows whose keys start so one by one: for few rows, and often."""
+        """Delete the rows with a key prefix individually, which suits frequent small deletions."""
         rows = self.rows(prefix)
-        while portion := list(islice(rows, _DELETED_AT_ONCE)):
+        while chunk := list(islice(rows, _DELETED_AT_ONCE)):
             batch = self.new_batch()
-            for row, _ in portion:
+            for row, _ in chunk:
                 batch.delete(row)
             self.write(batch)
 
     def rows(self, prefix: bytes, first: bytes = b"") -> Iterator[tuple[bytes, bytes]]:
-        """Rows whose keys start so (and do not come before `first`), in order, as they are now."""
+        """Iterate over the current rows with a key prefix in key order, starting at `first`."""
         return _rows(self._database, prefix, first)
 
     def view(self) -> StoreView:
-        """All rows as they are now."""
+        """Return a point-in-time view of all rows."""
         view = None if self._view is None else self._view()
         if view is None:
             view = StoreView(self._link(), self._options)
@@ -300,7 +305,7 @@ class RocksStore:
         return view
 
     def freeze(self) -> tuple[dict[str, bytes], LinkedFiles]:
-        """All files as they are now: the small ones that say what there is, and the tables."""
+        """Snapshot the database. Return the manifest contents and links to the SST files."""
         directory = self._link()
         manifest, paths = {}, {}
         for path in directory.iterdir():
@@ -311,7 +316,7 @@ class RocksStore:
         return manifest, LinkedFiles(directory, paths)
 
     def _link(self) -> Path:
-        """A new directory with links to all files as they are now."""
+        """Create a directory with hard links to the current files and return its path."""
         from rocksdict import Checkpoint
 
         self._views += 1
@@ -321,7 +326,7 @@ class RocksStore:
 
     @property
     def rows_estimated(self) -> int:
-        """About how many rows there are."""
+        """The estimated number of rows."""
         return self._database.property_int_value("rocksdb.estimate-num-keys") or 0
 
     def close(self) -> None:
@@ -331,10 +336,10 @@ class RocksStore:
 
 
 def _bring(directory: Path, manifest: Mapping[str, bytes], files: PieceFiles) -> dict[str, str]:
-    """Make a database of its files.
+    """Assemble a database in `directory` from its manifest and SST files.
 
     Returns:
-        By the name that a table has there, the one that it has for ever.
+        A mapping from the local name of each SST file to its permanent name.
     """
     directory.mkdir(exist_ok=True)
     for name, data in manifest.items():
@@ -345,7 +350,7 @@ def _bring(directory: Path, manifest: Mapping[str, bytes], files: PieceFiles) ->
 
 
 def _directory(settings: Configuration) -> str | None:
-    """The configured directory for the next database: of several, each gets one in turn."""
+    """Choose among the configured directories round-robin, or return None if there are none."""
     directories = []
     for part in (settings.get(options.ROCKSDB_LOCAL_DIR) or "").split(","):
         if not is_local(part.strip()):
@@ -357,8 +362,8 @@ def _directory(settings: Configuration) -> str | None:
         directories += re.findall(r"(?:file:)?[^:]+", part.strip())
     if not directories:
         return None
-    # Slots with the same number of databases must not all begin with the first directory, so the
-    # process id shifts the choice.
+    # Offset by the process ID so that slots with the same number of databases do not all start with
+    # the first directory.
     return local_path(directories[(os.getpid() + next(_numbers)) % len(directories)])
 
 
@@ -369,13 +374,14 @@ def _database_options(memory: SharedMemory) -> rocksdict.Options:
     settings.create_if_missing(True)
     settings.set_write_buffer_manager(memory.write_buffers)
     settings.set_write_buffer_size(memory.write_buffer_bytes)
-    # Most lookups are for keys that are on disk or new. A bloom filter saves searching the write
-    # buffer for them, which is a third faster.
+    # Most lookups are for keys that are new or already on disk. A Bloom filter avoids searching the
+    # write buffer for these keys, which makes lookups a third faster.
     settings.set_memtable_prefix_bloom_ratio(_BUFFER_BLOOM_RATIO)
     settings.set_memtable_whole_key_filtering(True)
     settings.set_max_background_jobs(2)
     settings.set_max_open_files(_OPEN_FILES_MAX)
-    # RocksDB would start 16 threads to open the files of each database, which has few or none.
+    # By default, RocksDB starts 16 threads per database to open files, but there are few or no
+    # files.
     settings.set_max_file_opening_threads(1)
     settings.set_compression_type(DBCompressionType.lz4())
     settings.set_keep_log_file_num(1)
@@ -385,8 +391,8 @@ def _database_options(memory: SharedMemory) -> rocksdict.Options:
     table.set_block_size(_BLOCK_BYTES)
     table.set_bloom_filter(_BLOOM_BITS, False)
     table.set_cache_index_and_filter_blocks(True)
-    # Filters are partitioned: that of a whole file would not fit into a small cache, and would be
-    # read for each lookup.
+    # Partition the filters. The filter of a whole file would not fit in a small cache and would be
+    # read again for every lookup.
     table.set_index_type(BlockBasedIndexType.two_level_index_search())
     table.set_partition_filters(True)
     table.set_metadata_block_size(_BLOCK_BYTES)
@@ -397,10 +403,11 @@ def _database_options(memory: SharedMemory) -> rocksdict.Options:
 
 
 def _rewrite_seldom(made: rocksdict.Options) -> None:
-    """Let files be merged with those of their size, and not each time with all that is older.
+    """Enable universal compaction, which merges files of similar size instead of all older data.
 
-    What is merged is stored anew by the next checkpoint. With a change of 1 % between checkpoints
-    they store twice the change then, and 15 times as much otherwise.
+    The next incremental checkpoint has to store the compacted files. If 1% of the state changes
+    between checkpoints, they store twice the changed data with universal compaction, and 15 times
+    the changed data without it.
     """
     from rocksdict import DBCompactionStyle, UniversalCompactOptions
 
@@ -423,6 +430,6 @@ def _rows(
 
 
 def after_prefix(prefix: bytes) -> bytes:
-    """The least bytes that are greater than everything that starts so."""
+    """Return the exclusive upper bound of the keys that start with `prefix`."""
     number = int.from_bytes(prefix, "big") + 1
     return number.to_bytes(len(prefix), "big")

@@ -1,9 +1,10 @@
-"""A state's table whose entries are in RocksDB, behind a cache of Python objects.
+"""A RocksDB state table with a write-back cache of Python objects.
 
-`entries` holds what may differ from RocksDB (a mutable value that was read may have been changed
-by whoever read it); `_clean` what does not. When `entries` is full it is written in one batch and
-becomes `_clean`, and what was clean is forgotten. So hot keys cost a dict lookup, and a table never
-holds more than two such generations.
+`entries` holds the values that may differ from RocksDB. This includes mutable values that were only
+read, because the caller may have mutated them. `_clean` holds the values that match RocksDB. When
+`entries` is full, it is written in one batch and replaces `_clean`, whose entries are evicted.
+Accessing a hot key therefore costs a dict lookup, and a table never caches more than two
+generations.
 """
 
 from __future__ import annotations
@@ -20,19 +21,20 @@ _MISSING: Final = object()
 
 
 class RocksTable(RocksRows):
-    """The entries of one state: a row for each."""
+    """A state table with one row per entry."""
 
     __slots__ = ("_row_keys",)
 
     def __init__(self, *args: Any) -> None:
         super().__init__(*args)
-        #: Encoded keys of rows that were read since the last write: most of them are written next.
+        #: Encoded keys of the rows read since the last write, cached because most of these rows are
+        #: written next.
         self._row_keys: dict[Any, bytes] = {}
 
     # ------------------------------------------------------------------------------- entries
 
     def get(self, key: Any) -> Any:
-        """The value of a key, the caller's to change; None where there is none."""
+        """Return a key's value, which the caller may mutate, or None if it is absent."""
         value = self.entries.get(key, _MISSING)
         if value is _MISSING:
             value = self._clean.get(key, _MISSING)
@@ -49,7 +51,7 @@ class RocksTable(RocksRows):
     def _remember(self, key: Any, value: Any) -> Any:
         """Cache a value that was read."""
         if not is_immutable(value):
-            # The caller may change the value in place, so it counts as written.
+            # The caller may mutate the value in place, so treat the read as a write.
             self.put(key, value)
             return value
         if len(self._clean) >= self._limit:
@@ -74,7 +76,7 @@ class RocksTable(RocksRows):
         self.put(key, DELETED)
 
     def writable(self, keys: Iterable[Any]) -> dict[Any, Any]:
-        """A dict in which these keys can be read and written directly, until the next batch."""
+        """Return a dict for reading and writing these keys directly, valid until the next batch."""
         if len(self.entries) >= self._limit:
             self.write_back()
         entries, clean = self.entries, self._clean

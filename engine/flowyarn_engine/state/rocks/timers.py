@@ -1,7 +1,7 @@
-"""Timers of the rocksdb backend: the next ones in memory, and where there are many, others on disk.
+"""Timer queues of the RocksDB backend, which spill later timers to disk if there are many.
 
-A timer's row has its time first, so rows stand in the order in which they are due. Timers of equal
-time that were on disk fire in the order of their keys' encodings.
+Row keys sort by timestamp first, so rows are in firing order. Spilled timers with equal timestamps
+fire in the order of their encoded keys.
 """
 
 from __future__ import annotations
@@ -19,11 +19,11 @@ from flowyarn_engine.state.rocks.store import RocksStore, StoreView
 from flowyarn_engine.state.table import PIECE_ENTRIES, Part
 from flowyarn_engine.state.timers import Timer, TimerQueue
 
-#: With more timers in memory than this (about 8 MB) half of them go to disk, which takes some 50
-#: ms.
+#: When more timers than this are in memory (about 8 MB), half of them are spilled to disk, which
+#: takes about 50 ms.
 HELD_MAX: Final = 32_768
 
-#: Timers are read from disk in portions of this many.
+#: The maximum number of timers read from disk at a time.
 FETCHED_MAX: Final = 8_192
 
 _BIAS: Final = 1 << 63
@@ -32,28 +32,28 @@ _TIME: Final = slice(2, 10)
 
 
 class RocksTimerQueue(TimerQueue):
-    """The timers of one time domain.
+    """The timer queue of one time domain.
 
     Args:
-        store: where rows stand.
-        number: the first part of their keys, which no table has.
+        store: The database that stores spilled timers.
+        number: The number that prefixes the queue's row keys. No table uses this number.
     """
 
     def __init__(self, store: RocksStore, number: int) -> None:
         super().__init__()
         self._store = store
         self.number = number
-        #: How many timers can be added before the ones in memory are counted again.
+        #: The number of timers that can be added before the in-memory timers are counted again.
         self._room = HELD_MAX
-        #: The first row of stored timers may be this one, and none is before it; "" if none are
-        #: stored.
+        #: A lower bound for the row keys of spilled timers. Empty if no timers are spilled.
         self._first = b""
 
     def take_stored(self, own: Callable[[Any], bool] | None) -> None:
-        """The store has timers already: go on with them.
+        """Adopt the timers that are already in the store.
 
         Args:
-            own: says whether a key is this subtask's, where not all are; others' timers go.
+            own: A predicate that returns whether a key belongs to this subtask. Timers of other
+                keys are deleted. None keeps all timers.
         """
         if own is not None:
             batch = self._store.new_batch()
@@ -72,7 +72,7 @@ class RocksTimerQueue(TimerQueue):
         return start if namespace is None else start + encode_namespace(namespace)
 
     def _stored(self, timestamp_ms: int, key: Any, namespace: Any) -> bytes:
-        """The row of a timer that is on disk, or ""."""
+        """Return a timer's row key if the timer is on disk, or empty bytes otherwise."""
         if not self._stored_until(timestamp_ms):
             return b""
         row = self._row(timestamp_ms, key, namespace)
@@ -88,7 +88,7 @@ class RocksTimerQueue(TimerQueue):
             self._store_later_ones()
 
     def delete(self, timestamp_ms: int, key: Any, namespace: Any = None) -> None:
-        """Take a timer back; nothing happens when there is none."""
+        """Delete a timer if it exists."""
         row = self._stored(timestamp_ms, key, namespace)
         if not row:
             super().delete(timestamp_ms, key, namespace)
@@ -98,19 +98,22 @@ class RocksTimerQueue(TimerQueue):
         self._store.write(batch)
 
     def __bool__(self) -> bool:
-        """Whether there is any, in memory or on disk."""
+        """Return whether any timer exists in memory or on disk."""
         return super().__bool__() or self._first != b""
 
     def next_ms(self) -> int | None:
-        """When the next timer is due, or None. (Too early, if the first on disk was deleted.)"""
-        held = super().next_ms()
+        """Return the timestamp of the next timer, or None if there are no timers.
+
+        The result is too early if the first timer on disk was deleted.
+        """
+        in_memory_ms = super().next_ms()
         if not self._first:
-            return held
-        stored = _time_of(self._first)
-        return stored if held is None else min(held, stored)
+            return in_memory_ms
+        stored_ms = _time_of(self._first)
+        return stored_ms if in_memory_ms is None else min(in_memory_ms, stored_ms)
 
     def due(self, time_ms: int) -> Iterator[Timer]:
-        """Take the timers that are due at `time_ms`, one by one: (timestamp, key, namespace)."""
+        """Remove and yield the timers due at `time_ms` as (timestamp, key, namespace)."""
         while True:
             if self._stored_until(time_ms):
                 self._fetch()
@@ -118,7 +121,7 @@ class RocksTimerQueue(TimerQueue):
             for timer in super().due(limit_ms):
                 yield timer
                 if self._stored_until(limit_ms - 1):
-                    # Functions that fired registered so many timers that some of them went to disk.
+                    # Timers registered by the callbacks caused a spill to disk.
                     break
             if not self._stored_until(time_ms):
                 return
@@ -148,26 +151,35 @@ class RocksTimerQueue(TimerQueue):
         self._store.write(batch)
 
     def of_key(self, key: Any) -> list[tuple[int, Any]]:
-        """As in memory; of those on disk only the next ones are looked at."""
+        """Return a key's timers as (timestamp, namespace) pairs.
+
+        Only the next `FETCHED_MAX` timers on disk are searched.
+        """
         rows = islice(self._store.rows(self._prefix(), self._first), FETCHED_MAX)
         stored = [(_time_of(row), *pickling.loads(data)) for row, data in rows if self._first]
-        return super().of_key(key) + [(time, space) for time, of, space in stored if of == key]
+        return super().of_key(key) + [
+            (time, namespace) for time, timer_key, namespace in stored if timer_key == key
+        ]
 
     def snapshot_cached(self) -> Iterator[Part]:
-        """Take the timers in memory as they are now."""
+        """Take a point-in-time snapshot of the in-memory timers."""
         return super().snapshot()
 
     def snapshot(self) -> Iterator[Part]:
-        """Take the timers as they are now."""
-        held = self.snapshot_cached()
-        return chain(held, timers_in(self._store.view(), self.number)) if self._first else held
+        """Take a point-in-time snapshot of all timers."""
+        cached_parts = self.snapshot_cached()
+        return (
+            chain(cached_parts, timers_in(self._store.view(), self.number))
+            if self._first
+            else cached_parts
+        )
 
 
 def timers_in(view: StoreView, number: int) -> Iterator[Part]:
-    """The timers of a queue that are on disk."""
+    """Yield the spilled timers of queue `number` as serialized snapshot parts."""
     rows = view.rows(number.to_bytes(2, "big"))
-    while found := list(islice(rows, PIECE_ENTRIES)):
-        timers = [(_time_of(row), *pickling.loads(data)) for row, data in found]
+    while chunk := list(islice(rows, PIECE_ENTRIES)):
+        timers = [(_time_of(row), *pickling.loads(data)) for row, data in chunk]
         yield len(timers), pickling.dumps(timers, "the keys of timers")
 
 

@@ -11,8 +11,8 @@ from typing import Final
 from flowyarn_engine.rpc import control_pb2 as pb
 from flowyarn_engine.taskmanager.failures.error_report import OURS
 
-#: The directory of a library. On YARN the standard library is a zip of byte code, which has the
-#: file names of the client's machine.
+#: Matches library directories. On YARN, the standard library is a zip file of bytecode that
+#: contains file names from the client machine.
 _LIBRARY: Final = re.compile(
     r".*/(site|dist)-packages/|.*/lib(64)?/python3(\.\d+|\d+\.zip)/|"
     + re.escape(sysconfig.get_path("stdlib") + os.sep)
@@ -21,7 +21,7 @@ _LIBRARY: Final = re.compile(
 
 @cache
 def owner_of(file: str) -> pb.CodeOwner:
-    """Return who owns the functions in a file."""
+    """Return whether a source file belongs to the user, a library or flowyarn."""
     if file.startswith(OURS):
         return pb.FLOWYARN
     return pb.LIBRARY if file.startswith("<frozen") or _LIBRARY.match(file) else pb.USER

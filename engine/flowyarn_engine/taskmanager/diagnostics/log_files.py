@@ -1,4 +1,4 @@
-"""A TaskManager's log files, as they are asked for from afar: names, sizes, parts of them."""
+"""Handling of remote requests to list and read a TaskManager's log files."""
 
 from __future__ import annotations
 
@@ -9,18 +9,18 @@ from typing import Final
 from flowyarn_engine.rpc import control_pb2 as pb
 from flowyarn_engine.taskmanager.diagnostics.thread_dump import thread_infos
 
-#: The largest part of a log file in one answer.
+#: The maximum number of log bytes in one response.
 CHUNK_BYTES_MAX: Final = 1 << 20
-#: Files that YARN leaves among a container's logs but that are no logs: its environment, and a list
-#: of its files.
+#: Files in a YARN container's log directory that are not logs. They contain the container's
+#: environment and a listing of its files.
 NO_LOGS: Final = {"launch_container.sh", "directory.info"}
 
 
 def answer_log_request(request: pb.LogRequest, log_dir: str) -> pb.LogChunk:
-    """What is asked for. Nothing outside of the log directory is ever read.
+    """Return the response to a log request. Files outside the log directory are never read.
 
-    A file that cannot be read (another user's, rotated away meanwhile, a name that no file can
-    have) is missing.
+    An unreadable file is reported as missing, for example if it belongs to another user, has just
+    been rotated, or has an invalid name.
     """
     try:
         return _answer(request, log_dir)

@@ -16,23 +16,26 @@ LOG_BYTES_MAX: Final = 100 * 1024 * 1024
 
 
 class LineFormatter(logging.Formatter):
-    """Shows control characters, and indents the further lines of a record.
+    """A formatter that escapes control characters and indents continuation lines.
 
-    So no text in a message, be it a job's name or an exception, can look like another record.
+    This prevents text in a message, such as a job name or an exception, from looking like a
+    separate record.
     """
 
     def format(self, record: logging.LogRecord) -> str:
-        """See Formatter."""
+        """Format a record with control characters escaped and continuation lines indented."""
         return printable(super().format(record), lines=True).replace("\n", "\n    ")
 
 
 class RotatingFile:
-    """A file that several processes append to, and that any of them rotates. Not thread-safe.
+    """A file that several processes append to and that any of them can rotate.
+
+    This class is not thread-safe.
 
     Args:
-        path: The file. Its backups end in `.1`, `.2` and so on.
-        bytes_max: The size at which it is rotated, or 0 for never.
-        backups: The number of backups to retain, or 0 to turn rotation off.
+        path: The path of the file. Backups have the suffixes `.1`, `.2` and so on.
+        bytes_max: The size at which the file is rotated, or 0 to disable rotation.
+        backups: The number of backups to retain, or 0 to disable rotation.
     """
 
     def __init__(self, path: str | Path, bytes_max: int, backups: int) -> None:
@@ -47,7 +50,11 @@ class RotatingFile:
         os.write(self.descriptor, data)
 
     def rotate_if_full(self) -> bool:
-        """Rotate a full file, and follow a moved one. Return whether `descriptor` has changed."""
+        """Rotate the file if it is full, and reopen the path if the file was moved.
+
+        Returns:
+            Whether `descriptor` has changed.
+        """
         status = os.fstat(self.descriptor)
         if self.backups and 0 < self.bytes_max <= status.st_size:
             # A POSIX lock belongs to the process, so it also excludes forked children.
@@ -86,7 +93,7 @@ class RotatingFile:
 
 
 class RotatingFileHandler(logging.Handler):
-    """Logs to a `RotatingFile`. The argument names are those of Python's handler."""
+    """A handler that logs to a `RotatingFile`, with the parameter names of Python's handler."""
 
     def __init__(
         self,
@@ -109,7 +116,7 @@ class RotatingFileHandler(logging.Handler):
                 self.file = RotatingFile(self.file.path, self.file.bytes_max, self.file.backups)
             self.file.write(f"{self.format(record)}\n".encode(self._encoding, "replace"))
         except Exception:
-            # As in Python's own handlers, an error while logging is no error of the program.
+            # As in Python's built-in handlers, a logging error must not fail the program.
             self.handleError(record)
 
     def close(self) -> None:

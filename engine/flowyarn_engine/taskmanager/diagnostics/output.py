@@ -1,7 +1,7 @@
-"""What user code prints in slot processes: read from their pipes, written on in whole lines.
+"""Forwarding of the output of slot processes from their pipes, in complete lines.
 
-A thread of its own does it, because whoever reads our output may be slow (`| less`), and that must
-hold up printing and nothing else: not a heartbeat, not a cancellation.
+A dedicated thread copies the output because its consumer may be slow (`| less`). A slow consumer
+must block only printing, never a heartbeat or a cancellation.
 """
 
 from __future__ import annotations
@@ -19,23 +19,25 @@ from typing import Final
 from flowyarn.system.text import printable
 from flowyarn_engine.taskmanager.diagnostics.log_handlers import RotatingFile
 
-#: Takes text in whole lines; only the last line may be cut short, by the end of the process.
+#: Receives text in complete lines. The last line may be incomplete if the process has exited.
 Sink = Callable[[str], None]
 
 _READ_BYTES: Final = 65_536
-#: More bytes than a pipe holds: one read of this size takes all that was in the pipe when it began.
+#: Exceeds the capacity of a pipe, so reading this many bytes consumes all data that was buffered
+#: when the read began.
 _PIPE_BYTES: Final = 128 * 1024
-#: Longer lines than this are passed on in parts.
+#: Longer lines are forwarded in parts.
 _LINE_BYTES_MAX: Final = 1 << 20
 
 
-#: The files behind this process's standard streams, each with the descriptors that write to it.
+#: The files to which the standard streams are redirected, each with the descriptors that write to
+#: it.
 _rotated: Final[list[tuple[RotatingFile, list[int]]]] = []
 _rotation: Final = threading.Lock()
 
 
 def rotate_standard_streams(paths: Iterable[Path], bytes_max: int, backups: int) -> None:
-    """Rotate those of these files to which standard output or standard error is redirected."""
+    """Enable rotation for each path to which standard output or error is redirected."""
     for path in paths:
         with suppress(OSError):
             status = path.stat()
@@ -52,22 +54,22 @@ def _rotate() -> None:
 
 
 def to_stdout(text: str) -> None:
-    """The program's standard output, whatever it is at the time (a test's, a notebook's, none)."""
+    """Write to the current `sys.stdout`, which may have been replaced or be None."""
     _rotate()
     print(text, end="", flush=True)
 
 
 def to_stderr(text: str) -> None:
-    """The program's standard error."""
+    """Write to the current `sys.stderr`, if there is one."""
     _rotate()
     if sys.stderr is not None:
         print(text, end="", file=sys.stderr, flush=True)
 
 
 def tagged(tag: str, sink: Sink) -> Sink:
-    """A sink that puts `tag` before each line, and shows control characters.
+    """Return a sink that prefixes each line with `tag` and escapes control characters.
 
-    Whatever Python takes for the end of a line is one: a progress bar is a line for each step.
+    Lines are split with `str.splitlines`, so each update of a progress bar becomes a separate line.
     """
 
     def write(text: str) -> None:
@@ -85,7 +87,7 @@ class _Pipe:
         self.partial = b""
 
     def take(self, data: bytes) -> None:
-        """Write the whole lines; nothing at all means the end, and writes what is left."""
+        """Write the complete lines to the sink. Empty data means EOF and flushes the rest."""
         ended = not data
         data = self.partial + data
         cut = len(data) if ended or len(data) > _LINE_BYTES_MAX else data.rfind(b"\n") + 1
@@ -94,7 +96,7 @@ class _Pipe:
             try:
                 self.sink(data[:cut].decode("utf-8", "replace"))
             except (OSError, ValueError):
-                pass  # nobody reads our standard output any more (`| head`); the job goes on
+                pass  # standard output was closed (`| head`), which must not stop the job
 
 
 class OutputPump:
@@ -112,7 +114,7 @@ class OutputPump:
         self._thread.start()
 
     def add(self, descriptor: int, sink: Sink) -> None:
-        """Copy what comes out of this pipe until its end; the descriptor belongs to the pump."""
+        """Copy a pipe to a sink until EOF. The pump takes ownership of the descriptor."""
         os.set_blocking(descriptor, False)
 
         def register() -> None:
@@ -122,7 +124,7 @@ class OutputPump:
         self._request(register)
 
     def drain(self, descriptors: tuple[int, ...], done: Callable[[], None]) -> None:
-        """Call `done` (on the pump's thread) when all that is in these pipes now is written."""
+        """Write the data now buffered in the pipes, then call `done` on the pump's thread."""
 
         def drain() -> None:
             for descriptor in descriptors:
@@ -134,7 +136,7 @@ class OutputPump:
         self._request(drain)
 
     def close(self) -> None:
-        """Write what is left and end the thread."""
+        """Write the remaining output and stop the thread."""
         self._request(self._end)
         self._thread.join()
         os.close(self._wake_read)
@@ -164,7 +166,7 @@ class OutputPump:
         self._selector.close()
 
     def _copy(self, pipe: _Pipe, bytes_max: int = _PIPE_BYTES) -> None:
-        """What is there, up to a limit, so that one slot cannot keep the others waiting."""
+        """Copy the available data, up to a limit so that one slot cannot starve the others."""
         copied = 0
         while copied < bytes_max:
             try:

@@ -1,11 +1,11 @@
-"""Where a slot's time goes: what its threads are at, looked at a hundred times a second.
+"""A sampling profiler that records the stacks of a slot's threads 100 times per second.
 
-A thread of the slot's own does that, since containers often forbid it to other processes. It is
-there only while somebody wants to know.
+The profiler runs on a thread inside the slot, because containers often forbid inspecting other
+processes. The thread exists only while a profile is being recorded.
 
-What a thread is at gets the time that has passed since the look before. So a function that keeps
-Python's lock, and the profiler waiting, gets all its time. Whether it computes or waits is seen
-from the thread's processor time in the moment before.
+Each sampled stack is charged the time since the previous sample. A function that holds the GIL and
+delays the profiler is therefore charged its full duration. The thread's CPU time just before the
+sample determines whether it is computing or waiting.
 """
 
 from __future__ import annotations
@@ -26,36 +26,36 @@ from flowyarn_engine.taskmanager.diagnostics.code_owner import display_name, own
 from flowyarn_engine.taskmanager.task.task import Task
 from flowyarn_engine.taskmanager.task.task_loop import TaskLoop
 
-#: The time between two samples (s).
+#: The time between two samples, in seconds.
 INTERVAL_S: Final = 0.01
-#: Each sample is preceded by this moment (s), in which the processor time of the threads is
-#: measured: it tells whether a thread computes or waits.
+#: The period before each sample, in seconds, during which the CPU time of each thread is measured
+#: to determine whether it is computing or waiting.
 MOMENT_S: Final = 0.000_5
-#: While profiling, Python's threads hand over the GIL after this time (s). With the usual 5 ms, a
-#: function that waits now and then would mostly be sampled while it waits, since it releases the
-#: GIL there.
+#: The GIL switch interval during profiling, in seconds. With the default of 5 ms, a function that
+#: waits occasionally would mostly be sampled while waiting, because that is where it releases the
+#: GIL.
 SWITCH_S: Final = 0.000_05
 _USUAL_SWITCH_S: Final = sys.getswitchinterval()
-#: Stacks are cut to this many outermost calls: recursion may go deep.
+#: Stacks are truncated to this number of outermost calls, because recursion can be deep.
 CALLS_MAX: Final = 200
-#: This many different stacks are counted apart; any further one counts for its outermost call.
+#: The maximum number of distinct stacks. Further stacks are attributed to their outermost call.
 STACKS_MAX: Final = 10_000
 
-#: Files whose frames begin a stack: what a task's loop, or a thread, calls.
+#: The files of the task loop. A recorded stack starts below their frames.
 _OUTSIDE: Final = {Task.run_slice.__code__.co_filename, TaskLoop.run.__code__.co_filename}
-#: The file whose frames pass records from one operator to the next; they are left out.
+#: The file whose frames forward records between operators. These frames are omitted.
 _PASSES_ON: Final = Chain.process_batch.__code__.co_filename
 _THREAD: Final = threading.Thread.run.__code__
 
 _FOR_ROOM: Final = Handoff._wait_for_task.__code__
 
-#: A counted stack: vertex and subtask, or else the name of a thread; and the calls, as indices into
-#: the list of lines.
+#: Identifies a stack: the vertex ID and subtask index (or else a thread name), and the calls as
+#: indices into the list of lines.
 _Key = tuple[str, int, str, tuple[int, ...]]
 
 
 def begin(request: pb.Profile, send: Callable[[pb.FromSlot], None]) -> None:
-    """Profile this process for so long, beside all else; `send` gets the answer."""
+    """Profile this process in the background and pass the result to `send`."""
 
     def run() -> None:
         profile = Profile()
@@ -75,23 +75,23 @@ def begin(request: pb.Profile, send: Callable[[pb.FromSlot], None]) -> None:
 
 
 class Profile:
-    """What the threads of this process were at since it was made."""
+    """The stack samples of this process's threads, accumulated since the object was created."""
 
     def __init__(self) -> None:
         self._looked_s = self._prepared_s = time.perf_counter()
-        #: Thread id -> its result of `_times` when `prepare` was called.
+        #: Thread ID -> its result of `_times` when `prepare` was called.
         self._times: dict[int, tuple[float, float]] = {}
         self._spent_s: dict[_Key, tuple[float, float]] = {}
         #: (file, function, line) of a call -> its index.
         self._lines: dict[tuple[str, str, int], int] = {}
 
     def prepare(self) -> None:
-        """Note how long the threads have computed; `look` follows in a moment."""
+        """Record the CPU time of each thread. Call this shortly before `look`."""
         self._prepared_s = time.perf_counter()
-        self._times = {_ident(one): _times(one) for one in threading.enumerate()}
+        self._times = {_ident(thread): _times(thread) for thread in threading.enumerate()}
 
     def look(self) -> None:
-        """See what the threads are at now, but for the one that looks."""
+        """Sample the stacks of all threads except the calling thread."""
         now_s = time.perf_counter()
         passed_s, self._looked_s = now_s - self._looked_s, now_s
         frames = sys._current_frames()
@@ -105,14 +105,14 @@ class Profile:
             if task is not None and not _waits_for_room(frame):
                 self._add(task.vertex_id, task.subtask_index, "", frame, passed_s, cpu_s)
             elif task is None and cpu_s:
-                # A thread without a task that computes nothing just waits for work.
+                # A thread that has no task and uses no CPU is idle.
                 self._add("", 0, thread.name, frame, cpu_s, cpu_s)
 
     def _computed_s(self, thread: threading.Thread) -> float:
-        """How long a thread has computed since `prepare`, or was ready to."""
+        """Return the time for which a thread was running or runnable since `prepare`."""
         times = _times(thread)
         before = self._times.get(_ident(thread), times)
-        # A time that could not be read, now or then, is 0.
+        # A time that could not be read is 0, in either measurement.
         return sum(now - then for now, then in zip(times, before, strict=True) if now and then)
 
     def _add(
@@ -147,17 +147,17 @@ class Profile:
         return self._lines.setdefault((file, code.co_qualname, line), len(self._lines))
 
     def told(self, request_id: str) -> pb.Profiled:
-        """All of it, as an answer to that request."""
-        answer = pb.Profiled(request_id=request_id)
+        """Return the profile as the response to a request."""
+        response = pb.Profiled(request_id=request_id)
         for file, function, line in self._lines:
-            answer.lines.add(
+            response.lines.add(
                 function=function.rpartition("<locals>.")[2],
                 file=display_name(file),
                 line=line,
                 owner=owner_of(file),
             )
         for (vertex_id, index, thread, calls), (wall_s, cpu_s) in self._spent_s.items():
-            answer.stacks.add(
+            response.stacks.add(
                 vertex_id=vertex_id,
                 subtask_index=index,
                 thread=thread,
@@ -165,7 +165,7 @@ class Profile:
                 wall_ms=wall_s * 1000,
                 cpu_ms=cpu_s * 1000,
             )
-        return answer
+        return response
 
 
 def _ident(thread: threading.Thread) -> int:
@@ -173,17 +173,18 @@ def _ident(thread: threading.Thread) -> int:
 
 
 def _times(thread: threading.Thread) -> tuple[float, float]:
-    """How long a thread has computed; and for how long it could have, but others had the processor.
+    """Return a thread's CPU time and its time spent waiting for a CPU, in seconds.
 
-    The latter is 0 where no task runs: it costs more than all the rest.
+    The waiting time is 0 for a thread without a task, because reading it costs more than the rest
+    of the sampling.
     """
-    # After a fork, the main thread's `native_id` is still that of the parent; the process id is the
-    # right one.
+    # After a fork, the main thread's `native_id` is still that of the parent, so use the process
+    # ID.
     main = thread is threading.main_thread()
     native_id = os.getpid() if main else thread.native_id or 0
     try:
-        # This is how Linux numbers the clocks of threads. `time.pthread_getcpuclockid` would crash
-        # if the thread ends meanwhile.
+        # Compute the ID that Linux assigns to the thread's CPU clock. `time.pthread_getcpuclockid`
+        # would crash if the thread exited concurrently.
         computed_s = time.clock_gettime(~native_id << 3 | 6)
         if task_of(_ident(thread)) is None:
             return computed_s, 0.0
@@ -194,7 +195,7 @@ def _times(thread: threading.Thread) -> tuple[float, float]:
 
 
 def _waits_for_room(innermost: FrameType) -> bool:
-    """Whether a source function could go on if its task were not behind."""
+    """Return whether a source function is blocked by backpressure from its task."""
     caller = innermost.f_back
     return caller is not None and caller.f_code is _FOR_ROOM
 

@@ -1,10 +1,11 @@
-"""What user code logs on a cluster: into the log of its process's parent, in whole records.
+"""Routing of log records from user code to the parent's log or the program's handlers.
 
-A slot is a process of its own, and so is a job's coordinator. Each appends to the log file itself:
-one write a record, so that the records of all processes stay whole.
+On a cluster, each slot and each job coordinator is a separate process that appends directly to its
+parent's log file. Each record is written in one call, so records of different processes do not
+interleave.
 
-The slots of an embedded job have a program above them, with handlers of its own, which cannot
-travel: what these would get is sent up to them.
+In an embedded job, the program has its own handlers, which cannot be shipped to the slots. The
+slots send their records to the program instead.
 """
 
 from __future__ import annotations
@@ -35,12 +36,12 @@ LEVEL_VARIABLE: Final = "FLOW_TASK_LOG_LEVEL"
 #: The size at which that file is rotated and the number of backups, separated by a space.
 ROTATION_VARIABLE: Final = "FLOW_TASK_LOG_ROTATION"
 
-#: Log lines begin with the job's name, cut to this length.
+#: The maximum length of the job name at the start of a log line.
 _NAME_MAX: Final = 50
 
 _FORMAT: Final = "%(asctime)s %(levelname)-5s %(name)-48s - %(task)s %(message)s"
 
-#: Prefixes of the loggers of flowyarn itself, whose levels the program does not set on a cluster.
+#: The name prefixes of flowyarn's loggers. On a cluster, the program's levels do not apply to them.
 _OURS: Final = ("flowyarn.", "flowyarn_engine")
 #: The attribute that marks a log record as sent, for handlers of parent loggers.
 _SENT: Final = "_flowyarn_sent"
@@ -48,18 +49,18 @@ _FORMATTER: Final = logging.Formatter()
 
 
 def job_tag(job_name: str, job_id: str) -> str:
-    """What stands before each line that a job prints or logs."""
+    """Return the prefix for each line that a job prints or logs."""
     return f"{shortened(printable(job_name), _NAME_MAX)} {job_id[:8]}"
 
 
 def install(start: pb.StartSlot) -> None:
-    """Let this process log to its parent's file.
+    """Configure this process to log to its parent's log file.
 
-    A program's own `logging.basicConfig()` changes nothing after that, as Python has it; with
-    `force=True`, or by handlers of its own, it can still log elsewhere.
+    A later `logging.basicConfig()` has no effect, because the root logger already has a handler.
+    User code can still log elsewhere by passing `force=True` or adding handlers.
 
     Args:
-        start: names the job.
+        start: The slot's start message, which identifies the job.
     """
     path = os.environ.get(FILE_VARIABLE)
     if not path or start.sends_logs:
@@ -67,19 +68,19 @@ def install(start: pb.StartSlot) -> None:
     try:
         handler = TaskLogHandler(path, start.job.name, start.job.job_id)
     except OSError:
-        return  # a job does not fail because its log cannot be written
+        return  # an unwritable log must not fail the job
     root = logging.getLogger()
     root.addHandler(handler)
     root.setLevel(os.environ.get(LEVEL_VARIABLE) or logging.INFO)
 
 
 def follow(loggers: Mapping[str, LoggerSettings], send: Send | None) -> None:
-    """Log what the program's process would log.
+    """Apply the program's logger settings to this process.
 
     Args:
-        loggers: of the program.
-        send: takes records up to the program's handlers; None on a cluster, whose own log has its
-            own format. There the program's levels hold where it has set any.
+        loggers: The settings of the program's loggers, by name.
+        send: Sends records to the program's handlers. It is None on a cluster, which has its own
+            log and format. In that case, the levels that the program has set still apply.
     """
     for name, settings in loggers.items():
         logger = logging.getLogger(name)
@@ -87,21 +88,22 @@ def follow(loggers: Mapping[str, LoggerSettings], send: Send | None) -> None:
             logger.handlers = [SendingHandler(send)] if settings.handled else []
             logger.propagate = settings.propagate
         elif name.startswith(_OURS) or (not name and settings.level == logging.WARNING):
-            # Loggers of flowyarn, and a root logger with Python's default level, stay as they are.
+            # Leave flowyarn's loggers unchanged, and also the root logger if the program uses the
+            # default level.
             continue
         logger.disabled = settings.disabled
         logger.setLevel(settings.level)
 
 
 class SendingHandler(logging.Handler):
-    """Stands where the program's logger has handlers: what reaches it, those are to have."""
+    """A proxy that sends records to the handlers of the program's logger."""
 
     def __init__(self, send: Send) -> None:
         super().__init__()
         self._send = send
 
     def emit(self, record: logging.LogRecord) -> None:
-        """Send the record once; the program's loggers pass it on among themselves."""
+        """Send the record only once, because the program's loggers propagate it themselves."""
         if getattr(record, _SENT, False):
             return
         try:
@@ -109,19 +111,18 @@ class SendingHandler(logging.Handler):
             message = pb.FromSlot(log_record=_portable(record))
             before = signal.pthread_sigmask(signal.SIG_BLOCK, ())
             try:
-                # Signals that cancel the task are blocked: one of them must not cut the frame that
-                # is being written.
+                # Block the cancellation signal so that it cannot interrupt a partly written frame.
                 signal.pthread_sigmask(signal.SIG_BLOCK, {SIGNAL})
                 self._send(message)
             finally:
                 signal.pthread_sigmask(signal.SIG_SETMASK, before)
         except Exception:
-            # As in Python's own handlers, an error while logging is no error of the program.
+            # As in Python's built-in handlers, a logging error must not fail the program.
             self.handleError(record)
 
 
 def _portable(record: logging.LogRecord) -> bytes:
-    """A record's attributes, with its arguments and exception as text."""
+    """Serialize a record's attributes, with its message and exception already formatted."""
     values = {**vars(record), "msg": record.getMessage(), "args": None, "exc_info": None}
     if record.exc_info and not record.exc_text:
         values["exc_text"] = _FORMATTER.formatException(record.exc_info)
@@ -136,16 +137,16 @@ def _plain(value: object) -> object:
 
 
 def take_sent(data: bytes) -> None:
-    """Give what a slot has sent to this program's handlers."""
+    """Pass a log record that a slot has sent to this program's handlers."""
     record = logging.makeLogRecord(loads(data))
     try:
         logging.getLogger(record.name).handle(record)
-    except Exception:  # a filter of the program may raise anything
+    except Exception:  # a user-defined filter may raise any exception
         logging.Handler().handleError(record)
 
 
 class TaskLogHandler(RotatingFileHandler):
-    """Appends records to the parent's log file, and rotates it as the parent does."""
+    """A handler that appends to the parent's log file and uses the parent's rotation settings."""
 
     def __init__(self, path: str, job_name: str, job_id: str) -> None:
         bytes_max, backups = map(int, os.environ.get(ROTATION_VARIABLE, "0 0").split())

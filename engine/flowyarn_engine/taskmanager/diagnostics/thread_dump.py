@@ -1,4 +1,4 @@
-"""What the threads of this process are at, in the words that Flink's REST uses."""
+"""Thread dumps of this process in the format of Flink's REST API."""
 
 from __future__ import annotations
 
@@ -8,9 +8,10 @@ import traceback
 
 
 def thread_infos() -> list[dict[str, str]]:
-    """Every thread of this process with its stack, the outermost call first.
+    """Return the name and stack of every thread in this process, outermost call first.
 
-    The name stands in the text too: clients join the texts of all threads.
+    The stack string repeats the thread name, because clients concatenate the strings of all
+    threads.
     """
     names = {thread.ident: thread.name for thread in threading.enumerate()}
     infos = []

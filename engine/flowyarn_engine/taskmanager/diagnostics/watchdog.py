@@ -28,9 +28,10 @@ from flowyarn_engine.operators.current_task import task_of
 from flowyarn_engine.rpc import control_pb2 as pb
 from flowyarn_engine.taskmanager.diagnostics.code_owner import display_name, owner_of
 
-#: The time between two checks (s).
+#: The time between two checks, in seconds.
 CHECK_S: Final = 5.0
-#: The time (s) after its last check at which the watchdog counts as locked out of the GIL.
+#: The number of seconds after its last check at which the watchdog is considered unable to acquire
+#: the GIL.
 GIL_TIMEOUT_S: Final = 20.0
 
 _STACKS_FILE: Final = "stacks"
@@ -49,10 +50,10 @@ class Frame(NamedTuple):
 
 
 class Loop(Protocol):
-    """What the watchdog reads from a task loop, on another thread."""
+    """The part of a task loop that the watchdog reads from its own thread."""
 
     thread_id: int
-    #: The number of turns that the loop has begun.
+    #: The number of iterations that the loop has started.
     turns: int
 
     def attempt_ids(self) -> list[str]:
@@ -61,7 +62,9 @@ class Loop(Protocol):
 
 
 class Watchdog:
-    """Reports the loops of a slot that stay in one turn. An idle loop turns for its metrics.
+    """Reports the task loops of a slot that are stuck in one iteration.
+
+    An idle loop is not reported, because it still iterates to update its metrics.
 
     Args:
         loops: The slot's loops. The list may grow.
@@ -76,7 +79,7 @@ class Watchdog:
         self._send = send
         self._work_dir = work_dir
         self._stopped = threading.Event()
-        #: Thread ID -> the turn that was seen last.
+        #: Thread ID -> the loop's iteration count at the last check.
         self._turns: dict[int, int] = {}
         #: Thread ID -> the call that a loop was in at the last check, and when it was first seen.
         self._calls: dict[int, tuple[FrameType, float]] = {}
@@ -86,11 +89,11 @@ class Watchdog:
         threading.Thread(target=self._run, name="flowyarn-watchdog", daemon=True).start()
 
     def stop(self) -> None:
-        """Let the thread end."""
+        """Signal the watchdog's thread to exit."""
         self._stopped.set()
 
     def check(self, now_s: float) -> None:
-        """Report each loop that has not turned since the previous check."""
+        """Report each loop that has not started a new iteration since the previous check."""
         calls, self._calls = self._calls, {}
         for loop in list(self._loops):
             turns, self._turns[loop.thread_id] = self._turns.get(loop.thread_id), loop.turns
@@ -102,7 +105,7 @@ class Watchdog:
             frames = list(
                 takewhile(_is_below_loop, (f for f, _ in traceback.walk_stack(innermost)))
             )
-            # One turn can make many calls, for example when a watermark fires timers.
+            # One iteration can make many calls, for example when a watermark fires timers.
             user = [frame for frame in frames if owner_of(frame.f_code.co_filename) == pb.USER]
             current = user[-1] if user else innermost
             previous, since_s = calls.get(loop.thread_id, (None, now_s))

@@ -1,9 +1,9 @@
-"""What a user's function was called with when it raised: so that somebody can call it again.
+"""Capture of failed user function calls so that they can be replayed.
 
-A *failed call* is plain data (`flowyarn.records.literals`): the function by its place in the step,
-its arguments, what its key had of state and timers, and the time. It is taken after the failure, so
-nothing is done for a record that a function takes well, and state is as the function left it.
-`flowyarn.testing.failed_call` makes the call again.
+A *failed call* is plain data (`flowyarn.records.literals`). It contains the function's location in
+the operator, its arguments, the state and timers of the current key, and the time. The call is
+captured after the failure. Successful records therefore incur no overhead, and the state is as the
+function left it. `flowyarn.testing.failed_call` replays the call.
 """
 
 from __future__ import annotations
@@ -22,14 +22,15 @@ from flowyarn_engine.state.key_state import state_of_key
 from flowyarn_engine.state.timers import EVENT_TIMERS, PROCESSING_TIMERS
 from flowyarn_engine.taskmanager.failures.error_report import is_ours, users_call
 
-#: If the text of a call is longer than this, it is made again with less of its long values.
+#: If a serialized call is longer than this, it is captured again with a lower limit on large
+#: values.
 TEXT_MAX: Final = 1 << 20
-#: The length to which an error's own text is cut.
+#: The maximum length of the error message.
 ERROR_MAX: Final = 2_000
-#: The numbers of values that are kept of each thing: at first, and in the further attempts.
+#: The maximum number of values captured per object, for each successive attempt.
 _VALUES_MAX: Final = (50_000, 2_000, 50)
 
-#: The names that the engine's loops have for the record and the function.
+#: The names of the record and function variables in the engine's loops.
 _RECORD_NAMES: Final = ("value", "row")
 _FUNCTION_NAMES: Final = ("function", "call")
 
@@ -45,13 +46,18 @@ def failed_call(
     *,
     replayable: bool = False,
 ) -> str | None:
-    """The call that raised an error, as the text of a literal; None if it was none of the user's.
+    """Return the user function call that raised an error, serialized as a Python literal.
 
     Args:
-        error: what was raised.
-        task, operator_id, operator: where.
-        now_ms: the time.
-        replayable: Keep the record complete, and return None if that is not possible.
+        error: The exception that was raised.
+        task: The task that ran the function.
+        operator_id: The ID of the operator that called the function.
+        operator: The operator that called the function.
+        now_ms: The time of the failure.
+        replayable: Whether the record must be captured without loss.
+
+    Returns:
+        The literal, or None if no user function raised the error or the call cannot be captured.
     """
     trace, ours = users_call(error)
     if trace is None and ours is None:
@@ -62,7 +68,7 @@ def failed_call(
             return None
         text = repr(
             {
-                # Stands first, since `flow debug` sorts by it and reads no further.
+                # Must be first, because `flow debug` sorts by this field without reading the rest.
                 "at_ms": now_ms,
                 "job": task.job_name,
                 "job_id": task.job_id,
@@ -89,7 +95,7 @@ def parts_of(operator: Operator[Any]) -> dict[str, Any]:
 
 
 def _line_of(trace: TracebackType | None) -> tuple[str, int] | None:
-    """The user's innermost line: file and number."""
+    """Return the file and line number of the innermost user frame, if any."""
     line = None
     while trace is not None:
         code = trace.tb_frame.f_code
@@ -100,11 +106,11 @@ def _line_of(trace: TracebackType | None) -> tuple[str, int] | None:
 
 
 class _Call:
-    """Tells a call of a function of an operator.
+    """Converts a call of an operator's function to plain data.
 
     Args:
-        operator: whose function it is.
-        values_max: how much is kept of each thing, see `literals.plain`.
+        operator: The operator that owns the function.
+        values_max: The maximum number of values captured per object. See `literals.plain`.
         replayable: Whether the record, which is the first argument, is exempt from that limit.
     """
 
@@ -120,18 +126,18 @@ class _Call:
     def told(
         self, trace: TracebackType | None, ours: TracebackType | None
     ) -> dict[str, Any] | None:
-        """The call, by the frame of the user's function, and that of ours which called it."""
-        told: dict[str, Any] | None = None
+        """Describe the call, given the user function's frame and the calling engine frame."""
+        call: dict[str, Any] | None = None
         if trace is not None:
-            told = self._of_frame(trace.tb_frame, ours)
+            call = self._of_frame(trace.tb_frame, ours)
         elif ours is not None:
-            told = self._of_builtin(ours.tb_frame)
-        if told is not None and self._failed_record is not None:
+            call = self._of_builtin(ours.tb_frame)
+        if call is not None and self._failed_record is not None:
             # The first argument may be another value, for example that of a `functools.partial`.
             record = self._plain_record(self._failed_record[1])
-            if told["arguments"][:1] != [record]:
-                told["record"] = record
-        return None if told is None else {**told, **self._surroundings()}
+            if call["arguments"][:1] != [record]:
+                call["record"] = record
+        return None if call is None else {**call, **self._surroundings()}
 
     def _of_frame(self, frame: FrameType, ours: TracebackType | None) -> dict[str, Any]:
         code, values = frame.f_code, frame.f_locals
@@ -145,19 +151,19 @@ class _Call:
             names, positional = names[1:], positional[1:]
             attributes = self._held_by(owner)
         if names and names[0] in changed and ours is not None:
-            held = _first(ours.tb_frame, _RECORD_NAMES)
-            if held is not None:
-                positional[0], changed = held, changed - {names[0]}
+            record = _first(ours.tb_frame, _RECORD_NAMES)
+            if record is not None:
+                positional[0], changed = record, changed - {names[0]}
         if self._failed_record is not None:
             passed, original = self._failed_record
             positional = [original if value is passed else value for value in positional]
-        kinds = code.co_flags
+        flags = code.co_flags
         end = code.co_argcount + code.co_kwonlyargcount
         keywords = {name: values.get(name) for name in code.co_varnames[code.co_argcount : end]}
-        if kinds & 4:  # the flag CO_VARARGS
+        if flags & 4:  # the flag CO_VARARGS
             positional += values.get(code.co_varnames[end], ())
-        if kinds & 8:  # the flag CO_VARKEYWORDS
-            keywords |= values.get(code.co_varnames[end + bool(kinds & 4)], {})
+        if flags & 8:  # the flag CO_VARKEYWORDS
+            keywords |= values.get(code.co_varnames[end + bool(flags & 4)], {})
         return {
             "function": place or (code.co_qualname, 0),
             "names": names,
@@ -171,53 +177,57 @@ class _Call:
         }
 
     def _held_by(self, owner: Any) -> dict[str, Any]:
-        """What the function's object has gathered, as far as it is data alone."""
-        held = {name: self._plain(value) for name, value in getattr(owner, "__dict__", {}).items()}
-        return {name: tree for name, tree in held.items() if not has_text(tree)}
+        """Return the attributes of the function's object that consist only of plain data."""
+        attributes = {
+            name: self._plain(value) for name, value in getattr(owner, "__dict__", {}).items()
+        }
+        return {name: tree for name, tree in attributes.items() if not has_text(tree)}
 
     def _is_method(self, place: Place) -> bool:
         functions = dict(callables_in(*self._roots))
         return hasattr(functions[place], "__self__")
 
     def _of_builtin(self, frame: FrameType) -> dict[str, Any] | None:
-        """A call of what has no frame, as `int`: our loop knows function and record."""
+        """Describe a call without a frame, such as `int`, from the engine loop's locals."""
         function, record = _first(frame, _FUNCTION_NAMES), _first(frame, _RECORD_NAMES)
-        for place, known in callables_in(*self._roots):
-            if known is function:
+        for place, candidate in callables_in(*self._roots):
+            if candidate is function:
                 arguments = [self._plain_record(record)]
                 return {"function": place, "names": ("value",), "arguments": arguments}
         return None
 
     def _surroundings(self) -> dict[str, Any]:
-        """What a function can learn of its operator: its key's state, timers, times."""
+        """Return the context visible to the function: key, state, timers and timestamps."""
         operator: Any = self._operator
-        told: dict[str, Any] = {}
+        context: dict[str, Any] = {}
         if (time_ms := getattr(operator, "failed_at_ms", None)) is not None:
-            told["time"] = time_ms
+            context["time"] = time_ms
         timers = getattr(operator, "timers", None)
         if timers is not None:
-            told["watermark"] = timers.watermark
+            context["watermark"] = timers.watermark
         shared = getattr(operator, "operator_state", None)
         if shared is not None and (broadcast := shared.broadcast_entries()):
-            told["broadcast"] = {name: self._plain(held) for name, held in broadcast.items()}
+            context["broadcast"] = {
+                name: self._plain(entries) for name, entries in broadcast.items()
+            }
         backend: KeyedStateBackend | None = getattr(operator, "_backend", None)
         if backend is None or is_text(key := self._plain(backend.key)):
-            return told
-        told["key"] = key
+            return context
+        context["key"] = key
         cursor = getattr(operator, "cursor", None)
         if cursor is not None and type(cursor.key) is tuple:
-            told["window"] = self._plain(cursor.key[1])
+            context["window"] = self._plain(cursor.key[1])
         before = operator.state_before
-        told["state_is_before"] = before is not None
-        told["state"] = [
+        context["state_is_before"] = before is not None
+        context["state"] = [
             (state.name, state.content, state.of_window, self._plain(state.value))
             for state in (state_of_key(backend) if before is None else before)
         ]
-        told["timers"] = {
+        context["timers"] = {
             name: self._plain(backend.timer_queue(name).of_key(backend.key))
             for name in (EVENT_TIMERS, PROCESSING_TIMERS)
         }
-        return told
+        return context
 
     def _plain_record(self, record: Any) -> Any:
         return plain(record, self._record_values_max, self._parts)
@@ -227,8 +237,12 @@ class _Call:
 
 
 def _assigned(code: CodeType) -> set[str]:
-    """The names that a function assigns: its arguments among them are not what they were."""
-    return {step.argval for step in dis.get_instructions(code) if step.opname in _STORES}
+    """Return the names that a function rebinds or deletes, which may include its arguments."""
+    return {
+        instruction.argval
+        for instruction in dis.get_instructions(code)
+        if instruction.opname in _STORES
+    }
 
 
 def _first(frame: FrameType, names: tuple[str, ...]) -> Any:

@@ -1,7 +1,8 @@
-"""Records that an earlier job has put aside, given to the functions of the one that goes on.
+"""Replay of an earlier job's dead-letter records in the job that resumes from it.
 
-They are the first that a task does behind the savepoint it begins with. So they are in each later
-checkpoint, and a task that fails before the first one does them again: each counts once.
+A task processes these records first after it restores the savepoint, so every later checkpoint
+includes their effects. A task that fails before the first checkpoint replays them again. Each
+record therefore takes effect exactly once.
 """
 
 from __future__ import annotations
@@ -24,23 +25,23 @@ _OF_SECOND_INPUT = ("process_element2", "map2", "flat_map2", "process_broadcast_
 
 
 def call_again(chain: Chain, task: TaskInfo) -> None:
-    """Give a task's functions what is theirs of the records that were put aside."""
+    """Pass the dead-letter records that belong to this subtask to its functions."""
     for operator_id, operator in chain.operators.items():
-        again = operator.context.blob.again
-        if again is None or again.checkpoint_id != task.restored_checkpoint_id:
+        replay = operator.context.blob.again
+        if replay is None or replay.checkpoint_id != task.restored_checkpoint_id:
             continue
-        for number, text in enumerate(again.calls):
-            said = read_literals(text)
-            key = restored(said.get("key"), find_class_of_data)
-            if _is_mine(said, key, number, task):
-                _call(chain, operator_id, said, key)
+        for number, text in enumerate(replay.calls):
+            call = read_literals(text)
+            key = restored(call.get("key"), find_class_of_data)
+            if _is_mine(call, key, number, task):
+                _call(chain, operator_id, call, key)
 
 
 def _is_mine(said: dict[str, Any], key: Any, number: int, task: TaskInfo) -> bool:
-    """Whether a record belongs to this subtask, however many there were."""
+    """Return whether a record belongs to this subtask, regardless of the former parallelism."""
     if said["function"][0].endswith(".process_broadcast_element"):
-        # A broadcast record has failed in all subtasks: it is taken from the first one's file, for
-        # all.
+        # A broadcast record failed in every subtask, so all subtasks replay the copy from subtask
+        # 0.
         return bool(said["subtask"] == 0)
     if "key" not in said:
         return number % task.parallelism == task.subtask_index

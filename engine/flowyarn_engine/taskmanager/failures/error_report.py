@@ -1,7 +1,7 @@
-"""What is told about an error: its class, its text and the user's own lines.
+"""Error reports with the exception class, the message and the user's traceback.
 
-Frames of flowyarn, of its libraries and of the import machinery that lead to the user's are left
-out: whoever reads it wants to see where *their* function failed.
+Frames of flowyarn, its libraries and the import machinery that lead to user code are omitted, so
+that the report shows where the user's function failed.
 """
 
 from __future__ import annotations
@@ -20,11 +20,11 @@ from flowyarn.errors import FlowyarnError, StateError, TaskCancelled
 from flowyarn.system.text import short
 from flowyarn_engine.rpc import control_pb2 as pb
 
-#: Longer error texts are cut: a message has to carry them, and a person has to read them.
+#: Longer error strings are truncated so that they fit in a message and remain readable.
 TEXT_MAX: Final = 64 * 1024
 
-#: The directories of our own modules. (`flowyarn.__file__` is None in a program that lies beside a
-#: checkout of that name.)
+#: The directories of flowyarn's packages. `flowyarn.__file__` is not used, because it is None if
+#: the program is next to a checkout directory with that name.
 OURS: Final = tuple(
     os.path.dirname(os.path.abspath(module.__file__ or "")) + os.sep
     for module in (flowyarn.errors, flowyarn_engine)
@@ -39,12 +39,12 @@ _LIBRARIES: Final = (
 
 
 def failure_of(error: BaseException, *, task: str = "", operator: str | None = None) -> pb.Failure:
-    """The failure as it is sent.
+    """Convert an exception to a `Failure` message.
 
     Args:
-        error: what was raised.
-        task: name of the task with its subtask ("Map (1/2)#0").
-        operator: the operator of the task in which it was raised.
+        error: The exception that was raised.
+        task: The task name with its subtask, for example "Map (1/2)#0".
+        operator: The operator in which the exception was raised.
     """
     failure = pb.Failure(
         error_class=_cut(_class_name(error)),
@@ -68,7 +68,7 @@ def failure_of(error: BaseException, *, task: str = "", operator: str | None = N
 
 
 def _was_given_none(error: BaseException) -> bool:
-    """Whether the user's function was called with None, and failed for that."""
+    """Return whether the user's function failed because it was called with None."""
     trace = users_call(error)[0]
     return (
         trace is not None
@@ -78,41 +78,42 @@ def _was_given_none(error: BaseException) -> bool:
 
 
 def _lacks_what_was_pickled(error: BaseException) -> bool:
-    """Whether a module does not have what a pickle refers to, as pickle tells it."""
+    """Return whether unpickling failed because a module lacks a referenced attribute."""
     return isinstance(error, AttributeError) and _text(error).startswith("Can't get attribute ")
 
 
 def _how_to_import(error: BaseException) -> str:
-    """What helps if something cannot be imported."""
+    """Return the hint for an import failure."""
     # The class belongs to the program's `__main__`, which a task does not have.
     if repr(sys.modules["__main__"]) in _text(error):
         return "put it into a module that the program imports, or make it in open()"
-    again = "start the job again, from its last checkpoint if it has one (`flow run -s`)"
+    restart_hint = "start the job again, from its last checkpoint if it has one (`flow run -s`)"
     if f"{flowyarn.__name__}." in _text(error) or f"{flowyarn_engine.__name__}." in _text(error):
-        return f"flowyarn has changed since the job was submitted: {again}"
+        return f"flowyarn has changed since the job was submitted: {restart_hint}"
     if isinstance(error, ModuleNotFoundError):
         return (
             f"the tasks must have {error.name} too: ship it with -pyfs or env.add_python_file(), "
             "or have it installed with -pyreq or env.set_python_requirements()"
         )
-    return f"if that module has changed since the job was submitted, {again}"
+    return f"if that module has changed since the job was submitted, {restart_hint}"
 
 
 def _place(error: BaseException, operator: str) -> str:
-    """Where it was raised: the operator, and what the user's function was called with there.
+    """Describe where an error was raised: the operator and the user function's arguments.
 
-    Where it was not raised in the function, but by calling it or by what it gave: which one it is.
+    If calling the function or handling its result raised the error, name the function instead of
+    its arguments.
     """
     trace, ours = users_call(error)
     if trace is not None:
-        verb, what = "called with", ", ".join(_arguments(trace.tb_frame))
+        verb, subject = "called with", ", ".join(_arguments(trace.tb_frame))
     else:
-        verb, what = "running", ", ".join(_users_functions(ours.tb_frame) if ours else ())
-    return f"in operator {operator}" + (f", {verb} {what}" if what else "")
+        verb, subject = "running", ", ".join(_users_functions(ours.tb_frame) if ours else ())
+    return f"in operator {operator}" + (f", {verb} {subject}" if subject else "")
 
 
 def users_call(error: BaseException) -> tuple[TracebackType | None, TracebackType | None]:
-    """Where the user's code was entered, and the call of ours that did so."""
+    """Return the traceback entries of the first user frame and its calling engine frame."""
     trace, ours = error.__traceback__, None
     while trace is not None and is_ours(trace.tb_frame.f_code.co_filename):
         trace, ours = trace.tb_next, trace
@@ -120,7 +121,7 @@ def users_call(error: BaseException) -> tuple[TracebackType | None, TracebackTyp
 
 
 def _users_functions(frame: FrameType) -> Iterator[str]:
-    """The functions of the user's that a frame of ours has at hand."""
+    """Yield the name and location of each user function in an engine frame's locals."""
     for value in frame.f_locals.values():
         code = getattr(value, "__code__", None)
         if code is not None and not is_ours(code.co_filename):
@@ -128,7 +129,7 @@ def _users_functions(frame: FrameType) -> Iterator[str]:
 
 
 def _arguments(frame: FrameType) -> Iterator[str]:
-    """The arguments of a call: records, keys, windows. Of a context only its key is of interest."""
+    """Yield a call's arguments as `name=value`. For a context, yield only the current key."""
     code = frame.f_code
     for name in code.co_varnames[: code.co_argcount]:
         value: Any = frame.f_locals.get(name)
@@ -141,20 +142,20 @@ def _arguments(frame: FrameType) -> Iterator[str]:
 
 
 def user_traceback(error: BaseException) -> str:
-    """The traceback from the first frame of the user's on; empty where there is none.
+    """Return the traceback from the first user frame, or "" if there is no user frame.
 
-    An error of our own ends at the user's last line, and what it was made of is not shown: its
-    text says what happened. Its detail and hint are told beside the traceback.
+    The traceback of a `FlowyarnError` ends at the last user frame and omits the causes, because the
+    message already explains the problem. Its detail and hint are reported separately.
     """
     formatted = traceback.TracebackException(type(error), error, None, compact=True)
     if isinstance(error, FlowyarnError):
         formatted.__cause__ = formatted.__context__ = None
-    found = False
+    has_user_frames = False
     for part, cause in _chain(formatted, error):
         frames = _user_frames(cause)
         part.stack = traceback.StackSummary.from_list(frames)
-        found = found or bool(frames)
-    if not found:
+        has_user_frames = has_user_frames or bool(frames)
+    if not has_user_frames:
         return ""
     text = "".join(formatted.format())
     return text.replace(str(error), error.message) if isinstance(error, FlowyarnError) else text
@@ -163,7 +164,7 @@ def user_traceback(error: BaseException) -> str:
 def _chain(
     formatted: traceback.TracebackException, error: BaseException
 ) -> list[tuple[traceback.TracebackException, BaseException]]:
-    """The formatted exceptions with those they were made from, causes and contexts included."""
+    """Pair each exception in the chain of causes and contexts with its formatted form."""
     pairs = []
     pending: list[tuple[traceback.TracebackException | None, BaseException | None]] = [
         (formatted, error)
@@ -181,28 +182,28 @@ def _chain(
 
 
 def _user_frames(error: BaseException) -> list[traceback.FrameSummary]:
-    """The frames without those of ours that only lead to the user's."""
+    """Return the traceback's frames without the engine frames that lead to user code."""
     extracted = traceback.extract_tb(error.__traceback__)
-    users = [number for number, one in enumerate(extracted) if not is_ours(one.filename)]
+    users = [number for number, frame in enumerate(extracted) if not is_ours(frame.filename)]
     if not users:
         return []
     frames = [extracted[number] for number in users]
     if not isinstance(error, FlowyarnError | TaskCancelled):
-        # The error was raised below the user's last frame, in a library: its frames belong to the
-        # story.
+        # Keep the frames below the last user frame, because a library may have raised the error
+        # there.
         frames += extracted[users[-1] + 1 :]
-    return [one for one in frames if not one.filename.startswith("<frozen importlib")]
+    return [frame for frame in frames if not frame.filename.startswith("<frozen importlib")]
 
 
 def is_ours(filename: str) -> bool:
-    """Whether a file is of flowyarn, or of what leads from it to the user's code."""
+    """Return whether a file belongs to flowyarn or a library through which it calls user code."""
     return filename.startswith((*OURS, "<frozen", "<SQL>")) or any(
         part in filename for part in _LIBRARIES
     )
 
 
 def is_users(frame: FrameType) -> bool:
-    """Whether a frame is of the user's own code, and of no library."""
+    """Return whether a frame belongs to user code rather than to flowyarn or a library."""
     filename = frame.f_code.co_filename
     library = filename.startswith((sys.base_prefix, sys.prefix)) or "site-packages" in filename
     return not (library or is_ours(filename))
@@ -218,12 +219,13 @@ def _class_name(error: BaseException) -> str:
 def _text(error: BaseException) -> str:
     try:
         return str(error)
-    except BaseException as second:  # a user's `__str__` that fails must not hide the error itself
+    # a failing `__str__` in user code must not hide the original error
+    except BaseException as second:
         return f"<its text cannot be had: {second!r}>"
 
 
 def _cut(text: str) -> str:
-    """As a message can carry it. Names of files may hold what is no UTF-8: that is spelled out."""
+    """Truncate a string for a message and escape invalid UTF-8, as file names may contain."""
     text = text.encode("utf-8", "backslashreplace").decode()
     return (
         text

@@ -1,1 +1,1 @@
-"""Slot processes: their start, Python environment and memory."""
+"""Slot processes: startup, Python environment and memory."""

@@ -1,8 +1,9 @@
-"""How the C library keeps memory in processes that run tasks.
+"""Tuning of the C library's memory allocator for processes that run tasks.
 
-Blocks and frames of some MiB come and go all the time. By default the library maps and unmaps each
-of them and the kernel clears its pages anew: a sixth of a million faults for 10 million records.
-With these settings it keeps up to some 32 MiB of free heap instead.
+Blocks and frames of several MiB are allocated and freed constantly. By default, the allocator maps
+and unmaps each of them, and the kernel zeroes the pages every time. This causes about 167,000 page
+faults per 10 million records. With these settings, the allocator retains up to about 32 MiB of free
+heap instead.
 """
 
 from __future__ import annotations
@@ -19,12 +20,12 @@ _SETTINGS: Final = (
 
 
 def variables() -> dict[str, str]:
-    """The settings as environment variables, for processes that are started."""
+    """Return the settings as environment variables for child processes."""
     return {name: str(value) for name, _, value in _SETTINGS}
 
 
 def tune() -> None:
-    """Apply the settings to this process, where the C library is glibc."""
+    """Apply the settings to this process if the C library is glibc."""
     import ctypes
 
     mallopt = getattr(ctypes.CDLL(None), "mallopt", None)

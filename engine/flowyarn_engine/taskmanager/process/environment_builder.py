@@ -1,10 +1,10 @@
-"""Makes a directory of a job's environment: packages from an archive or by pip, archives unpacked.
+"""Builds a directory of a job's environment by unpacking archives or running pip.
 
     python -m flowyarn_engine.taskmanager.process.environment_builder < instructions
 
-A process of its own: it may take long and much memory, loads a file system's client, and whoever
-asked goes on meanwhile. Instructions are JSON, see `BuildRequest`; what went wrong is JSON on
-standard output, see `BuildFailure`.
+The builder is a separate process because it can be slow, use much memory and load a file system
+client, and the caller must keep running meanwhile. It reads a `BuildRequest` as JSON from standard
+input. On failure, it writes a `BuildFailure` as JSON to standard output.
 """
 
 from __future__ import annotations
@@ -32,10 +32,14 @@ _BLOCK_BYTES: Final = 4 * 1024 * 1024
 
 
 class Source(TypedDict):
-    """A file that travelled with a job.
+    """A file that was shipped with a job.
 
-    sha256: of its bytes. name: as the user called it. path: where it is on this machine, or empty:
-    it is fetched from `url`. target: where it is unpacked, below the directory.
+    Attributes:
+        sha256: The digest of the file's content.
+        name: The file name that the user specified.
+        path: The path on this machine, or "" if the file must be fetched from `url`.
+        url: The remote location of the file.
+        target: The path to unpack into, relative to the directory being built.
     """
 
     sha256: str
@@ -46,11 +50,15 @@ class Source(TypedDict):
 
 
 class BuildRequest(TypedDict):
-    """What to make.
+    """The specification of a directory to build.
 
-    directory: is made, complete or not at all. archives: are unpacked into it. requirements: a
-    requirements.txt and maybe a zip of the only packages to use, to be installed by pip with
-    `python`; then nothing is made in `directory`, which is printed instead.
+    Attributes:
+        directory: The directory to create atomically.
+        archives: The archives to unpack into `directory`.
+        requirements: A requirements.txt for pip, optionally followed by a zip of the only packages
+            that pip may use. If set, `directory` is ignored and the installation directory is
+            printed instead.
+        python: The interpreter that runs pip.
     """
 
     directory: str
@@ -60,7 +68,7 @@ class BuildRequest(TypedDict):
 
 
 class BuildFailure(TypedDict):
-    """Why nothing was made: a FlowyarnError's parts."""
+    """The fields of the `FlowyarnError` that caused a build to fail."""
 
     error_class: str
     message: str
@@ -69,11 +77,11 @@ class BuildFailure(TypedDict):
 
 
 def build(instructions: BuildRequest) -> Path:
-    """Carry instructions out; the directory that was made.
+    """Execute a build request and return the resulting directory.
 
     Raises:
-        InputError: an archive cannot be unpacked.
-        ClusterError: a file cannot be fetched, or the requirements cannot be installed.
+        InputError: If an archive cannot be unpacked.
+        ClusterError: If a file cannot be fetched or the requirements cannot be installed.
     """
     if instructions["requirements"]:
         return install(instructions["requirements"], instructions["python"])
@@ -91,7 +99,7 @@ def build(instructions: BuildRequest) -> Path:
 
 
 def unpack(source: Source, directory: Path) -> None:
-    """Unpack an archive below a directory, into its target there."""
+    """Unpack an archive into its target path under `directory`."""
     name = source["name"]
     target = directory / source["target"]
     if not target.resolve().is_relative_to(directory.resolve()):
@@ -106,17 +114,17 @@ def unpack(source: Source, directory: Path) -> None:
         if name.endswith((".zip", ".jar", ".whl")):
             with zipfile.ZipFile(path) as archive:
                 for info in archive.infolist():
-                    # A name in the archive may lead out of the directory (`/etc/x`); `extract`
-                    # corrects it and returns the path of the file it has written.
+                    # A member name may point outside the directory (`/etc/x`). `extract` sanitizes
+                    # the name and returns the path that it wrote.
                     written = Path(archive.extract(info, target))
                     mode = info.external_attr >> 16
                     if mode & 0o111 and not info.is_dir():
                         written.chmod(mode & 0o755)
         else:
             with tarfile.open(path) as archive_tar:
-                # Links in the archive may lead anywhere, as the python of a virtual environment
-                # does: the archive belongs to the job's owner, who may run any code here anyway.
-                # Files stay within the directory.
+                # Allow links that point anywhere, such as the `python` link of a virtual
+                # environment. The archive belongs to the job's owner, who can already run arbitrary
+                # code here. Files must stay within the directory.
                 if hasattr(tarfile, "tar_filter"):
                     archive_tar.extractall(target, filter="tar")
                 else:  # Python before 3.11.4 has no extraction filters
@@ -129,9 +137,10 @@ def unpack(source: Source, directory: Path) -> None:
 
 
 def _tar_filter(archive: tarfile.TarFile, directory: Path) -> Iterator[tarfile.TarInfo]:
-    """What tarfile's filter "tar" lets through, and as it changes it.
+    """Yield the archive's members, checked and modified as by tarfile's "tar" filter.
 
-    Each member is checked when those before it are unpacked: one may have been a link.
+    Each member is checked only after the previous members are extracted, because one of them may be
+    a link.
     """
     for member in archive:
         member.name = member.name.lstrip("/")
@@ -142,7 +151,7 @@ def _tar_filter(archive: tarfile.TarFile, directory: Path) -> Iterator[tarfile.T
 
 
 def _fetch(source: Source, directory: Path) -> Path:
-    """Copy a file to this machine; what arrives is what was named."""
+    """Download a file to this machine and verify its SHA-256 digest."""
     from flowyarn.hadoop.hdfs import filesystem
 
     path = directory / f".{source['sha256']}"
@@ -173,10 +182,11 @@ def _fetch(source: Source, directory: Path) -> Path:
 
 
 def install(sources: list[Source], python: str) -> Path:
-    """Install requirements once on this machine; the directory to import them from."""
+    """Install requirements once per machine and return the directory to import them from."""
     requirements, *packages = sources
     key = hashlib.sha256(
-        # The key includes the kind of machine, since several kinds may share a home directory.
+        # The key includes the CPU architecture, because different kinds of machines may share a
+        # home directory.
         ":".join(
             [*(source["sha256"] for source in sources), os.uname().machine, sys.version, python]
         ).encode()
@@ -193,11 +203,11 @@ def install(sources: list[Source], python: str) -> Path:
         directory = partial / "packages" if packages else None
         for package in packages:
             unpack({**package, "name": "packages.zip", "target": "packages"}, partial)
-        trouble = pip_install(python, Path(requirements["path"]), directory, partial / "site")
-        if trouble is not None:
+        pip_error = pip_install(python, Path(requirements["path"]), directory, partial / "site")
+        if pip_error is not None:
             raise ClusterError(
                 f"the requirements in {requirements['name']} cannot be installed",
-                detail=trouble[-4000:],
+                detail=pip_error[-4000:],
                 hint="check the names and versions, or ship the packages with the requirements",
             )
         (partial / "site").rename(target)
@@ -206,21 +216,21 @@ def install(sources: list[Source], python: str) -> Path:
 
 
 def main() -> int:
-    """Carry out the instructions on standard input; the exit code."""
-    # The builder is killed with the process that asked for it: nobody else waits for its result.
+    """Execute the build request on standard input and return the exit code."""
+    # Kill the builder when its parent exits, because no other process needs the result.
     ctypes.CDLL(None).prctl(_PR_SET_PDEATHSIG, signal.SIGKILL, 0, 0, 0)
     instructions: BuildRequest = json.load(sys.stdin)
     try:
         directory = build(instructions)
     except (FlowyarnError, OSError) as error:
-        known = isinstance(error, FlowyarnError)
-        trouble: BuildFailure = {
+        is_flowyarn_error = isinstance(error, FlowyarnError)
+        failure: BuildFailure = {
             "error_class": "InputError" if isinstance(error, InputError) else "ClusterError",
             "message": error.message if isinstance(error, FlowyarnError) else str(error),
-            "detail": getattr(error, "detail", None) if known else None,
-            "hint": getattr(error, "hint", None) if known else None,
+            "detail": getattr(error, "detail", None) if is_flowyarn_error else None,
+            "hint": getattr(error, "hint", None) if is_flowyarn_error else None,
         }
-        print(json.dumps(trouble))
+        print(json.dumps(failure))
         return 1
     print(json.dumps({"directory": str(directory)}))
     return 0

@@ -1,7 +1,8 @@
-"""Slots in the program's own process: their loop runs on its main thread.
+"""Slots that run on the main thread of the program's own process.
 
-`breakpoint()` in a user's function works there, and a job starts at once. Nothing of the process is
-changed for good: the handler of one signal is put back, directory and search path stay as they are.
+In this mode, `breakpoint()` works in user functions and jobs start immediately. The process is not
+changed permanently. The handler of one signal is restored afterward, and the working directory and
+`sys.path` are not modified.
 """
 
 from __future__ import annotations
@@ -26,7 +27,7 @@ from flowyarn_engine.taskmanager.task.task_factory import TaskFactory
 
 
 class _InProcessSlot:
-    """A slot that waits for, or runs on, the main thread. See SlotHandle."""
+    """A `SlotHandle` for a slot that is waiting for or running on the main thread."""
 
     pid = os.getpid()
 
@@ -36,19 +37,21 @@ class _InProcessSlot:
         self.on_end = on_end
 
     def send(self, message: pb.ToSlot) -> None:
-        """See SlotHandle."""
+        """Deliver a message to the slot."""
         self.slot.deliver(message)
 
     def kill(self) -> None:
-        """Nothing: the process is the user's."""
+        """Do nothing, because the process belongs to the user."""
 
 
 class InProcessLauncher:
-    """See SlotLauncher; `run` and `end` belong to the program's threads.
+    """A `SlotLauncher` that runs slots on the program's main thread.
+
+    The program's threads call `run` and `end`.
 
     Args:
-        blobs: of the one job that will run.
-        interrupted: see `TaskLoop`.
+        blobs: The blobs of the only job that will run.
+        interrupted: The callback for a `KeyboardInterrupt`. See `TaskLoop`.
     """
 
     in_process = True
@@ -66,11 +69,11 @@ class InProcessLauncher:
         self._directory: tempfile.TemporaryDirectory[str] | None = None
 
     def attach(self, loop: asyncio.AbstractEventLoop) -> None:
-        """Which loop `launch` is called on."""
+        """Set the event loop on which `launch` is called."""
         self._loop = loop
 
     async def launch(self, start: pb.StartSlot, on_message: OnMessage, on_end: OnEnd) -> SlotHandle:
-        """See SlotLauncher."""
+        """Create a slot and queue it to run on the main thread."""
         start.in_process = True
         loop = asyncio.get_running_loop()
 
@@ -78,7 +81,7 @@ class InProcessLauncher:
             try:
                 loop.call_soon_threadsafe(on_message, message)
             except RuntimeError:
-                pass  # the cluster was closed meanwhile
+                pass  # the cluster has already been closed
 
         def on_data_error(error: Exception) -> None:
             send(pb.FromSlot(failed=pb.SlotFailed(reason=failure_of(error))))
@@ -105,7 +108,7 @@ class InProcessLauncher:
         return handle
 
     def run(self) -> None:
-        """Run slots on this thread, the main one, as they come, until `end`."""
+        """Run queued slots until `end` is called. Must be called on the main thread."""
         self._signal.install()
         allocator.tune()
         try:
@@ -123,7 +126,7 @@ class InProcessLauncher:
             self._end_waiting()
 
     def end(self) -> None:
-        """Let `run` return: no slot will come any more. From any thread."""
+        """Make `run` return because no more slots will be launched. Thread-safe."""
         current = self._current
         if current is not None:
             current.stop()
@@ -134,22 +137,22 @@ class InProcessLauncher:
         self._waiting.put(None)
 
     def remove_at_end(self, directory: Path) -> None:
-        """See SlotLauncher: a slot here has no directories of its own."""
+        """Do nothing, because an in-process slot has no directories of its own."""
 
     async def close(self) -> None:
-        """See SlotLauncher."""
+        """Remove the temporary directory that contains the cached files."""
         if self._directory is not None:
             self._directory.cleanup()
             self._directory = None
 
     def _end_waiting(self) -> None:
-        """End the slots that nobody will run any more."""
+        """Close the queued slots that will never run, and report that they have ended."""
         try:
             while True:
-                left = self._waiting.get_nowait()
-                if left is not None:
-                    left.data_plane.close()
-                    self._tell_end(left)
+                handle = self._waiting.get_nowait()
+                if handle is not None:
+                    handle.data_plane.close()
+                    self._tell_end(handle)
         except queue.Empty:
             pass
 
@@ -162,4 +165,4 @@ class InProcessLauncher:
         try:
             self._loop.call_soon_threadsafe(handle.on_end, "its loop has ended")
         except RuntimeError:
-            pass  # the cluster was closed meanwhile
+            pass  # the cluster has already been closed

@@ -1,7 +1,7 @@
-"""The parts of jobs' environments that processes share: unpacked once, removed when unused.
+"""Shared parts of job environments, which are unpacked once and removed when unused.
 
-A job may bring packages (packed by the client, or requirements to be installed here) and archives,
-one of which may hold the interpreter. A child process makes each part, see `environment_builder`.
+A job may include packages (packed by the client, or requirements to install here) and archives, one
+of which may contain the interpreter. A child process builds each part; see `environment_builder`.
 """
 
 from __future__ import annotations
@@ -26,11 +26,12 @@ _BUILDER: Final = "flowyarn_engine.taskmanager.process.environment_builder"
 
 
 class JobEnvironments:
-    """Makes the parts for the first that needs them, and removes them after the last.
+    """Builds each environment part on first use and removes it after its last use.
 
     Args:
-        tmp_dir: where directories go; None: the system's temporary directory.
-        remove_at_end: is told of the directory that has to go when this process is gone.
+        tmp_dir: The parent of the created directories, or None for the system's temporary
+            directory.
+        remove_at_end: Registers a directory for removal when this process exits.
     """
 
     def __init__(self, tmp_dir: str | None, remove_at_end: Callable[[Path], None]) -> None:
@@ -41,16 +42,19 @@ class JobEnvironments:
         self._users: dict[str, int] = {}
 
     async def acquire(self, environment: Environment, blob_dir: Path) -> Environment:
-        """An environment with directories and interpreter of this machine, for one more process.
+        """Acquire a job's environment for one more process.
 
         Args:
-            environment: of the job.
-            blob_dir: has its blobs.
+            environment: The job's environment.
+            blob_dir: The directory that contains the job's blobs.
+
+        Returns:
+            A copy of the environment with the directories and interpreter of this machine.
 
         Raises:
-            InputError: an archive cannot be unpacked.
-            ClusterError: a part cannot be fetched or installed, or the job is of another Python;
-                nothing was acquired.
+            InputError: If an archive cannot be unpacked.
+            ClusterError: If a part cannot be fetched or installed, or the job uses a different
+                Python version. Nothing is acquired in that case.
         """
         submitted = environment.python_version
         if submitted and submitted != PYTHON_VERSION:
@@ -78,12 +82,12 @@ class JobEnvironments:
         return local
 
     def release(self, local: Environment) -> None:
-        """A process that had `acquire`'s result has ended."""
+        """Release an environment returned by `acquire` after its process has exited."""
         for directory in (local.archives_directory, local.packages_directory):
             key = Path(directory).name
             if key not in self._users:
-                # only directories that were fetched for jobs are counted: requirements stay on this
-                # machine
+                # Only unpacked archives are reference-counted. Installed requirements remain on
+                # this machine.
                 continue
             self._users[key] -= 1
             if self._users[key] == 0:
@@ -92,7 +96,7 @@ class JobEnvironments:
                 shutil.rmtree(directory, ignore_errors=True)
 
     def close(self) -> None:
-        """Remove everything."""
+        """Remove all unpacked directories."""
         if self._root is not None:
             shutil.rmtree(self._root, ignore_errors=True)
 
@@ -122,7 +126,7 @@ class JobEnvironments:
 
     async def _install(self, local: Environment, blob_dir: Path) -> Path:
         digest, name, *packages = local.requirements.split(":")
-        described = [
+        specs = [
             f"{digest}:{name}:",
             *(f"{package}:packages.zip:packages" for package in packages),
         ]
@@ -130,7 +134,7 @@ class JobEnvironments:
             {
                 "directory": "",
                 "archives": [],
-                "requirements": [_source(one, local, blob_dir) for one in described],
+                "requirements": [_source(spec, local, blob_dir) for spec in specs],
                 "python": local.python_executable or sys.executable,
             }
         )
@@ -150,29 +154,29 @@ def _source(described: str, environment: Environment, blob_dir: Path) -> Source:
 
 
 def _interpreter(local: Environment) -> str:
-    """Where the job's interpreter is: in one of its archives, or on every node."""
-    said = local.python_executable
-    if not said or not local.archives_directory or Path(said).is_absolute():
-        return said
-    inside = Path(local.archives_directory, said)
+    """Return the path of the job's interpreter, which is in an archive or on every node."""
+    executable = local.python_executable
+    if not executable or not local.archives_directory or Path(executable).is_absolute():
+        return executable
+    inside = Path(local.archives_directory, executable)
     if inside.exists():
         return str(inside)
     if inside.is_symlink():
         raise ClusterError(
-            f"the job's interpreter {said} is a link to what is not on this node",
-            detail=f"{said} -> {inside.readlink()}",
+            f"the job's interpreter {executable} is a link to what is not on this node",
+            detail=f"{executable} -> {inside.readlink()}",
             hint="a virtual environment holds no interpreter of its own: pack it with conda-pack, "
             "or leave -pyexec away and let flowyarn ship the client's Python",
         )
-    first = Path(said).parts[0]
+    first = Path(executable).parts[0]
     targets = {archive.split(":", 2)[2] for archive in local.archives}
-    if any(Path(one).parts[:1] == (first,) for one in targets):
+    if any(Path(target).parts[:1] == (first,) for target in targets):
         raise ClusterError(
-            f"the job's archives have no interpreter {said}",
+            f"the job's archives have no interpreter {executable}",
             detail=f"they are unpacked into: {', '.join(sorted(targets))}",
             hint="-pyarch FILE#DIR -pyexec DIRECTORY/bin/python",
         )
-    return said
+    return executable
 
 
 async def _build(instructions: BuildRequest) -> Path:
@@ -184,14 +188,14 @@ async def _build(instructions: BuildRequest) -> Path:
     )
     out, _ = await process.communicate(json.dumps(instructions).encode())
     try:
-        said = json.loads(out)
+        response = json.loads(out)
     except ValueError:
         raise ClusterError(
             "a part of the job's environment cannot be made",
             detail=f"the process that makes it ended with {process.returncode}",
             hint="its standard error says more",
         ) from None
-    if "directory" in said:
-        return Path(said["directory"])
-    error_class = InputError if said["error_class"] == "InputError" else ClusterError
-    raise error_class(said["message"], detail=said["detail"], hint=said["hint"])
+    if "directory" in response:
+        return Path(response["directory"])
+    error_class = InputError if response["error_class"] == "InputError" else ClusterError
+    raise error_class(response["message"], detail=response["detail"], hint=response["hint"])

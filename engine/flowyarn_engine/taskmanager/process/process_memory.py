@@ -1,4 +1,4 @@
-"""How much memory processes occupy, from /proc."""
+"""Memory usage of processes, read from /proc."""
 
 from __future__ import annotations
 
@@ -9,36 +9,36 @@ from typing import Final
 from flowyarn_engine.rpc import control_pb2 as pb
 from flowyarn_engine.taskmanager.process.process_tree import descendants
 
-#: Memory of a TaskManager's container that is taken by the shells with which YARN starts it.
+#: The memory in a TaskManager's container used by the shells with which YARN starts it.
 SHELLS_BYTES: Final = 8 << 20
 
 _PAGE_BYTES: Final = os.sysconf("SC_PAGE_SIZE")
 
 
 def resident_bytes(pids: Iterable[int]) -> int:
-    """The resident size of this process and of those: what YARN reckons, children included."""
+    """Return the total resident set size of this process and `pids`, as YARN counts it."""
     return sum(_resident(pid) for pid in {os.getpid(), *pids})
 
 
 def tree_resident_bytes(pid: int) -> int:
-    """The resident size of a process and of everything it has started."""
+    """Return the total resident set size of a process and its descendants."""
     return _resident(pid) + sum(map(_resident, descendants(pid)))
 
 
 class SlotsMemory:
-    """What the slots of a TaskManager occupy at this moment, and what each may.
+    """The current memory usage of a TaskManager's slots, and the limit per slot.
 
-    The slots share what this process and its zygotes leave of the memory: YARN adds up the resident
-    sizes of all, and would end all of them.
+    The slots share the memory that this process and its zygotes do not use. YARN adds up the
+    resident set sizes of all processes and kills them all if the total exceeds the limit.
 
     Args:
-        slots: the processes of those that run, by any name.
-        memory_bytes: what this process and all slots may occupy together.
-        num_slots: how many slots there may be.
+        slots: The process IDs of the running slots, keyed by an arbitrary name.
+        memory_bytes: The memory limit for this process and all slots together.
+        num_slots: The maximum number of slots.
 
     Attributes:
-        used_bytes: of each slot with the processes that it has started, by its name.
-        share_bytes: the most that a slot may occupy.
+        used_bytes: The usage of each slot including its descendants, by name.
+        share_bytes: The memory limit for one slot.
     """
 
     def __init__(self, slots: Mapping[str, int], memory_bytes: int, num_slots: int) -> None:
@@ -48,7 +48,7 @@ class SlotsMemory:
         self.share_bytes = (memory_bytes - self._own_bytes - SHELLS_BYTES) // num_slots
 
     def over_their_share(self) -> Iterator[tuple[str, pb.Failure]]:
-        """Which slots occupy more than they may, and the words for it."""
+        """Yield the name and a failure report for each slot that exceeds its share."""
         for name, used_bytes in self.used_bytes.items():
             if used_bytes > max(self.share_bytes, 0):
                 yield name, self._failure(self._slots[name], used_bytes)

@@ -1,4 +1,4 @@
-"""What a process has started, from /proc."""
+"""Descendants of a process, read from /proc."""
 
 from __future__ import annotations
 
@@ -6,7 +6,7 @@ import os
 
 
 def descendants(pid: int) -> list[int]:
-    """The processes that a process has started, and those that they have."""
+    """Return the IDs of all direct and indirect child processes."""
     pids = _children(pid)
     for child in pids:
         pids += _children(child)  # the loop reaches the appended children, too
@@ -14,7 +14,7 @@ def descendants(pid: int) -> list[int]:
 
 
 def _children(pid: int) -> list[int]:
-    """Those of all its threads: a child is listed with the thread that started it."""
+    """Return the children of all threads, because /proc lists child processes per thread."""
     pids: list[int] = []
     try:
         for thread in os.listdir(f"/proc/{pid}/task"):

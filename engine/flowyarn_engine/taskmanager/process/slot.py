@@ -1,13 +1,14 @@
-"""A slot: the subtasks of a job that share a process, with a thread for each pipeline.
+"""A slot: the subtasks of a job that share a process, with one thread per pipeline.
 
-A function that waits, for a web service or a database, holds up whatever shares its thread. Tasks
-share one only if they stand in a line, each the only consumer of the one before it: such a task has
-nothing to do but what the others give it, and a batch that stays on a thread is still in the
-processor's cache when the next one takes it. Where streams part or meet, other pipelines begin
-(`JobVertex.pipeline`). The first one has the main thread: a job that is one line has no other.
+A function that waits for a web service or a database blocks every task on its thread. Tasks
+therefore share a thread only if they form a linear sequence in which each is the only consumer of
+its predecessor. Such a task has no work other than its predecessor's output, and a batch that stays
+on one thread is still in the CPU cache when the next task reads it. New pipelines start where
+streams branch or merge (`JobVertex.pipeline`). The first pipeline runs on the main thread, so a
+linear job needs no other task thread.
 
-A task's functions are called on one thread, from `open` to `close`: what belongs to a thread, as a
-connection of sqlite3 does, can be made in `open` and used in `map`.
+A task's functions are called on a single thread from `open` to `close`. A thread-bound object, such
+as a sqlite3 connection, can be created in `open` and used in `map`.
 """
 
 from __future__ import annotations
@@ -33,30 +34,31 @@ from flowyarn_engine.taskmanager.task.task_loop import TaskLoop
 
 logger = logging.getLogger(__name__)
 
-#: Python searches for garbage cycles when this many objects were made and not freed. With its
-#: default of 700 each sub-batch would be searched a few times, for 5 to 8 % of a job's time
-#: (measured).
+#: The number of net object allocations that triggers cyclic garbage collection. With Python's
+#: default of 700, each sub-batch would be scanned several times, which was measured at 5 to 8% of a
+#: job's run time.
 GC_THRESHOLD: Final = 20_000
 
-#: In a slot with several threads, the main one may stay away from the I/O loop for this long (s)
-#: before another thread stands in.
+#: In a slot with several threads, the number of seconds that the main thread may leave the I/O loop
+#: unattended before another thread takes over.
 AWAY_BESIDE_S: Final = 0.005
 
-#: How long `run` waits at its end for threads whose functions do not return (s). A process of the
-#: slot's own takes them with it.
+#: The number of seconds that `run` waits at shutdown for threads whose functions do not return. If
+#: the slot has its own process, these threads end when the process exits.
 JOIN_S: Final = 0.5
 
 
 class Slot:
-    """See the module's text.
+    """Runs the subtasks of one slot, with one task loop and thread per pipeline.
 
     Args:
-        factory: makes tasks.
-        send: takes what the slot says to its TaskManager; from any thread.
-        io: the slot's I/O loop, which the main thread runs.
-        interrupt: makes the main thread run `check_cancelled`; from any thread.
-        clock: the time.
-        interrupted: the slot runs in the user's own process; see `TaskLoop`.
+        factory: Creates the tasks.
+        send: Sends a message to the TaskManager. Called from any thread.
+        io: The slot's I/O loop, which the main thread runs.
+        interrupt: Makes the main thread run `check_cancelled`. Called from any thread.
+        clock: The time source.
+        interrupted: The callback for a `KeyboardInterrupt`, set if the slot runs in the user's own
+            process. See `TaskLoop`.
     """
 
     def __init__(
@@ -87,7 +89,7 @@ class Slot:
     # -------------------------------------------------------------------------- from any thread
 
     def deliver(self, message: pb.ToSlot) -> None:
-        """Take a message from the TaskManager. Cancellation reaches user code at once."""
+        """Handle a message from the TaskManager. Cancellation reaches user code immediately."""
         if message.HasField("slot_addresses"):
             self._factory.channels.locate(message.slot_addresses)
             return
@@ -104,7 +106,7 @@ class Slot:
             loop.deliver(message)
 
     def stop(self) -> None:
-        """Cancel everything and leave `run`: the TaskManager is gone."""
+        """Cancel all tasks and make `run` return, for use when the TaskManager is unavailable."""
         self.deliver(pb.ToSlot(shutdown=pb.Shutdown(reason="the TaskManager is gone")))
 
     def _deploy(self, message: pb.DeployTasks) -> None:
@@ -123,7 +125,7 @@ class Slot:
             self.stop()
 
     def _beside(self) -> TaskLoop:
-        """A loop for another thread, which the main one will start."""
+        """Create a task loop and ask the main thread to start a new thread for it."""
         mailbox = SlotMailbox(Waker())
         loop = TaskLoop(self._factory, self._send, mailbox, None, self._clock)
         self._loops.append(loop)
@@ -133,11 +135,11 @@ class Slot:
     # ------------------------------------------------------------------------------- its threads
 
     def check_cancelled(self) -> None:
-        """Raise TaskCancelled where user code of a cancelled task runs (main thread)."""
+        """Raise `TaskCancelled` if the main thread is in user code of a canceled task."""
         self._main.check_cancelled()
 
     def run(self) -> None:
-        """Run tasks until told to shut down; then close what still runs (main thread)."""
+        """Run tasks on the main thread until shutdown, then close the remaining tasks."""
         threshold = gc.get_threshold()
         gc.set_threshold(GC_THRESHOLD, *threshold[1:])
         watchdog = Watchdog(self._loops, self._send, self._factory.work_dir)
@@ -158,8 +160,7 @@ class Slot:
                 thread.join(JOIN_S / 10)
 
     def _start(self, loop: TaskLoop) -> None:
-        """Start a loop's thread. What the program has set on this one, as the decimal context,
-        holds there too."""
+        """Start a loop's thread with this thread's context variables, such as `decimal`'s."""
         self._io.away_s = AWAY_BESIDE_S
         thread = threading.Thread(
             target=copy_context().run,
@@ -173,7 +174,7 @@ class Slot:
     def _run_beside(self, loop: TaskLoop) -> None:
         try:
             loop.run()
-        except BaseException as error:  # a bug of ours: without this report nobody would hear of it
+        except BaseException as error:  # an engine bug, which would otherwise go unnoticed
             logger.warning("a thread of the slot failed", exc_info=error)
             self._send(pb.FromSlot(failed=pb.SlotFailed(reason=failure_of(error))))
             self.stop()  # the job restarts when the slot has ended

@@ -1,8 +1,8 @@
-"""The Python environment of a job, entered by a process of it: `sys.path`, archives, files.
+"""Setup of a job's Python environment in one process: `sys.path`, archives and files.
 
-What the processes of a job share (packages, unpacked archives) is there already, made by
-`job_environments`. What travelled as blobs lies in the blob directory, named by sha256; here it
-gets its names back, below the process's own work directory.
+`job_environments` has already built the parts that the job's processes share (packages and unpacked
+archives). Files that were shipped as blobs are stored in the blob directory under their SHA-256
+digests. This module writes them to the process's work directory under their original names.
 """
 
 from __future__ import annotations
@@ -31,25 +31,25 @@ from flowyarn_engine.state.pickling import program_classes
 def prepare(
     environment: Environment, load_blob: Callable[[str], bytes], work_dir: Path
 ) -> Mapping[str, LoggerSettings]:
-    """Change this process so that it can import what the job ships, and has the program's settings.
+    """Make the job's shipped code importable in this process and apply the program's settings.
 
     Args:
-        environment: of the job.
-        load_blob: gives a blob by its digest.
-        work_dir: exists, and belongs to this process.
+        environment: The job's environment.
+        load_blob: Returns the blob with a given digest.
+        work_dir: An existing directory that belongs to this process.
 
     Returns:
-        How the program's loggers are set.
+        The settings of the program's loggers, by name.
     """
     if environment.variables:
         _set_variables(environment.variables)
     load_own_libraries()
-    stand_in_for_pyflink()  # user functions may import pyflink when they are called, not before
+    stand_in_for_pyflink()  # user functions may import pyflink lazily, when they are called
     if environment.local_paths:
-        known = set(environment.local_paths)
+        local_paths = set(environment.local_paths)
         sys.path[:] = [
             *environment.local_paths,
-            *(directory for directory in sys.path if directory not in known),
+            *(directory for directory in sys.path if directory not in local_paths),
         ]
     if environment.packages_directory:
         _add_packages(environment.packages_directory)
@@ -65,12 +65,12 @@ def prepare(
         for path in Path(environment.archives_directory).iterdir():
             (work_dir / path.name).symlink_to(path)
     for name in filter(None, os.environ.get(SHIPPED_VARIABLE, "").split("/")):
-        # A file of the job's own has precedence over one shipped with the cluster.
+        # The job's files take precedence over files shipped with the cluster.
         with contextlib.suppress(FileExistsError):
             (work_dir / name).symlink_to(Path(os.environ["PWD"], name))
     os.chdir(work_dir)
     if environment.working_directory and not environment.archives:
-        # Relative paths mean the same as in the program if its working directory exists on this
+        # Resolve relative paths as the program does, if its working directory exists on this
         # machine.
         with contextlib.suppress(OSError):
             os.chdir(environment.working_directory)
@@ -83,7 +83,7 @@ def prepare(
 
 
 def needs_own_process(environment: Environment) -> bool:
-    """Whether `prepare` would change more than a program's own process should be changed."""
+    """Return whether `prepare` would be too invasive to run in the program's own process."""
     return bool(
         environment.python_files
         or environment.archives
@@ -95,7 +95,7 @@ def needs_own_process(environment: Environment) -> bool:
 def cached_files(
     files: list[CachedFile], load_blob: Callable[[str], bytes], work_dir: Path
 ) -> dict[str, str]:
-    """Name -> local path of every file registered with `env.register_cached_file`."""
+    """Return the local path of each file registered with `env.register_cached_file`, by name."""
     paths = {}
     for file in files:
         if file.path and "://" not in file.path:
@@ -111,7 +111,7 @@ def cached_files(
 
 
 def encoded(variables: Mapping[str, str]) -> bytes:
-    """Environment variables as `Environment.variables`."""
+    """Encode environment variables in the format of `Environment.variables`."""
     return b"".join(os.fsencode(f"{name}={value}\0") for name, value in variables.items())
 
 
@@ -126,17 +126,18 @@ def _set_variables(variables: bytes) -> None:
 
 
 def _add_packages(directory: str) -> None:
-    """Put installed packages before the cluster's, as if they had been installed for good."""
+    """Add a site directory whose packages and scripts take precedence over the cluster's."""
     before = list(sys.path)
-    site.addsitedir(directory)  # adds the directories that .pth files name, too
-    sys.path[:] = [*(one for one in sys.path if one not in before), *before]
+    site.addsitedir(directory)  # also adds the directories listed in .pth files
+    sys.path[:] = [*(path for path in sys.path if path not in before), *before]
     os.environ["PATH"] = f"{directory}/bin{os.pathsep}{os.environ.get('PATH', os.defpath)}"
 
 
 def _place(described: str, index: int, load_blob: Callable[[str], bytes], work_dir: Path) -> str:
-    """Write a Python file under its own name, or unpack one; the directory that `sys.path` needs.
+    """Write a Python file or unpack a zip, and return the directory to add to `sys.path`.
 
-    Packages may open files beside their modules, and load libraries: neither works within a zip.
+    Zips are unpacked because packages may open files next to their modules or load native
+    libraries, and neither works inside a zip.
     """
     digest, name = described.split(":", 1)
     directory = work_dir / "python-files" / str(index)

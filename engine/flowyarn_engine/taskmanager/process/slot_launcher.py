@@ -1,4 +1,6 @@
-"""Starting slots: what the TaskExecutor asks, and how it is done with processes."""
+"""The interface that the TaskExecutor uses to launch slots, and its process-based
+implementation.
+"""
 
 from __future__ import annotations
 
@@ -26,57 +28,57 @@ from flowyarn_engine.taskmanager.process.zygote_client import (
 
 _READ_BYTES: Final = 256 * 1024
 
-#: The module that the process of a slot runs.
+#: The module that a slot process runs.
 SLOT: Final = "flowyarn_engine.taskmanager.process.slot_process"
 
-#: The states in which a task has ended and prints no more. Its output is written before such a
-#: state is reported.
+#: Terminal task states. A task's output is flushed before such a state is reported.
 _TERMINAL: Final = (pb.FINISHED, pb.CANCELED, pb.FAILED)
 
 OnMessage = Callable[[pb.FromSlot], None]
-#: Called once when the slot has ended, with the way it ended ("killed by SIGKILL").
+#: Called once when the slot exits, with a description such as "killed by SIGKILL".
 OnEnd = Callable[[str], None]
 
 
 class SlotHandle(Protocol):
-    """A slot that was launched."""
+    """A handle to a launched slot."""
 
     pid: int
 
     def send(self, message: pb.ToSlot) -> None:
-        """Send a control message; dropped where the slot has ended."""
+        """Send a control message. The message is dropped if the slot has exited."""
         ...
 
     def kill(self) -> None:
-        """End it at once."""
+        """Kill the slot immediately."""
         ...
 
 
 class SlotLauncher(Protocol):
-    """Makes slots. Used on one asyncio loop."""
+    """A factory for slots. Must be used from a single asyncio event loop."""
 
-    #: Whether slots run in the program's own process: then they need no files and cannot be killed.
+    #: Whether slots run in the client program's process. Such slots need no files and cannot be
+    #: killed.
     in_process: bool
 
     async def launch(self, start: pb.StartSlot, on_message: OnMessage, on_end: OnEnd) -> SlotHandle:
-        """Make a slot and send it `start`. `on_message` gets all that it says, in order.
+        """Launch a slot and send it `start`. `on_message` receives the slot's messages in order.
 
         Raises:
-            ClusterError: it cannot be made.
+            ClusterError: If the slot cannot be launched.
         """
         ...
 
     def remove_at_end(self, directory: Path) -> None:
-        """Remove a directory when this process ends without doing so itself."""
+        """Register a directory for removal in case this process exits without removing it."""
         ...
 
     async def close(self) -> None:
-        """End every slot that is left."""
+        """Stop all remaining slots."""
         ...
 
 
 class OutputSinks(Struct, frozen=True):
-    """Where a slot's standard output and error go; `log` takes what it logs (see `take_sent`)."""
+    """Destinations of a slot's stdout, stderr and log records (see `take_sent`)."""
 
     out: Sink
     err: Sink
@@ -84,7 +86,7 @@ class OutputSinks(Struct, frozen=True):
 
 
 class ProcessSlot:
-    """A slot in a process of its own, seen from the TaskManager."""
+    """The TaskManager's handle to a slot that runs in a separate process."""
 
     def __init__(self, connection: socket.socket, on_message: OnMessage, on_end: OnEnd) -> None:
         self.pid = 0
@@ -102,19 +104,19 @@ class ProcessSlot:
         self._reader = asyncio.ensure_future(self._read())
 
     def send(self, message: pb.ToSlot) -> None:
-        """See SlotHandle."""
+        """Send a control message without blocking."""
         idle = not self._outbox
         self._outbox += encode(message)
         if idle:
             self._write()
 
     def kill(self) -> None:
-        """See SlotHandle."""
+        """Kill the slot process immediately."""
         if self.zygote is not None:
             self.zygote.kill(self.pid)
 
     def exited(self, status: int) -> None:
-        """The process has ended."""
+        """Record that the process exited with the given wait status."""
         self._status = describe_exit(status)
         self._ended.set()
         # A child process that user code has started may keep the other end of the socket open, so
@@ -122,7 +124,7 @@ class ProcessSlot:
         self._connection.shutdown(socket.SHUT_RD)
 
     def discard(self) -> None:
-        """There will be no process: let go, say nothing."""
+        """Release the connection without calling any callback, after a failed fork."""
         self._reader.cancel()
         asyncio.get_running_loop().remove_writer(self._connection)
         self._connection.close()
@@ -145,7 +147,7 @@ class ProcessSlot:
             loop.add_writer(self._connection, self._write)
 
     async def _read(self) -> None:
-        """Pass on what the slot says until it ends, then say how."""
+        """Forward the slot's messages until it exits, then report its exit status."""
         loop = asyncio.get_running_loop()
         while True:
             try:
@@ -165,8 +167,8 @@ class ProcessSlot:
                     await self._drain()
                 self._on_message(message)
             if logged:
-                await self._drain()  # a program that logs faster than the handlers work has to wait
-        # The socket closes before the process is reaped. The way it ended is known only after that.
+                await self._drain()  # backpressure for code that logs faster than the handlers run
+        # The socket closes before the process is reaped, so wait for the exit status.
         await self._ended.wait()
         await self._drain()
         loop.remove_writer(self._connection)
@@ -174,12 +176,12 @@ class ProcessSlot:
         self._on_end(self._status)
 
     def _pass_on(self, record: bytes) -> None:
-        """Have a log record handled, behind what was printed before it."""
+        """Forward a log record after any output that was printed before it."""
         if self.pump is not None and self.log is not None:
             self.pump.drain(self.pipes, partial(self.log, record))
 
     async def _drain(self) -> None:
-        """Wait until what the slot has printed so far is written."""
+        """Wait until all of the slot's output so far has been written."""
         if self.pump is None:
             return
         loop = asyncio.get_running_loop()
@@ -193,17 +195,18 @@ class ProcessSlot:
 
 
 class ProcessLauncher:
-    """Forks slots from a zygote for each interpreter.
+    """A launcher that forks slots from one zygote per Python interpreter.
 
     Args:
-        python: the interpreter of jobs that bring none.
-        sinks: (what it is, e.g. "3f2a1b slot 0") -> where its output goes.
-        tmp_dir: where jobs' environments are unpacked; None: the system's temporary directory.
-        embedded: below a program, which runs job after job: the zygote is kept for the next, and
-            slots have the program's environment variables as they are then.
+        python: The interpreter for jobs that do not specify their own.
+        sinks: Returns the output destinations for a slot's start message.
+        tmp_dir: The directory in which job environments are unpacked, or None for the system's
+            temporary directory.
+        embedded: Whether the cluster is embedded in a client program. If true, the zygote is cached
+            for the next job, and slots get the program's environment variables at launch time.
 
     Attributes:
-        tmp_dir: the same.
+        tmp_dir: The `tmp_dir` argument.
     """
 
     in_process = False
@@ -222,17 +225,17 @@ class ProcessLauncher:
         self._sinks = sinks
         self._environments = JobEnvironments(tmp_dir, self.remove_at_end)
         self._zygotes: dict[str, ZygoteClient] = {}
-        #: Directories that the default zygote removes at its end. If it dies, the next one has to
-        #: be told of them.
+        #: Directories that the default zygote removes when it exits. If the zygote dies, they are
+        #: registered again with its replacement.
         self._directories: list[Path] = []
-        #: For each interpreter other than the default one, the number of its slots: its zygote ends
-        #: with the last of them.
+        #: The number of slots per interpreter. The zygote of a non-default interpreter is stopped
+        #: when its last slot exits.
         self._users: dict[str, int] = {}
         self._ending: set[asyncio.Future[None]] = set()
         self._pump: OutputPump | None = None
 
     def warm_up(self) -> None:
-        """Start the zygote of the usual interpreter before the first slot is asked for."""
+        """Start the default interpreter's zygote before the first slot is requested."""
         self._zygote(self._python)
 
     def _zygote(self, python: str) -> ZygoteClient:
@@ -250,7 +253,7 @@ class ProcessLauncher:
         return zygote
 
     async def launch(self, start: pb.StartSlot, on_message: OnMessage, on_end: OnEnd) -> SlotHandle:
-        """See SlotLauncher."""
+        """Fork a slot process and send it `start`."""
         sinks = self._sinks(start)
         return await self.spawn(SLOT, start, sinks, on_message, on_end)
 
@@ -262,11 +265,12 @@ class ProcessLauncher:
         on_message: OnMessage,
         on_end: OnEnd,
     ) -> ProcessSlot:
-        """Fork a process of some kind, in the job's environment, and send it `start`.
+        """Fork a process that runs the module `kind` in the job's environment, and send it `start`.
 
         Raises:
-            ClusterError: the environment cannot be made, the zygote cannot be started, or is gone.
-            InputError: an archive of the job's cannot be unpacked.
+            ClusterError: If the environment cannot be created, or the zygote cannot be started or
+                has exited.
+            InputError: If one of the job's archives cannot be unpacked.
         """
         local = await self._environments.acquire(start.job.environment, Path(start.blob_dir))
         python = local.python_executable or self._python
@@ -277,14 +281,14 @@ class ProcessLauncher:
             self._environments.release(local)
             on_end(how)
 
-        told = pb.StartSlot()
-        told.CopyFrom(start)
-        told.job.environment.CopyFrom(local)
-        told.sends_logs = sinks.log is not None
+        start_message = pb.StartSlot()
+        start_message.CopyFrom(start)
+        start_message.job.environment.CopyFrom(local)
+        start_message.sends_logs = sinks.log is not None
         if self._embedded:
-            told.job.environment.variables = slot_environment.encoded(child_environment())
+            start_message.job.environment.variables = slot_environment.encoded(child_environment())
         try:
-            return await self._fork(kind, python, told, sinks, on_message, ended)
+            return await self._fork(kind, python, start_message, sinks, on_message, ended)
         except BaseException:
             self._release(python)
             self._environments.release(local)
@@ -302,20 +306,22 @@ class ProcessLauncher:
         zygote = self._zygote(python)
         if self._pump is None:
             self._pump = OutputPump()
-        ours, theirs = socket.socketpair()
+        parent_socket, child_socket = socket.socketpair()
         out_read, out_write = os.pipe()
         err_read, err_write = os.pipe()
-        ours.setblocking(False)
-        slot = ProcessSlot(ours, on_message, on_end)
+        parent_socket.setblocking(False)
+        slot = ProcessSlot(parent_socket, on_message, on_end)
         try:
-            slot.pid = await zygote.fork(kind, [theirs.fileno(), out_write, err_write], slot.exited)
+            slot.pid = await zygote.fork(
+                kind, [child_socket.fileno(), out_write, err_write], slot.exited
+            )
         except ClusterError:
             slot.discard()
             os.close(out_read)
             os.close(err_read)
             raise
         finally:
-            theirs.close()
+            child_socket.close()
             os.close(out_write)
             os.close(err_write)
         slot.zygote = zygote
@@ -335,23 +341,23 @@ class ProcessLauncher:
                 ending.add_done_callback(self._ending.discard)
 
     def remove_at_end(self, directory: Path) -> None:
-        """See SlotLauncher."""
+        """Register a directory that the default zygote removes when this process exits."""
         zygote = self._zygote(self._python)
-        self._directories = [one for one in self._directories if one.exists()] + [directory]
+        self._directories = [path for path in self._directories if path.exists()] + [directory]
         zygote.remove_at_end(directory)
 
     async def close(self) -> None:
-        """See SlotLauncher."""
+        """Stop or cache the zygotes, and release the job environments and the output pump."""
         for python, zygote in self._zygotes.items():
-            kept = self._embedded and python == self._python and zygote_cache.keep(zygote)
-            if not kept:
+            cached = self._embedded and python == self._python and zygote_cache.keep(zygote)
+            if not cached:
                 await zygote.close()
         if self._ending:
             await asyncio.wait(self._ending)
         self._zygotes.clear()
         self._environments.close()
         if self._pump is not None:
-            # Lets slots that have just ended hand their last output to the pump.
+            # Let slots that have just exited pass their last output to the pump.
             await asyncio.sleep(0)
             self._pump.close()
             self._pump = None

@@ -1,8 +1,9 @@
-"""A slot as a process of its own: control frames over a socketpair, and an orderly end.
+"""The entry point of a slot process, which is controlled over a socket pair.
 
-`main` is called in a process freshly forked from the zygote. The main thread runs the slot's loop;
-a thread beside it reads what the TaskManager says, so that a cancellation finds its way while user
-code runs. The end of the socketpair means that the TaskManager is gone: the process ends too.
+`main` is called in a process freshly forked from the zygote. The main thread runs the slot's event
+loop. A second thread reads the TaskManager's messages, so that a cancellation is delivered even
+while user code runs. EOF on the socket means that the TaskManager has exited, and this process then
+exits too.
 """
 
 from __future__ import annotations
@@ -32,14 +33,14 @@ logger = logging.getLogger(__name__)
 # to user code.
 logging.getLogger("flowyarn_engine").addHandler(logging.NullHandler())
 
-#: If its TaskManager is gone, a slot gets this long to close its functions (s).
+#: Seconds that a slot has to close its functions after its TaskManager exits.
 ORPHAN_GRACE_S: Final = 0.5
 
 _READ_BYTES: Final = 256 * 1024
 
 
 class ControlSocket:
-    """The slot's end of the socketpair. `send` from any thread, reading from one."""
+    """The slot's end of the socket pair. Any thread may send, but only one may receive."""
 
     def __init__(self, connection: socket.socket) -> None:
         self._connection = connection
@@ -48,7 +49,7 @@ class ControlSocket:
         self._received: list[pb.ToSlot] = []
 
     def send(self, message: pb.FromSlot) -> None:
-        """Send a message; where the TaskManager is gone it is dropped, the reader notices."""
+        """Send a message, or drop it if the TaskManager has exited (the reader detects that)."""
         frame = encode(message)
         with self._lock:
             try:
@@ -57,7 +58,7 @@ class ControlSocket:
                 pass
 
     def receive(self) -> pb.ToSlot | None:
-        """Wait for a message; None at the end."""
+        """Block until a message arrives and return it. Return None at EOF."""
         while not self._received:
             try:
                 data = self._connection.recv(_READ_BYTES)
@@ -70,15 +71,15 @@ class ControlSocket:
 
 
 def failed(error: BaseException) -> pb.FromSlot:
-    """What is said of a process that cannot start, or go on."""
+    """Return the message that reports a fatal error in this process."""
     return pb.FromSlot(failed=pb.SlotFailed(reason=failure_of(error)))
 
 
 def main(connection: socket.socket) -> int:
-    """Serve one slot until the TaskManager says shutdown, or is gone.
+    """Run one slot until the TaskManager requests a shutdown or exits.
 
     Returns:
-        The process's exit code.
+        The process exit code.
     """
     control = ControlSocket(connection)
     first = control.receive()
@@ -92,9 +93,12 @@ def main(connection: socket.socket) -> int:
         control.send(failed(error))
         return 1
     signal.install()
-    standstill = watch_standstill(control, first.start)
+    pause_detector = watch_standstill(control, first.start)
     reader = threading.Thread(
-        target=_read_control, args=(control, slot, standstill), name="flowyarn-control", daemon=True
+        target=_read_control,
+        args=(control, slot, pause_detector),
+        name="flowyarn-control",
+        daemon=True,
     )
     reader.start()
     ready = pb.SlotReady(address=data_plane.address, pid=os.getpid())
@@ -112,7 +116,7 @@ def main(connection: socket.socket) -> int:
 def start_slot(
     control: ControlSocket, start: pb.StartSlot
 ) -> tuple[Slot, MainThreadSignal, DataPlane]:
-    """Make the environment and the slot in it."""
+    """Prepare the job's environment and create the slot."""
     clock = SystemClock()
     blob_dir, work_dir = Path(start.blob_dir), Path(start.work_dir)
 
@@ -136,7 +140,10 @@ def start_slot(
 
 
 def watch_standstill(control: ControlSocket, start: pb.StartSlot) -> PauseDetector:
-    """Have this process ask whether it is still needed after it stood still; `GoOn` says so."""
+    """Start a detector that asks whether this slot is still needed after a process pause.
+
+    A `GoOn` reply lets the slot resume.
+    """
     question = pb.FromSlot(stood_still=pb.StoodStill())
     limit_s = start.standstill_ms / 1000 or math.inf
     return watch(limit_s, lambda: control.send(question))

@@ -1,28 +1,32 @@
-"""The zygote: a small single-threaded Python from which slots are forked in a millisecond.
+"""The zygote: a small single-threaded Python process that forks slots in about a millisecond.
 
     python -m flowyarn_engine.taskmanager.process.zygote FD VERSION [DIRECTORY ...]
 
-FD is a SOCK_SEQPACKET socket, VERSION the cluster's minor version of Python, which this one must
-have too. The directories hold the cluster's packages, for an interpreter that is not the cluster's:
-what it has itself goes first, except for what the engine needs to be the same everywhere.
+FD is a SOCK_SEQPACKET socket. VERSION is the cluster's minor Python version, which this interpreter
+must match. The directories provide the cluster's packages to an interpreter other than the
+cluster's. The interpreter's own packages take precedence, except for libraries that the engine
+requires to be identical everywhere.
 
-One JSON object a packet. From the TaskManager:
-    {"fork": id, "kind": module}   with three descriptors: control socket, stdout, stderr; the
-                                   child runs the module's `main` with the first
+Each packet contains one JSON object. From the TaskManager:
+
+    {"fork": id, "kind": module}   carries three descriptors (control socket, stdout, stderr);
+                                   the child calls the module's `main` with the control socket
     {"kill": pid}
-    {"remove": path}               a directory to be removed when the TaskManager is gone
-    {"rest": true}                 be no child of the TaskManager's any more; it has no processes
+    {"remove": path}               remove this directory when the TaskManager exits
+    {"rest": true}                 detach from the parent; sent only when no slots are running
+
 To the TaskManager:
-    {"rests": pid}                        it is now this process
+
+    {"rests": pid}                        the zygote's new PID after detaching
     {"forked": id, "pid": pid}
-    {"refused": id, "reason": text}       there are no processes or descriptors left
-    {"exited": pid, "status": status}     as os.waitpid gives it, the moment the process ends
-    {"trouble": text}                     it cannot serve, and ends
+    {"refused": id, "reason": text}       out of processes or file descriptors
+    {"exited": pid, "status": status}     the os.waitpid status, sent as soon as a child exits
+    {"trouble": text}                     the zygote cannot serve requests and will exit
 
-When the TaskManager is gone (end of the socket), every slot is killed and the zygote ends. A slot
-dies with its zygote (PR_SET_PDEATHSIG), so whoever of them is killed, nothing stays behind.
+When the TaskManager exits (EOF on the socket), the zygote kills every slot and exits. A slot dies
+with its zygote (PR_SET_PDEATHSIG), so killing either parent leaves no slot running.
 
-It never imports grpc and never starts a thread: forking would be unsafe.
+The zygote never imports grpc or starts a thread, because either would make forking unsafe.
 """
 
 from __future__ import annotations
@@ -45,8 +49,8 @@ from flowyarn_engine.taskmanager.process.process_tree import descendants
 _PR_SET_PDEATHSIG: Final = 1
 _PACKET_BYTES_MAX: Final = 65_536
 _FDS_MAX: Final = 3
-#: Modules that most jobs need, imported while the zygote has nothing else to do. None of them loads
-#: numpy or pyarrow, which start threads.
+#: Modules that most jobs need, preloaded while the zygote is idle. None of them loads numpy or
+#: pyarrow, which start threads.
 _OFTEN_NEEDED: Final = (
     "flowyarn.io.collection",
     "flowyarn_engine.operators.sources.operator",
@@ -63,7 +67,7 @@ _OFTEN_NEEDED: Final = (
 
 
 class Zygote:
-    """Forks and reaps until its TaskManager is gone."""
+    """A server that forks and reaps slot processes until its TaskManager exits."""
 
     def __init__(self, connection: socket.socket) -> None:
         self._connection = connection
@@ -74,14 +78,14 @@ class Zygote:
         self._unloaded = list(_OFTEN_NEEDED)
 
     def run(self) -> None:
-        """Serve requests; returns in a forked child never, in the zygote at the end."""
+        """Serve requests until the socket closes. Never returns in a forked child."""
         wake_read, wake_write = os.pipe()
         os.set_blocking(wake_write, False)
         os.set_blocking(wake_read, False)
         signal.signal(signal.SIGCHLD, lambda *_: None)
         signal.set_wakeup_fd(wake_write, warn_on_full_buffer=False)
         for ignored in (signal.SIGINT, signal.SIGTERM):
-            # Signals from the terminal are ignored: the TaskManager decides when the zygote ends.
+            # Ignore terminal signals. The TaskManager decides when the zygote exits.
             signal.signal(ignored, signal.SIG_IGN)
         try:
             while True:
@@ -100,7 +104,7 @@ class Zygote:
                 self._end()
 
     def _load_more(self) -> None:
-        """Load one module that the next slots are spared then."""
+        """Preload one module, so that future slots do not have to import it."""
         importlib.import_module(self._unloaded.pop(0))
         if not self._unloaded:
             gc.freeze()
@@ -114,7 +118,7 @@ class Zygote:
             shutil.rmtree(directory, ignore_errors=True)
 
     def _request(self) -> bool:
-        """Carry out one request; False at the end of the socket."""
+        """Handle one request. Return False at EOF."""
         try:
             data, descriptors, _, _ = socket.recv_fds(self._connection, _PACKET_BYTES_MAX, _FDS_MAX)
         except ConnectionResetError:
@@ -134,10 +138,10 @@ class Zygote:
         return True
 
     def _leave(self) -> None:
-        """Go on as an orphan, which keeps no pipe and no directory of the program's in use."""
+        """Daemonize, releasing the parent program's output pipes and working directory."""
         try:
             original = os.fork()
-        except OSError:  # a fork can fail when memory is short: the next job starts another zygote
+        except OSError:  # fork can fail on low memory; the next job starts a new zygote
             original = True
         if original:
             os._exit(0)
@@ -150,7 +154,7 @@ class Zygote:
         self._say({"rests": self._pid})
 
     def _answer_fork(self, number: int, kind: str, descriptors: list[int]) -> dict[str, Any]:
-        """Fork, or say why not: the slots that there are shall not suffer from it."""
+        """Fork a child and return the reply. A failed fork must not affect running slots."""
         try:
             if len(descriptors) < _FDS_MAX:
                 raise OSError(errno.EMFILE, os.strerror(errno.EMFILE))
@@ -167,15 +171,15 @@ class Zygote:
         try:
             self._connection.send(json.dumps(message).encode())
         except (BrokenPipeError, ConnectionResetError):
-            pass  # the loop notices the end of the socket by itself
+            pass  # the main loop detects the closed socket
 
     def _reap(self) -> None:
         while self._children:
             ended = os.waitid(os.P_ALL, 0, os.WEXITED | os.WNOHANG | os.WNOWAIT)
             if ended is None:
                 return
-            # Processes that user code has started in the slot must not outlive it. The slot's
-            # process is not reaped yet, so no other process can have its number.
+            # Processes started by user code must not outlive the slot. The slot's process is not
+            # reaped yet, so its PID cannot have been reused.
             _kill_group(ended.si_pid)
             pid, status = os.waitpid(ended.si_pid, 0)
             self._children.discard(pid)
@@ -192,47 +196,46 @@ class Zygote:
         except BaseException:
             sys.excepthook(*sys.exc_info())
         finally:
-            # `os._exit` skips the clean-up inherited from the zygote, so the output is flushed by
-            # hand.
+            # `os._exit` skips the cleanup inherited from the zygote, so flush the output
+            # explicitly.
             for stream in (sys.stdout, sys.stderr):
                 try:
                     stream.flush()
                 except OSError:
                     pass
             for started in descendants(os.getpid()):
-                # Once this process has ended, nobody can tell which processes it started.
+                # The descendants can no longer be identified after this process exits.
                 _kill_group(started)
             os._exit(code)
 
     def _become_child(self) -> None:
-        """Undo what is the zygote's own."""
+        """Reset the zygote-specific process state in a forked child."""
         self._prctl(_PR_SET_PDEATHSIG, signal.SIGKILL, 0, 0, 0)
         if os.getppid() != self._pid:
             os._exit(1)  # the zygote died before `prctl` could take effect
         signal.set_wakeup_fd(-1)
         signal.signal(signal.SIGCHLD, signal.SIG_DFL)
         signal.signal(signal.SIGTERM, signal.SIG_DFL)
-        # The slot gets a process group of its own, which is killed with all that it starts.
+        # Use a separate process group, so that the slot can be killed together with its children.
         os.setsid()
         self._connection.close()
 
 
 def _run_child(kind: str, control: int, out: int, err: int) -> int:
-    """Become a child of that kind: run its module's `main`."""
+    """Redirect stdout and stderr, then run the `main` function of the module `kind`."""
     os.dup2(out, 1)
     os.dup2(err, 2)
     for descriptor in (out, err):
         if descriptor > 2:
             os.close(descriptor)
-    # Standard output is written by whole lines at once, so that users see what they print, even if
-    # the process dies.
+    # Use line buffering, so that users see their output even if the process dies.
     sys.stdout = open(1, "w", buffering=1, encoding="utf-8", errors="replace", closefd=False)  # noqa: SIM115
     sys.stderr = open(2, "w", buffering=1, encoding="utf-8", errors="replace", closefd=False)  # noqa: SIM115
     connection = socket.socket(fileno=control)
     try:
         child = importlib.import_module(kind)
     except ImportError as error:
-        # Another version of flowyarn was installed since this zygote has started.
+        # A different version of flowyarn was installed after this zygote started.
         from flowyarn_engine.taskmanager.process.slot_process import ControlSocket, failed
 
         ControlSocket(connection).send(failed(error))
@@ -242,10 +245,10 @@ def _run_child(kind: str, control: int, out: int, err: int) -> int:
 
 
 def _kill_all(pid: int) -> None:
-    """Kill a process and what it has started, also in groups of its own."""
-    started = descendants(pid)
-    for one in (pid, *started):
-        _kill_group(one)
+    """Kill a process and its descendants, including those in other process groups."""
+    descendant_pids = descendants(pid)
+    for target_pid in (pid, *descendant_pids):
+        _kill_group(target_pid)
 
 
 def _kill_group(pid: int) -> None:
@@ -257,43 +260,46 @@ def _kill_group(pid: int) -> None:
 
 
 def _load(version: str, directories: list[str]) -> None:
-    """Load what slots need.
+    """Import the modules that slots need.
 
     Raises:
-        ImportError: this interpreter cannot run the engine.
+        ImportError: If this interpreter cannot run the engine.
     """
     own_version = f"{sys.version_info[0]}.{sys.version_info[1]}"
     if own_version != version:
         raise ImportError(f"it is Python {own_version}, the cluster runs Python {version}")
-    own = list(sys.path)
-    sys.path[:] = [*directories, *own]
+    original_path = list(sys.path)
+    sys.path[:] = [*directories, *original_path]
     from flowyarn.system.protected_libraries import load_own_libraries
 
     load_own_libraries()
-    sys.path[:] = [*own, *(directory for directory in directories if directory not in own)]
+    sys.path[:] = [
+        *original_path,
+        *(directory for directory in directories if directory not in original_path),
+    ]
     from flowyarn_engine.taskmanager.process import slot_process  # noqa: F401
 
 
 def main() -> None:
-    """Load what slots need, then wait for requests."""
+    """Import the modules that slots need, then serve requests."""
     number, version, *directories = sys.argv[1:]
     with socket.socket(fileno=int(number)) as control:
         try:
             _load(version, directories)
         except ImportError as error:
             control.send(json.dumps({"trouble": str(error)[:1000]}).encode())
-            # Unread requests are received first: closing a socket with unread data could lose what
-            # we have sent.
+            # Drain pending requests first. Closing a socket with unread data could lose the message
+            # sent above.
             while socket.recv_fds(control, _PACKET_BYTES_MAX, _FDS_MAX)[0]:
                 pass
             return
         gc.collect()
-        # Moves all objects out of the garbage collector's reach, so that memory pages stay shared
-        # with the slots.
+        # Exclude all objects from garbage collection, so that memory pages stay shared with the
+        # slots.
         gc.freeze()
         Zygote(control).run()
-        # The end of the socket tells the TaskManager that no slot is left, so it must come last and
-        # at once.
+        # The TaskManager takes EOF on the socket to mean that no slots remain, so the socket must
+        # close last and without delay.
         os._exit(0)
 
 

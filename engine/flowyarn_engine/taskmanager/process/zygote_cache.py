@@ -1,8 +1,7 @@
-"""The zygote that a program keeps from one embedded job to the next: starting one takes longer than
-most jobs of a test.
+"""Reuse of a zygote across embedded jobs, since starting one takes longer than most test jobs.
 
-It has none of the program's modules, so each slot imports them as they are at its time. What a
-process inherits when it is started must still be the same; else another zygote takes its place.
+The zygote does not import the program's modules, so each slot imports their current versions. A
+cached zygote is replaced if the process attributes that it inherited at startup have changed.
 """
 
 from __future__ import annotations
@@ -15,31 +14,31 @@ from typing import Final
 
 from flowyarn_engine.taskmanager.process.zygote_client import ZygoteClient, child_environment
 
-#: Prefixes of the environment variables that Python and the C library read only when a process
-#: starts. A zygote with other values cannot be kept; all other variables are sent to each slot.
+#: Prefixes of the environment variables that Python and the C library read only at process startup.
+#: A zygote started with different values cannot be reused. All other variables are sent to each
+#: slot.
 _READ_ONCE: Final = ("PYTHON", "LD_", "LC_", "LANG", "MALLOC_", "GLIBC_")
-#: Lines of /proc/self/status that a zygote inherits: the owner, the permissions, and the processors
-#: it may run on.
+#: The /proc/self/status fields that a zygote inherits: owner, permissions and CPU affinity.
 _STATUS: Final = ("Umask:", "Uid:", "Gid:", "Groups:", "Cap", "NoNewPrivs:", "Cpus_allowed:")
 
-#: The kept zygotes, each with what it has inherited. There is one as a rule, and more only if jobs
-#: have ended at the same moment.
+#: The cached zygotes, each with its inherited process attributes. There is more than one only if
+#: several jobs finished at the same time.
 _kept: list[tuple[ZygoteClient, tuple[object, ...]]] = []
 
 
 def take() -> ZygoteClient:
-    """The zygote that was kept, or a new one; belongs to the running loop.
+    """Return the cached zygote or a new one, attached to the running event loop.
 
     Raises:
-        ClusterError: the interpreter cannot be started.
+        ClusterError: If the interpreter cannot be started.
     """
     inherited = _inherited()
     try:
-        zygote, then = _kept.pop()
+        zygote, cached_inherited = _kept.pop()
     except IndexError:
         pass
     else:
-        if then == inherited and zygote.resume():
+        if cached_inherited == inherited and zygote.resume():
             return zygote
         zygote.end()
     zygote = ZygoteClient(sys.executable)
@@ -49,7 +48,11 @@ def take() -> ZygoteClient:
 
 
 def keep(zygote: ZygoteClient) -> bool:
-    """Keep it for the next job; False where it is not needed, or has something left to do."""
+    """Cache a zygote for the next job.
+
+    Returns:
+        False if another zygote is already cached, or if this zygote is busy or has exited.
+    """
     if _kept or not zygote.rest():
         return False
     _kept.append((zygote, zygote.inherited))

@@ -1,4 +1,4 @@
-"""The TaskManager's end of a zygote: start it, have slots forked, hear at once when one ends."""
+"""The TaskManager's client for starting a zygote, forking slots and detecting their exit."""
 
 from __future__ import annotations
 
@@ -22,22 +22,24 @@ from flowyarn_engine.rpc.versions import PYTHON_VERSION
 from flowyarn_engine.taskmanager.process import allocator
 
 _PACKET_BYTES_MAX: Final = 65_536
-#: How long a zygote may take to end after its socket was closed, before it is killed (s).
+#: Seconds that a zygote has to exit after its socket is closed, before it is killed.
 _END_GRACE_S: Final = 2.0
 
-#: Called when a forked process ended, with the status that os.waitpid gives.
+#: Called with the os.waitpid status when a forked process exits.
 OnExit = Callable[[int], None]
 
 
 class ZygoteClient:
-    """One zygote. Everything belongs to one asyncio loop; to another one after `rest` and `resume`.
+    """A client for one zygote, bound to one asyncio event loop.
+
+    Use `rest` and `resume` to move the client to another loop.
 
     Args:
-        python: the interpreter that it, and every slot forked from it, runs.
+        python: The interpreter for the zygote and every slot forked from it.
 
     Attributes:
-        pid: the zygote's; 0 before it was started.
-        inherited: for `kept_zygote`: what the process began with.
+        pid: The zygote's process ID, or 0 before it is started.
+        inherited: The process attributes that the zygote inherited, used by `zygote_cache`.
     """
 
     def __init__(self, python: str = sys.executable) -> None:
@@ -55,50 +57,50 @@ class ZygoteClient:
 
     @property
     def alive(self) -> bool:
-        """Whether it was started and its socket is open."""
+        """Whether the zygote has been started and its socket is open."""
         return self._connection is not None
 
     def start(self) -> None:
-        """Start the process; requests may be made at once.
+        """Start the zygote process. Requests can be sent immediately.
 
         Raises:
-            ClusterError: the interpreter cannot be started.
+            ClusterError: If the interpreter cannot be started.
         """
-        ours, theirs = socket.socketpair(socket.AF_UNIX, socket.SOCK_SEQPACKET)
+        parent_socket, child_socket = socket.socketpair(socket.AF_UNIX, socket.SOCK_SEQPACKET)
         command = [self.python, "-P", "-m", "flowyarn_engine.taskmanager.process.zygote"]
         libraries = [] if self.python == sys.executable else _library_directories()
         try:
             self._process = subprocess.Popen(
-                [*command, str(theirs.fileno()), PYTHON_VERSION, *libraries],
-                pass_fds=[theirs.fileno()],
+                [*command, str(child_socket.fileno()), PYTHON_VERSION, *libraries],
+                pass_fds=[child_socket.fileno()],
                 stdin=subprocess.DEVNULL,
                 env=child_environment(),
                 start_new_session=True,
             )
         except OSError as error:
-            ours.close()
+            parent_socket.close()
             raise ClusterError(
                 f"slots cannot run with {self.python}",
                 detail=error.strerror,
                 hint="python.executable (-pyexec) must exist on every node",
             ) from error
         finally:
-            theirs.close()
+            child_socket.close()
         self.pid = self._process.pid
-        ours.setblocking(False)
-        self._connection = ours
-        asyncio.get_running_loop().add_reader(ours, self._read)
+        parent_socket.setblocking(False)
+        self._connection = parent_socket
+        asyncio.get_running_loop().add_reader(parent_socket, self._read)
 
     async def fork(self, kind: str, descriptors: Sequence[int], on_exit: OnExit) -> int:
-        """Fork a process that gets these descriptors; its pid.
+        """Fork a process with the given file descriptors and return its PID.
 
         Args:
-            kind: the module whose `main` it runs, with the control socket.
-            descriptors: control socket, standard output, standard error; the caller closes its own.
-            on_exit: called once, when the process has ended.
+            kind: The module whose `main` is called with the control socket.
+            descriptors: The control socket, stdout and stderr. The caller closes its own copies.
+            on_exit: Called once when the process exits.
 
         Raises:
-            ClusterError: the zygote is gone, or the system has no room for another process.
+            ClusterError: If the zygote has exited, or the system cannot create another process.
         """
         if self._connection is None:
             raise self._gone()
@@ -120,7 +122,7 @@ class ZygoteClient:
         return pid
 
     def kill(self, pid: int) -> None:
-        """Kill a forked process, and all that it has started, at once."""
+        """Kill a forked process and all of its descendants immediately."""
         if self._connection is not None:
             try:
                 self._connection.send(json.dumps({"kill": pid}).encode())
@@ -128,15 +130,18 @@ class ZygoteClient:
                 self._lost()
 
     def remove_at_end(self, directory: Path) -> None:
-        """Let the zygote remove a directory when this process is gone, however it ended."""
+        """Ask the zygote to remove a directory when this process exits for any reason."""
         if self._connection is not None:
             self._connection.send(json.dumps({"remove": str(directory)}).encode())
 
     def rest(self) -> bool:
-        """Leave the loop until `resume`; False where it is gone, or has processes left.
+        """Detach from the event loop until `resume` is called.
 
-        The zygote is no child of this process any more then: whoever looks for what a job has left
-        behind finds nothing. It still ends with this process.
+        The zygote stops being a child of this process, so checks for processes leaked by a job do
+        not find it. It still exits when this process does.
+
+        Returns:
+            False if the zygote has exited, or still has child processes or pending requests.
         """
         if self._connection is None or self._requests or self._on_exit:
             return False
@@ -146,7 +151,7 @@ class ZygoteClient:
                 self._connection.send(json.dumps({"rest": True}).encode())
                 self.pid = json.loads(self._connection.recv(_PACKET_BYTES_MAX))["rests"]
             except (OSError, ValueError):
-                # The zygote is gone: this sends an empty packet, which means the end.
+                # The zygote has exited, so the socket failed or returned an empty packet (EOF).
                 return False
             self._connection.setblocking(False)
             self._process.wait()
@@ -155,11 +160,11 @@ class ZygoteClient:
         return True
 
     def resume(self) -> bool:
-        """Belong to the running loop from now on; False where the zygote has ended meanwhile."""
+        """Attach to the running event loop. Return False if the zygote has exited."""
         assert self._connection is not None, "only what rests can resume"
         try:
             self._connection.recv(1, socket.MSG_PEEK)
-            # A zygote sends nothing unasked, so readable data can only be the end of the socket.
+            # A detached zygote sends no messages, so a readable socket means EOF.
             return False
         except BlockingIOError:
             pass
@@ -169,16 +174,16 @@ class ZygoteClient:
         return True
 
     def end(self) -> None:
-        """End a zygote that rests, and wait for it."""
+        """Stop a detached zygote and wait for it to exit."""
         connection, self._connection = self._connection, None
         assert connection is not None, "it was ended before"
         _hang_up(connection)
         connection.close()
 
     async def close(self) -> None:
-        """End the zygote and all its slots."""
+        """Stop the zygote and all of its slots."""
         process = self._process
-        # A zygote that was kept between jobs is no child of this process any more.
+        # A zygote that was cached between jobs is no longer a child of this process.
         if process is None and self._connection is not None:
             asyncio.get_running_loop().remove_reader(self._connection)
             _hang_up(self._connection)
@@ -225,7 +230,7 @@ class ZygoteClient:
                 self._exited_early[message["exited"]] = message["status"]
 
     def _lost(self) -> None:
-        """The socket is of no more use: the zygote kills its slots, and whoever waits is told."""
+        """Close the socket so that the zygote kills its slots, and notify all waiters."""
         connection, self._connection = self._connection, None
         if connection is None:
             return
@@ -238,7 +243,7 @@ class ZygoteClient:
         waiting, self._on_exit = self._on_exit, {}
         for pid, on_exit in waiting.items():
             with suppress(ProcessLookupError, PermissionError):
-                # Slots die with a killed zygote, but the processes that they have started do not.
+                # Slots die with a killed zygote, but their child processes do not.
                 os.killpg(pid, signal.SIGKILL)
             on_exit(int(signal.SIGKILL))
 
@@ -256,8 +261,8 @@ class ZygoteClient:
         )
 
 
-#: All clients of this process. A forked child must close their sockets: otherwise zygotes would not
-#: notice the end of this process.
+#: All clients in this process. A forked child must close their sockets, or the zygotes would not
+#: detect when this process exits.
 clients: weakref.WeakSet[ZygoteClient] = weakref.WeakSet()
 
 
@@ -272,7 +277,7 @@ os.register_at_fork(after_in_child=_let_go)
 
 
 def _hang_up(connection: socket.socket) -> None:
-    """Have a zygote end, and wait for it: its end of the socket closes with the process."""
+    """Signal EOF to a zygote and wait for it to exit, which closes its end of the socket."""
     with suppress(OSError):
         connection.settimeout(_END_GRACE_S)
         connection.shutdown(socket.SHUT_WR)
@@ -289,7 +294,7 @@ def _cannot_fork(reason: str) -> ClusterError:
 
 
 def describe_exit(status: int) -> str:
-    """How a process ended, for a person: "killed by SIGKILL", "exit code 1"."""
+    """Return a readable form of a wait status, such as "killed by SIGKILL" or "exit code 1"."""
     if os.WIFSIGNALED(status):
         number = os.WTERMSIG(status)
         try:
@@ -300,7 +305,7 @@ def describe_exit(status: int) -> str:
 
 
 def _library_directories() -> list[str]:
-    """Where this interpreter's packages are, for one that may lack some of them."""
+    """Return this interpreter's package directories, for use by another interpreter."""
     return [
         directory
         for directory in sys.path
@@ -309,22 +314,23 @@ def _library_directories() -> list[str]:
 
 
 def child_environment() -> dict[str, str]:
-    """This process's, with the engine's own directories first: a job never brings its own
-    engine.
+    """Return the environment variables for a child process.
+
+    The engine's directories are first in PYTHONPATH, because a job never supplies its own engine.
     """
     roots = []
-    # `flowyarn.__file__` is None in a program that lies beside a checkout of that name.
+    # `flowyarn.__file__` is None if the program is next to a checkout named `flowyarn`.
     for module in (flowyarn.errors, flowyarn_engine):
         root = str(Path(module.__file__ or "").resolve().parent.parent)
         if root not in roots:
             roots.append(root)
-    given = os.environ.get("PYTHONPATH", "")
+    python_path = os.environ.get("PYTHONPATH", "")
     environment = {
         **os.environ,
-        "PYTHONPATH": os.pathsep.join([*roots, *([given] if given else [])]),
+        "PYTHONPATH": os.pathsep.join([*roots, *([python_path] if python_path else [])]),
     }
     # `hash()` of strings must agree between slots, since users partition by it.
     environment.setdefault("PYTHONHASHSEED", "0")
-    # A slot is worth one core, so numpy must not start a thread for each core of the machine.
+    # A slot corresponds to one core, so numpy must not start one thread per machine core.
     environment.setdefault("OPENBLAS_NUM_THREADS", "1")
     return {**allocator.variables(), **environment}

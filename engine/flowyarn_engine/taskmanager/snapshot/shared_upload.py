@@ -1,4 +1,4 @@
-"""Files of state that a checkpoint stores as they are, on threads of their own."""
+"""Background upload of state files that checkpoints share and store unmodified."""
 
 from __future__ import annotations
 
@@ -13,18 +13,18 @@ from flowyarn_engine.state.rocks.store import LinkedFiles
 
 
 class SharedUpload:
-    """Stores files that never change. Its methods are called on the task's thread.
+    """An upload of immutable state files. Its methods are called on the task thread.
 
     Args:
-        files: the files here.
-        directory: where they are stored.
-        new: by name, what those are called there that are not there yet.
-        wake: called on another thread in the end.
+        files: The local files.
+        directory: The destination directory.
+        new: Maps the local name of each file that must be uploaded to its destination name.
+        wake: Called on the upload thread when the upload ends.
 
     Attributes:
-        ended: all are there, or `error` says why they are not.
-        state_bytes: of all files; known in the end.
-        reused_bytes: of those that were there before.
+        ended: Whether the upload has finished. `error` is set if it failed.
+        state_bytes: The total size of all files. Valid after the upload ends.
+        reused_bytes: The total size of the files that were already stored.
     """
 
     def __init__(
@@ -47,11 +47,11 @@ class SharedUpload:
         ).start()
 
     def drop(self) -> None:
-        """Nobody wants them any more: remove what was stored; nobody waits for that."""
+        """Abort the upload and remove the uploaded files in the background."""
         self._dropped = True
 
     def _run(self, files: LinkedFiles) -> None:
-        """Store what is new. The links go with the thread."""
+        """Upload the new files. The local links are released when the thread ends."""
         paths = [
             (files.paths[name], filesystems.join(self._directory, stored))
             for name, stored in self._new.items()
@@ -63,10 +63,10 @@ class SharedUpload:
             with filesystems.writing(self._directory):
                 target = files_of(self._directory)
                 copy_files(LocalFiles(), target, paths, stopped=lambda: self._dropped)
-        except Exception as error:  # the library of a storage may raise anything
+        except Exception as error:  # a storage library may raise any exception
             self.error = error
         if self._dropped or self.error is not None:
-            # Files that cannot be removed now are removed with the next complete checkpoint.
+            # Files that cannot be removed now are removed when the next checkpoint completes.
             with suppress(Exception):
                 for _, path in paths:
                     files_of(path).remove(path)

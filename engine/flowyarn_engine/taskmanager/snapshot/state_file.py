@@ -1,6 +1,6 @@
-"""A file of state, written by a thread of its own: storage may let one wait at any time.
+"""A state file that is written by a dedicated thread, because storage can block at any time.
 
-The task's thread hands parts over, and never waits: where too much is on its way, it makes no more.
+The task thread queues parts and never blocks. It stops producing parts while the queue is full.
 """
 
 from __future__ import annotations
@@ -14,19 +14,19 @@ from typing import BinaryIO, Final
 from flowyarn.io import filesystems
 from flowyarn_engine.checkpoint.files import Files, files_of
 
-#: This many bytes may wait to be written: enough to keep the storage busy, without filling memory.
+#: The limit on queued bytes: enough to keep the storage busy without using much memory.
 WAITING_BYTES_MAX: Final = 4 << 20
 
 
 class StateFile:
-    """A new file. Its methods are called on the task's thread.
+    """A new state file. Its methods are called on the task thread.
 
     Args:
-        path: where it is made; the directory exists.
-        wake: called on the other thread when there is room again, and in the end.
+        path: The path of the file to create. The directory must exist.
+        wake: Called on the writer thread when queue space is freed and when writing ends.
 
     Attributes:
-        ended: the file is on disk, or `error` says why it is not; nothing is left to wait for.
+        ended: Whether writing has finished. The file is on disk unless `error` is set.
     """
 
     def __init__(self, path: str, wake: Callable[[], None]) -> None:
@@ -43,38 +43,40 @@ class StateFile:
         threading.Thread(target=self._run, name="flowyarn-state", daemon=True).start()
 
     def has_room(self) -> bool:
-        """Whether another part may be written now; if not, `wake` is called."""
+        """Return whether another part can be queued. If not, `wake` is called once space is
+        freed.
+        """
         if self._waiting_bytes() < WAITING_BYTES_MAX:
             return True
         self._was_full = True
-        # Checked again: the writing thread may have made room before it could see `_was_full`.
+        # Check again, because the writer thread may have made room before it saw `_was_full`.
         return self._waiting_bytes() < WAITING_BYTES_MAX
 
     def _waiting_bytes(self) -> int:
         return self._given_bytes - self._written_bytes
 
     def write(self, part: bytes) -> None:
-        """Add a part."""
+        """Queue a part for writing."""
         self._given_bytes += len(part)
         self._parts.put(part)
 
     def close(self) -> None:
-        """No more parts come: put the file on disk; `ended` says when it is there."""
+        """Finish the file in the background. `ended` is set when the file is on disk."""
         self._parts.put(None)
 
     def drop(self) -> None:
-        """Remove the file; nobody waits for that."""
+        """Abort writing and remove the file in the background."""
         self._dropped = True
         self._parts.put(None)
 
-    # ---------------------------------------------------------------------------- the other thread
+    # ------------------------------------------------------------------------------- writer thread
 
     def _run(self) -> None:
         try:
             files = files_of(self._path)
             with filesystems.writing(self._path):
                 self._write_all(files)
-        except Exception as error:  # the library of a storage may raise anything
+        except Exception as error:  # a storage library may raise any exception
             self.error = error
         self.ended = True
         self._wake()
@@ -91,19 +93,19 @@ class StateFile:
             file.close()
         except BaseException:
             self._dropped = True
-            # A further error while closing is dropped: the first one is reported.
+            # Ignore errors from closing, so that the original error is reported.
             with suppress(Exception):
                 file.close()
             raise
         finally:
             if self._dropped:
-                # A file that cannot be removed here goes with the checkpoint's directory.
+                # A file that cannot be removed here is deleted with the checkpoint directory.
                 with suppress(Exception):
                     files.remove(self._path)
 
 
 def _write(file: BinaryIO, part: bytes) -> None:
-    """Write all of a part: an unbuffered file may take less."""
+    """Write the whole part, handling partial writes to an unbuffered file."""
     written = file.write(part)
     while written < len(part):
         written += file.write(part[written:])

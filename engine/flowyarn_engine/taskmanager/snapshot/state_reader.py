@@ -1,4 +1,4 @@
-"""What a restored task begins with: pieces of state, out of files or out of the message itself."""
+"""Reading of a restored task's state, from checkpoint files or inline in the restore message."""
 
 from __future__ import annotations
 
@@ -28,14 +28,14 @@ from flowyarn_engine.state.snapshot import (
 def read_state(
     restore: TaskRestore, user_code: AbstractContextManager[None]
 ) -> dict[str, Iterator[Piece]]:
-    """The pieces of each operator, read as they are asked for.
+    """Return a lazy iterator of state pieces for each operator ID.
 
     Args:
-        restore: what is the task's.
-        user_code: entered for each piece, so that reading can be cancelled.
+        restore: The state assigned to the task.
+        user_code: Entered while each piece is read, so that reading can be canceled.
 
     Raises:
-        FlowyarnError: (while iterating) a file cannot be read, or is damaged.
+        FlowyarnError: During iteration, if a file is unreadable or corrupt.
     """
     return {
         operator.operator_id: _cancellable(
@@ -57,19 +57,24 @@ def _cancellable(
 
 
 def stored_files(subtask: int, restore: bytes, directory: str) -> StoredFiles:
-    """What of a task's files is shared already, as it begins.
+    """Return the task's files that are already in shared checkpoint storage when it starts.
 
     Args:
-        subtask: the task's index.
-        restore: a TaskRestore; empty: it begins anew.
-        directory: that of the job's checkpoints. Files of another job may go at any time.
+        subtask: The subtask index.
+        restore: A serialized TaskRestore, or empty if the task starts without state.
+        directory: This job's checkpoint directory. Files of another job are not reused, because
+            they can be deleted at any time.
     """
-    known = TaskRestore.FromString(restore)
-    if known.directory != filesystems.join(directory, f"{CHECKPOINT}{known.checkpoint_id}"):
+    task_restore = TaskRestore.FromString(restore)
+    if task_restore.directory != filesystems.join(
+        directory, f"{CHECKPOINT}{task_restore.checkpoint_id}"
+    ):
         return StoredFiles(subtask)
-    sections = (share.section for operator in known.operators for share in operator.shares)
+    sections = (share.section for operator in task_restore.operators for share in operator.shares)
     return StoredFiles(
-        subtask, known.checkpoint_id, (file for section in sections for file in section.shared)
+        subtask,
+        task_restore.checkpoint_id,
+        (file for section in sections for file in section.shared),
     )
 
 
@@ -110,7 +115,7 @@ def _open(directory: str, path: str) -> BinaryIO:
 
 
 def _items(pieces: Iterable[Piece], first: int, end: int) -> Iterator[Piece]:
-    """Of list state, the items from the first to before the end."""
+    """Yield pieces with the list state items from `first` (inclusive) to `end` (exclusive)."""
     for piece in pieces:
         if first <= 0 and piece.entries <= end:
             yield piece

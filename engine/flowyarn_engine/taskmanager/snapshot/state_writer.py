@@ -1,7 +1,7 @@
-"""What a task has taken for a checkpoint, on its way there.
+"""Writing of a task's state snapshot to checkpoint storage.
 
-A piece at a time is pickled, on the task's thread, between its batches. What is small travels in
-the acknowledgement; else there is a file of the task's own in the checkpoint's directory.
+State is pickled one piece at a time on the task thread, between batches. Small state is sent inline
+with the acknowledgment. Larger state is written to one file per task in the checkpoint directory.
 """
 
 from __future__ import annotations
@@ -30,15 +30,15 @@ class StateWriter:
     """Writes the state of one task for one checkpoint.
 
     Args:
-        operators: the pieces of each operator, made as they are asked for.
-        path: where a file can be made, if one is needed; "" where none can.
-        inline_bytes_max: what travels in the acknowledgement.
-        wake: called, from any thread, when `write` has something to do again.
-        ended: the task had processed all its data: its state is of no more use.
-        take_files: says what files are called where checkpoints share them, see `StoredFiles`.
+        operators: The lazily produced state pieces of each operator.
+        path: The path of the state file if one is needed, or "" if no file can be created.
+        inline_bytes_max: The maximum state size to send inline with the acknowledgment.
+        wake: Called from any thread when `write` can make progress again.
+        ended: Whether the task has processed all of its data, so its state is no longer needed.
+        take_files: Returns the names of files in shared checkpoint storage. See `StoredFiles`.
 
     Attributes:
-        committables: by operator, what it has prepared for its coordinator to commit.
+        committables: The committables that each operator has prepared for its coordinator.
     """
 
     def __init__(
@@ -51,22 +51,24 @@ class StateWriter:
         ended: bool = False,
         take_files: Callable[[Iterable[str]], TakenFiles] | None = None,
     ) -> None:
-        self.committables: dict[str, list[bytes]] = {one: [] for one in operators}
+        self.committables: dict[str, list[bytes]] = {operator_id: [] for operator_id in operators}
         self._path = path
         self._inline_bytes_max = inline_bytes_max
         self._wake = wake
         self._without_state = ended
         self._sections: list[Section] = []
-        pieces = {one: self._state_only(one, operators[one]) for one in operators}
+        pieces = {
+            operator_id: self._state_only(operator_id, operators[operator_id])
+            for operator_id in operators
+        }
         self._parts = encode_snapshot(pieces, self._sections)
         self._made = False
-        #: Written state that is small so far: it is sent inline with the acknowledgement, unless a
-        #: file becomes necessary.
+        #: Serialized state that is sent inline with the acknowledgment, unless it grows large
+        #: enough to need a file.
         self._held: list[bytes] = []
         self._file: StateFile | None = None
         self._take_files = take_files
-        #: (operator, state) -> names of the shared files that belong to it; and uploads of shared
-        #: files that are under way.
+        #: The names of the shared files for each (operator, state), and the uploads of those files.
         self._shared: dict[tuple[str, StateInfo], Collection[str]] = {}
         self._uploads: list[SharedUpload] = []
 
@@ -80,48 +82,51 @@ class StateWriter:
                 yield piece
 
     def _share(self, operator_id: str, state: StateInfo, files: PieceFiles) -> None:
-        """Store the files of a piece that no earlier checkpoint has."""
+        """Start uploading the files of a piece that no earlier checkpoint has stored."""
         assert isinstance(files, LinkedFiles) and self._take_files is not None, "an own database"
-        taken = self._take_files(files.names)
-        self._shared[operator_id, state] = taken.files.values()
+        shared_files = self._take_files(files.names)
+        self._shared[operator_id, state] = shared_files.files.values()
         directory = directory_beside(self._path.rpartition("/")[0])
-        self._uploads.append(SharedUpload(files, directory, taken.new, self._wake))
+        self._uploads.append(SharedUpload(files, directory, shared_files.new, self._wake))
 
     @property
     def ended(self) -> bool:
-        """Whether everything is written."""
-        under_way = (*self._uploads, *((self._file,) if self._file else ()))
-        return self._made and all(one.ended and one.error is None for one in under_way)
+        """Whether all state has been written successfully."""
+        transfers = (*self._uploads, *((self._file,) if self._file else ()))
+        return self._made and all(
+            transfer.ended and transfer.error is None for transfer in transfers
+        )
 
     @property
     def _written_bytes(self) -> int:
-        """How much was written so far; what is before the first section hardly counts."""
+        """The number of bytes written so far, up to the end of the last section."""
         return self._sections[-1].offset + self._sections[-1].length if self._sections else 0
 
     @property
     def state_bytes(self) -> int:
-        """How much all state is, when everything is written."""
+        """The total state size. Valid after writing has ended."""
         return self._written_bytes + sum(upload.state_bytes for upload in self._uploads)
 
     @property
     def reused_bytes(self) -> int:
-        """How much of it earlier checkpoints had stored."""
+        """The portion of `state_bytes` that earlier checkpoints had already stored."""
         return sum(upload.reused_bytes for upload in self._uploads)
 
     def write(self) -> bool:
-        """Make the next piece.
+        """Serialize and write the next piece.
 
         Returns:
-            Whether it did. If not, all are made, or storage is behind.
+            Whether progress was made. False if all pieces are serialized or the write queue is
+            full.
 
         Raises:
-            FlowyarnError: state cannot be pickled, or not be stored.
-            Exception: what the user's code for pickling raises.
+            FlowyarnError: If the state cannot be pickled or stored.
+            Exception: Any exception raised by user-defined pickling code.
         """
         file = self._file
-        for one in (*self._uploads, *((file,) if file else ())):
-            if one.error is not None:
-                raise one.error
+        for transfer in (*self._uploads, *((file,) if file else ())):
+            if transfer.error is not None:
+                raise transfer.error
         if self._made or not (file is None or file.has_room()):
             return False
         part = next(self._parts, None)
@@ -136,7 +141,7 @@ class StateWriter:
         return True
 
     def _hold(self, part: bytes) -> None:
-        """Keep a part for the acknowledgement, or begin a file if it becomes too much."""
+        """Buffer a part for the acknowledgment, or switch to a file above the inline limit."""
         self._held.append(part)
         if self._written_bytes <= self._inline_bytes_max:
             return
@@ -148,26 +153,26 @@ class StateWriter:
                 "and execution.checkpointing.storage to filesystem if the program chose another",
             )
         self._file = StateFile(self._path, self._wake)
-        for held in self._held:
-            self._file.write(held)
+        for buffered_part in self._held:
+            self._file.write(buffered_part)
         self._held.clear()
 
     def drop(self) -> None:
-        """Nobody wants it any more: remove the file."""
+        """Abort writing and discard the buffered state, the state file and the uploads."""
         self._made = True
         self._held.clear()
-        for one in (*self._uploads, *((self._file,) if self._file else ())):
-            one.drop()
+        for transfer in (*self._uploads, *((self._file,) if self._file else ())):
+            transfer.drop()
 
     def messages(self, operator_id: str) -> Iterator[StateSection]:
-        """The sections of an operator, when everything is written."""
-        held = memoryview(b"".join(self._held))
+        """Yield the state sections of an operator. Call only after writing has ended."""
+        inline_data = memoryview(b"".join(self._held))
         for section in self._sections:
             if section.operator_id == operator_id:
                 message = sections.to_message(section)
                 message.shared.extend(self._shared.get((operator_id, section.state), ()))
                 if self._file is None:
-                    message.inline = bytes(held[section.offset :][: section.length])
+                    message.inline = bytes(inline_data[section.offset :][: section.length])
                 else:
                     message.file = self._path.rpartition("/")[2]
                     message.offset = section.offset

@@ -1,11 +1,12 @@
-"""A task's part in checkpoints: align, cut, pass the barrier on, write, acknowledge.
+"""Task-side checkpointing: align, snapshot, forward the barrier, write and acknowledge.
 
-`checkpoint.aligner` decides when the task cuts. The task then takes no input until its operators
-have emitted what belongs before the barrier, one after the other; their state is taken, and the
-barrier leaves. State is written afterwards, between batches: whoever runs the task calls `write`.
+`checkpoint.aligner` decides when the task takes its snapshot. The task then stops consuming input
+until each operator in turn has emitted the records that precede the barrier. It snapshots the
+operators' state and forwards the barrier. The state is written afterward, between batches, when the
+task's runner calls `write`.
 
-A task without input cuts when it is told to. One that has processed all its data goes on to answer
-barriers, until the job needs no more checkpoints.
+A task without inputs takes its snapshot when it is triggered. A task that has processed all of its
+data continues to handle barriers until the job needs no more checkpoints.
 """
 
 from __future__ import annotations
@@ -35,18 +36,19 @@ if TYPE_CHECKING:
 
 
 class TaskCheckpoints:
-    """See the module's text. All methods belong to the task's thread.
+    """The checkpoint handler of one task. All methods must be called on the task thread.
 
     Args:
-        task: whose part it is.
-        settings: how the job takes checkpoints.
-        clock: the time.
-        send: takes answers to the job's master.
-        wake: makes the task's thread look for work; from any thread.
-        stored: what of its files the job's checkpoints have already.
+        task: The task to checkpoint.
+        settings: The job's checkpointing settings.
+        clock: The time source.
+        send: Sends replies to the JobMaster.
+        wake: Wakes the task thread. May be called from any thread.
+        stored: The task's files that the job's checkpoints have already stored.
 
     Attributes:
-        passed: the newest checkpoint that the task has cut for, or knows to be given up.
+        passed: The ID of the latest checkpoint that the task has snapshotted or knows to be
+            aborted.
     """
 
     def __init__(
@@ -67,17 +69,17 @@ class TaskCheckpoints:
         channels = () if task.gate is None else task.gate.input_index
         self._aligner = aligner.Aligner(len(channels), settings.exactly_once)
         self._stored = stored
-        #: The state that was taken for a checkpoint and is not acknowledged yet.
+        #: The writer of the snapshot that has not been acknowledged yet.
         self._writer: StateWriter | None = None
         self._snapshot = TaskSnapshot()
         self._answer = pb.CheckpointAcknowledged()
-        #: Times of the checkpoint (monotonic, ms): first barrier, start of the cut, end of the cut.
+        #: Monotonic times in ms of the first barrier, the snapshot start and the snapshot end.
         self._begun_ms = self._cut_ms = self._taken_ms = 0.0
 
     # ------------------------------------------------------------------------------------ aligning
 
     def trigger(self, barrier: Barrier) -> None:
-        """A checkpoint begins: a task without input cuts, others know that a barrier will come."""
+        """Start a checkpoint: take the snapshot if the task has no inputs, or expect a barrier."""
         if barrier.checkpoint_id <= self.passed:
             return
         if self._task.gate is None:
@@ -87,14 +89,14 @@ class TaskCheckpoints:
             self._task.chain.expects_barrier = True
 
     def on_barrier(self, channel: int, barrier: Barrier) -> None:
-        """A barrier arrived on a channel."""
+        """Handle a barrier that arrived on an input channel."""
         if barrier.checkpoint_id > max(self.passed, self._answer.checkpoint_id):
             self._begin(barrier)
         arrived = aligner.BarrierArrived(channel, barrier.checkpoint_id)
         self._align(arrived, barrier)
 
     def _begin(self, barrier: Barrier) -> None:
-        """The first barrier of a checkpoint is there; so any older one is over."""
+        """Start tracking a checkpoint at its first barrier, discarding any older checkpoint."""
         self._drop()
         self._begun_ms = self._clock.monotonic_ms()
         self._answer = pb.CheckpointAcknowledged(
@@ -119,7 +121,7 @@ class TaskCheckpoints:
                 case aligner.Decline():
                     raise AssertionError("tasks with checkpoints stay until all have ended")
 
-    # ----------------------------------------------------------------------------------- the cut
+    # ------------------------------------------------------------------------------------ snapshot
 
     def _take_snapshot(self, barrier: Barrier) -> None:
         self._cut_ms = self._clock.monotonic_ms()
@@ -127,25 +129,25 @@ class TaskCheckpoints:
         self._task.begin_snapshot(barrier)
 
     def snapshot(self, barrier: Barrier) -> bool:
-        """Go on with the cut.
+        """Continue taking the snapshot.
 
         Returns:
-            True when it is made; False when an operator has unfinished work.
+            True if the snapshot was taken or declined, False if an operator has unfinished work.
         """
         task, chain = self._task, self._task.chain
-        # A job that is restored after a drain gets new input, and needs the state of all its tasks.
-        # So tasks do not count as ended then.
+        # A job restored after a drain receives new input and needs the state of all its tasks, so a
+        # drain does not mark tasks as ended.
         ended = task.data_ended and (task.restored_ended or not barrier.drain)
         as_files = self._settings.incremental and not barrier.whole
         request = CheckpointRequest(barrier.checkpoint_id, barrier.timestamp_ms, ended, as_files)
         if not task.restored_ended and not chain.prepare_barrier(request):
             return False
-        taken: Mapping[str, Iterable[Piece]] = dict.fromkeys(chain.operators, ())
+        operator_states: Mapping[str, Iterable[Piece]] = dict.fromkeys(chain.operators, ())
         error = None
         try:
             if not task.restored_ended:
                 with persistent_mistakes():
-                    taken = chain.snapshot(request)
+                    operator_states = chain.snapshot(request)
         except SerializationError as raised:
             error = raised
         for partition in task.partitions:
@@ -158,19 +160,22 @@ class TaskCheckpoints:
         self._answer.statistics.sync_ms = round(self._taken_ms - self._cut_ms)
         watermark = None if task.watermark == NO_TIMESTAMP else task.watermark
         self._snapshot = TaskSnapshot(
-            operators={one: SubtaskMetadata(ended=ended, watermark=watermark) for one in taken}
+            operators={
+                operator_id: SubtaskMetadata(ended=ended, watermark=watermark)
+                for operator_id in operator_states
+            }
         )
         directory, name = self._settings.directory, f"{task.info.attempt_id}.state"
         path = directory and filesystems.join(directory, f"chk-{barrier.checkpoint_id}", name)
         limit = self._settings.inline_bytes_max
         take_files = partial(self._stored.take, barrier.checkpoint_id, barrier.base_id)
         self._writer = StateWriter(
-            taken, path, limit, self._wake, ended=ended, take_files=take_files
+            operator_states, path, limit, self._wake, ended=ended, take_files=take_files
         )
         return True
 
     def _pass(self, checkpoint_id: int) -> None:
-        """No barrier of this checkpoint is waited for any more."""
+        """Stop waiting for the barriers of this checkpoint."""
         self.passed = max(self.passed, checkpoint_id)
         self._task.chain.expects_barrier = False
 
@@ -178,22 +183,22 @@ class TaskCheckpoints:
 
     @property
     def writes(self) -> bool:
-        """Whether there is state to be written, or a file that is not on disk yet."""
+        """Whether snapshot state is still being serialized or written to storage."""
         return self._writer is not None
 
     def write(self) -> bool:
-        """Write a piece of the state that was taken; acknowledge the checkpoint behind the last.
+        """Write one piece of the snapshot, and acknowledge the checkpoint after the last piece.
 
         Returns:
-            Whether there is more to do at once.
+            Whether more work can be done immediately.
         """
         writer = self._writer
         if writer is None:
             return False
         try:
-            # A cancelled task still finishes the current piece: TaskCancelled could end a finalizer
-            # that removes the snapshot's files. Pieces are small, and the task loop checks for
-            # cancellation between them.
+            # A canceled task still finishes the current piece, because TaskCancelled could
+            # interrupt a finalizer that removes the snapshot's files. Pieces are small, and the
+            # task loop checks for cancellation between them.
             more = writer.write()
         except Exception as error:  # pickling runs user code, and the storage may fail
             self._decline(error)
@@ -215,7 +220,7 @@ class TaskCheckpoints:
         self._send(pb.FromSlot(checkpoint_acknowledged=self._answer))
 
     def _decline(self, error: Exception) -> None:
-        """Say why there is no checkpoint; the task itself goes on."""
+        """Decline the checkpoint with the given error. The task keeps running."""
         self._drop()
         task = self._task
         operator = task.chain.pardon()
@@ -226,24 +231,26 @@ class TaskCheckpoints:
         self._send(pb.FromSlot(checkpoint_declined=declined))
 
     def _drop(self) -> None:
-        """Write no more of what was taken."""
+        """Discard the snapshot that is being written."""
         writer, self._writer = self._writer, None
         if writer is not None:
             writer.drop()
 
     def close(self) -> None:
-        """The task is over."""
+        """Discard any pending snapshot when the task terminates."""
         self._drop()
 
-    # ---------------------------------------------------------------------------- what comes of it
+    # ------------------------------------------------------------------------------- notifications
 
     def on_data_ended(self) -> None:
-        """Tell the job's master: when all tasks have, it takes the last checkpoint."""
+        """Report end of data. The JobMaster takes the final checkpoint once all tasks have
+        reported.
+        """
         ended = pb.DataEnded(attempt_id=self._task.info.attempt_id)
         self._send(pb.FromSlot(data_ended=ended))
 
     def notify(self, checkpoint_id: int, completed: bool) -> None:
-        """A checkpoint is complete, or was given up."""
+        """Handle the notification that a checkpoint was completed or aborted."""
         if not completed:
             self._align(aligner.Aborted(checkpoint_id))
             self._task.abort_snapshot(checkpoint_id)

@@ -1,27 +1,27 @@
-"""How long a thread writes state before records have their turn again."""
+"""The time budget that limits how long a thread writes state before processing records again."""
 
 from __future__ import annotations
 
 from typing import Final
 
-#: The share of a busy thread's time that goes into writing state. An idle thread gives all its
-#: time.
+#: The initial fraction of a busy thread's time that is spent writing state. An idle thread can use
+#: all of its time.
 SHARE: Final = 0.1
 
-#: The share grows by as much again each time this long (ms) has passed, up to half: even a large
-#: state must be written before its checkpoint expires.
+#: The fraction grows by SHARE per this many milliseconds, up to SHARE_MAX, so that even large state
+#: is written before its checkpoint expires.
 SHARE_GROWS_MS: Final = 30_000.0
 SHARE_MAX: Final = 0.5
 
-#: The longest time that records wait for writing (ms), unless a single piece takes longer.
+#: The maximum time in ms that writing delays records, unless a single piece takes longer.
 TURN_MS_MAX: Final = 2.0
 
-#: After a pause of this long (ms) without writing, the share starts anew.
+#: The fraction resets to SHARE after this many milliseconds without writing.
 PAUSE_MS: Final = 1_000.0
 
 
 class WriteBudget:
-    """Counts what a thread may spend: a share of the time since it last wrote."""
+    """A thread's budget for writing state, earned as a fraction of the time since it last wrote."""
 
     def __init__(self) -> None:
         self._saved_ms = 0.0
@@ -29,7 +29,7 @@ class WriteBudget:
         self._began_ms = self._ended_ms = float("-inf")
 
     def begin(self, now_ms: float, busy: bool) -> float:
-        """Until when the thread may write now (monotonic, ms)."""
+        """Start a write turn and return its deadline in monotonic milliseconds."""
         between_ms = now_ms - self._ended_ms
         if between_ms > PAUSE_MS:
             self._since_ms = now_ms
@@ -40,6 +40,6 @@ class WriteBudget:
         return now_ms + self._saved_ms
 
     def end(self, now_ms: float) -> None:
-        """The thread has written until now; what was too long, it does without later."""
+        """End a write turn. Any overrun is deducted from later turns."""
         self._saved_ms -= now_ms - self._began_ms
         self._ended_ms = now_ms

@@ -1,8 +1,8 @@
-"""How many rows a task gives its chain at once.
+"""Adaptive sizing of the batches that a task passes to its operator chain.
 
-Small enough that a call ends within a share of the time slice, by the time measured for a record;
-not more than fits the processor's cache where Python functions get rows. It starts with one row, so
-that a function which takes a second for a record is not first given a thousand of them.
+The size is chosen from the measured time per record, so that a call takes only a fraction of the
+time slice. Batches of rows for Python functions must also fit in the CPU cache. The size starts at
+one row, so that a function that takes a second per record does not receive a thousand at once.
 """
 
 from __future__ import annotations
@@ -12,23 +12,22 @@ import threading
 import time
 from typing import Final, NamedTuple
 
-#: The largest sub-batch of rows: more Python objects than this fall out of the second-level cache
-#: (measured).
+#: The maximum size of a row sub-batch. In measurements, more Python objects overflow the L2 cache.
 ROWS_MAX: Final = 1024
-#: The largest sub-batch of columns: vectorised kernels gain from long batches, up to about a
-#: network buffer.
+#: The maximum size of a columnar sub-batch. Vectorized kernels benefit from large batches, up to
+#: about one network buffer.
 COLUMN_ROWS_MAX: Final = 131_072
-#: A call with columns may take this many times as long as one with rows: kernels cost less per
-#: record the longer a batch is, and their time varies little.
+#: The factor by which a columnar call may take longer than a row call. Kernels cost less per record
+#: on larger batches, and their run time varies little.
 COLUMN_TIMES: Final = 2
-#: The time that one call should take (s): half of the default time slice, since measurements vary.
+#: The target duration of a call in seconds: half the default time slice, since measurements vary.
 TARGET_S: Final = 0.005
 #: The largest factor by which the size may grow from one call to the next.
 GROWTH: Final = 8
 
 
 class _Schedule(threading.local):
-    """What Linux writes down about each thread: /proc/thread-self/schedstat."""
+    """Per-thread Linux scheduler statistics from /proc/thread-self/schedstat."""
 
     def __init__(self) -> None:
         try:
@@ -38,12 +37,12 @@ class _Schedule(threading.local):
             self._fd = -1
 
     def delayed_s(self) -> float:
-        """For how long this thread could have run, and others had the processor."""
+        """Return the total seconds that this thread was runnable but waiting for a CPU."""
         return int(os.pread(self._fd, 64, 0).split()[1]) / 1e9 if self._fd >= 0 else 0.0
 
 
 class _Closing:
-    """Closes a file when its thread has ended."""
+    """Closes a thread-local file descriptor when its thread ends."""
 
     def __init__(self, fd: int) -> None:
         self._fd = fd
@@ -64,34 +63,34 @@ os.register_at_fork(after_in_child=_forget_parent)
 
 
 class Stopwatch(NamedTuple):
-    """A point in a thread's life, from which the time of a call is measured."""
+    """A starting point for measuring the duration of a call on the current thread."""
 
     wall_s: float
     delayed_s: float
 
     @classmethod
     def now(cls) -> Stopwatch:
-        """This thread, now."""
-        # Reading a file lets other Python threads run, perhaps for 5 ms: that is no part of a call.
+        """Start a measurement on the current thread."""
+        # Reading a file can yield the GIL for about 5 ms, which must not count toward the call.
         delayed_s = _schedule.delayed_s()
         return cls(time.perf_counter(), delayed_s)
 
     def elapsed_s(self) -> float:
-        """What the thread has computed and waited for since.
+        """Return the seconds that the thread has spent computing or blocked since the start.
 
-        Not the time for which others had the processor: on a busy machine that is far longer, and
-        batches would shrink for their sake.
+        Time spent waiting for a CPU is excluded. It dominates on a busy machine and would shrink
+        batches unnecessarily.
         """
         wall_s = time.perf_counter()
         return max(0.0, wall_s - self.wall_s - (_schedule.delayed_s() - self.delayed_s))
 
 
 class BatchSize:
-    """Adapts the number of rows to the measured time of a record.
+    """Adapts the batch size to the measured time per record.
 
     Args:
-        rows_max: the most rows as Python objects (task.batch.max-rows).
-        target_s: what one call may take, in seconds.
+        rows_max: The maximum size of a batch of Python objects (task.batch.max-rows).
+        target_s: The target duration of one call, in seconds.
     """
 
     __slots__ = ("_column_rows_max", "_per_record_s", "_rows", "_rows_max", "_target_s")
@@ -104,38 +103,38 @@ class BatchSize:
         self._column_rows_max = COLUMN_ROWS_MAX
 
     def anew(self) -> BatchSize:
-        """Another one with the same limits, which has measured nothing yet."""
+        """Return a new instance with the same limits and no measurements."""
         return BatchSize(self._rows_max, self._target_s)
 
     def rows(self, columnar: bool) -> int:
-        """How many rows the next call gets.
+        """Return the number of rows for the next call.
 
         Args:
-            columnar: the batch at hand has columns only.
+            columnar: Whether the current batch is available only in columnar form.
         """
         if columnar and self._rows > self._rows_max:
             return min(COLUMN_TIMES * self._rows, self._column_rows_max)
         return self._rows if self._rows < self._rows_max else self._rows_max
 
     def columns_used(self, as_rows: bool) -> None:
-        """Columns came, and the operator turned them into rows or not.
+        """Record whether the operator converted a columnar batch to rows.
 
-        If it did, the next ones are few enough for the cache.
+        If it did, subsequent columnar batches are limited to fit the CPU cache.
         """
         self._column_rows_max = self._rows_max if as_rows else COLUMN_ROWS_MAX
 
     def measured(self, rows: int, seconds: float) -> None:
-        """A call with that many rows took that long."""
+        """Update the batch size after a call that processed `rows` rows in `seconds`."""
         if rows <= 0:
             return
         per_record = seconds / rows
         if per_record < self._per_record_s:
-            # The estimate falls slowly: one quick batch among slow ones proves nothing.
+            # Lower the estimate slowly, because a single fast batch may be an outlier.
             per_record = 0.75 * self._per_record_s + 0.25 * per_record
         self._per_record_s = per_record
-        most = min(self._rows * GROWTH, COLUMN_ROWS_MAX)
-        # A call that is too short for the clock makes the time per record almost 0; the size is
-        # then limited by the maximum only.
-        if per_record * most > self._target_s:
-            most = max(1, int(self._target_s / per_record))
-        self._rows = most
+        next_rows = min(self._rows * GROWTH, COLUMN_ROWS_MAX)
+        # A call shorter than the clock resolution measures almost 0 per record, so only the maximum
+        # limits the size.
+        if per_record * next_rows > self._target_s:
+            next_rows = max(1, int(self._target_s / per_record))
+        self._rows = next_rows

@@ -1,4 +1,4 @@
-"""What a busy task is busy with: functions that compute, functions that wait, or the engine."""
+"""Breakdown of a task's busy time into function CPU time, function wait time and engine time."""
 
 from __future__ import annotations
 
@@ -8,25 +8,25 @@ from typing import Final
 from flowyarn_engine.taskmanager.task.batch_size import Stopwatch
 from flowyarn_engine.taskmanager.task.cancellation import CancellationGuard
 
-#: One slice in this many is measured, which takes four system calls. The number is prime, so that
-#: slices with and without work, which come in turns, are both met.
+#: One in this many time slices is sampled, at a cost of four system calls. The number is prime so
+#: that alternating busy and idle slices are both sampled.
 SLICES: Final = 7
 
 
 class BusyTime:
-    """Seconds of the measured slices so far; only their proportions have a meaning.
+    """Accumulated seconds of the sampled time slices. Only the ratios are meaningful.
 
-    Connectors count as functions: they run inside the guard, too. Time for which other processes
-    had the processor counts for nobody.
+    Connectors count as functions because they also run inside the guard. Time spent waiting for a
+    CPU is not counted.
 
     Args:
-        guard: the task's, which knows how long user code has run.
+        guard: The task's cancellation guard, which tracks the time spent in user code.
 
     Attributes:
-        computing: functions had the processor.
-        waiting: the thread slept within a slice, which only functions make it do: for a database,
-            a web service, a disk.
-        engine: all other computing: columns, exchanges, checkpoints.
+        computing: CPU time spent in functions.
+        waiting: Time that the thread was blocked within a slice. Only functions block, for example
+            on a database, a web service or a disk.
+        engine: All other CPU time, such as columnar processing, data exchange and checkpointing.
     """
 
     __slots__ = ("_began", "_guard", "_slices", "computing", "engine", "waiting")
@@ -35,25 +35,24 @@ class BusyTime:
         self.computing = self.waiting = self.engine = 0.0
         self._guard = guard
         self._slices = 0
-        #: For a slice that is measured: its start, the thread's processor time and the guard's
-        #: time then.
+        #: The stopwatch, thread CPU time and guard time at the start of the slice being sampled.
         self._began: tuple[Stopwatch, float, float] | None = None
 
     def resumed(self) -> None:
-        """A slice begins."""
+        """Record the start of a time slice."""
         self._slices += 1
         if self._slices % SLICES == 1:
             self._began = Stopwatch.now(), time.thread_time(), self._guard.inside_s
 
     def paused(self) -> None:
-        """A slice ends."""
+        """Record the end of a time slice."""
         if self._began is None:
             return
         (moment, cpu_s, inside_s), self._began = self._began, None
         wall_s = time.perf_counter() - moment.wall_s
         cpu_s, own_s = time.thread_time() - cpu_s, moment.elapsed_s()
         waiting_s = max(own_s - cpu_s, 0.0)
-        # Other processes interrupt only what computes, and functions as often as the engine.
+        # Preemption affects only running code, and affects functions and the engine equally.
         awake_s, awake_inside_s = wall_s - waiting_s, self._guard.inside_s - inside_s - waiting_s
         share = min(max(awake_inside_s / awake_s, 0.0), 1.0) if awake_s > 0 else 0.0
         self.waiting += waiting_s

@@ -1,12 +1,12 @@
-"""Ending user code that does not end by itself.
+"""Interruption of running user code when a task is canceled.
 
-A task's operators enter its `CancellationGuard` around calls of user functions. While it is
-entered, and only then, a signal sent to the slot's main thread raises TaskCancelled there: out of
-`time.sleep`, out of `while True: pass`, through `except Exception`. What it cannot end (a C call
-that keeps the GIL, a bare `except:` in a loop) is ended by the TaskManager, which kills the process
-after `task.cancellation.grace`.
+A task's operators enter its `CancellationGuard` around calls to user functions. A signal sent to
+the slot's main thread raises TaskCancelled only while the guard is entered. The exception
+interrupts `time.sleep` and `while True: pass`, and is not caught by `except Exception`. Some code
+cannot be interrupted, such as a C call that holds the GIL or a bare `except:` in a loop. In that
+case, the TaskManager kills the process after `task.cancellation.grace`.
 
-The signal is SIGURG: its default action is to be ignored, so one that comes late does no harm.
+The signal is SIGURG. It is ignored by default, so a late signal is harmless.
 """
 
 from __future__ import annotations
@@ -24,20 +24,19 @@ from flowyarn_engine.operators.functions.thread_interrupt import raise_cancelled
 
 SIGNAL: Final = signal.SIGURG
 
-#: A TaskCancelled that user code swallowed is raised again after this long (s), which lets a
-#: `finally` of the user's finish undisturbed.
+#: Seconds before a TaskCancelled that user code swallowed is raised again. The delay lets the
+#: user's `finally` blocks finish.
 RAISE_AGAIN_S: Final = 0.2
 
 
 class CancellationGuard:
-    """Says for one task whether it is cancelled, and whether user code runs.
+    """Tracks whether a task is canceled and whether it is running user code.
 
-    It is itself the context manager that is entered around user code; it may be entered again and
-    again, and nested.
+    The guard is a reusable, reentrant context manager that wraps calls to user code.
 
     Attributes:
-        cancelled: set once, from any thread.
-        inside_s: the wall-clock time that user code has run so far.
+        cancelled: Whether the task is canceled. Set once, from any thread.
+        inside_s: The total wall-clock time spent in user code, in seconds.
     """
 
     __slots__ = ("_depth", "_entered_s", "_raised_at", "cancelled", "inside_s")
@@ -71,12 +70,12 @@ class CancellationGuard:
             self.inside_s += time.perf_counter() - self._entered_s
 
     def check(self) -> None:
-        """Raise TaskCancelled in the handler of the signal, where that is right."""
+        """Raise TaskCancelled if user code should be interrupted. Called by the signal handler."""
         if self._is_due():
             raise TaskCancelled
 
     def _is_due(self) -> bool:
-        """Whether user code is to get TaskCancelled now."""
+        """Return whether to raise TaskCancelled in user code now."""
         if not self.cancelled or self._depth <= 0:
             return False
         now = time.monotonic()
@@ -86,15 +85,16 @@ class CancellationGuard:
         return True
 
     def disarm(self) -> None:
-        """Let no more TaskCancelled through: the task is about to close its operators."""
+        """Stop raising TaskCancelled, because the task is about to close its operators."""
         self._depth = -1_000_000
 
 
 class ThreadGuard(CancellationGuard):
-    """The guard of a task on another thread than the main one, which no signal reaches.
+    """The guard for a task that runs outside the main thread, where signal handlers do not run.
 
-    TaskCancelled is raised there from outside. Entering and leaving take a lock, so that it is
-    raised before user code is left: the calls that they make are where Python looks for it.
+    Another thread raises TaskCancelled asynchronously. Entering and exiting the guard take a lock,
+    and Python checks for the pending exception during these calls. The exception is therefore
+    raised before the thread leaves the guard.
     """
 
     __slots__ = ("_lock",)
@@ -104,7 +104,7 @@ class ThreadGuard(CancellationGuard):
         self._lock = threading.Lock()
 
     def __enter__(self) -> None:
-        before_writing()  # this may wait, so it runs before the lock is taken
+        before_writing()  # may block, so call it before taking the lock
         with self._lock:
             self._enter()
 
@@ -118,17 +118,17 @@ class ThreadGuard(CancellationGuard):
             super().__exit__(kind, error, traceback)
 
     def interrupt(self, thread_id: int) -> None:
-        """Raise TaskCancelled in user code of a cancelled task, which runs on that thread."""
+        """Raise TaskCancelled on the given thread if it is running user code of a canceled task."""
         with self._lock:
             if self._is_due():
                 raise_cancelled(thread_id)
 
 
 class MainThreadSignal:
-    """The signal's handler on this thread, which must be the main one; restores what was there.
+    """The cancellation signal handler. Must be installed and restored on the main thread.
 
     Args:
-        check: called by the handler; may raise.
+        check: Called by the handler. May raise an exception.
     """
 
     def __init__(self, check: Callable[[], None]) -> None:
@@ -137,17 +137,17 @@ class MainThreadSignal:
         self._thread: int | None = None
 
     def install(self) -> None:
-        """From now on `send` reaches this thread."""
+        """Install the handler, so that `send` signals the current thread."""
         self._thread = threading.get_ident()
         self._previous = signal.signal(SIGNAL, self._handle)
 
     def restore(self) -> None:
-        """Put back the handler that was there before."""
+        """Restore the previous signal handler."""
         self._thread = None
         signal.signal(SIGNAL, self._previous or signal.SIG_DFL)
 
     def send(self) -> None:
-        """Interrupt the main thread, if it is in user code of a cancelled task. Any thread."""
+        """Interrupt the main thread if it is running user code of a canceled task. Thread-safe."""
         thread = self._thread
         if thread is not None:
             try:

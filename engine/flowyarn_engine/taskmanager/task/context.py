@@ -1,4 +1,4 @@
-"""What a slot offers the operators of one task: the `OperatorContext` contract, carried out."""
+"""The `OperatorContext` implementation that a slot provides to a task's operators."""
 
 from __future__ import annotations
 
@@ -23,17 +23,17 @@ if TYPE_CHECKING:
     from flowyarn.metrics import MetricGroup
 
 
-#: The logger of warnings for the user, who sees them without configuring anything. The engine's own
-#: log is not shown by default.
+#: The logger for user-facing warnings, which are visible without any configuration. The engine's
+#: own log is hidden by default.
 user_log = logging.getLogger("flowyarn.job")
 
 
 class TaskMailbox:
-    """The slot's mailbox as one task's operators see it: what they post runs as part of the task.
+    """A task's view of the slot mailbox. Posted actions run as part of the task.
 
     Args:
-        mailbox: the slot's.
-        run: runs an action on behalf of the task, or drops it where the task has ended.
+        mailbox: The slot's mailbox.
+        run: Runs an action on behalf of the task, or drops it if the task has ended.
     """
 
     def __init__(self, mailbox: SlotMailbox, run: Callable[[Callable[[], None]], None]) -> None:
@@ -41,24 +41,27 @@ class TaskMailbox:
         self._run = run
 
     def post(self, action: Callable[[], None]) -> None:
-        """See `operators.operator.Mailbox`."""
+        """Queue an action to run as part of the task."""
         run = self._run
         self._mailbox.post(lambda: run(action))
 
 
 class SlotServices:
-    """What all tasks of a slot share.
+    """Services shared by all tasks in a slot.
 
     Args:
-        configuration: the job's effective options.
-        batch: RuntimeExecutionMode.BATCH.
-        clock: the time.
-        cached_files: name -> local path, of `env.register_cached_file`.
-        send_event: (operator id, task, payload): an event to a coordinator.
-        register_timer: (task's attempt id, operator id, when in ms).
-        work_dir: the slot's own directory, removed when it ends; "" where it has none.
-        job_dir: a directory that all slots of the job have here; "" where there is one slot.
-        send: sends a message to the JobManager.
+        configuration: The job's effective configuration.
+        batch: Whether the job runs in RuntimeExecutionMode.BATCH.
+        clock: The time source.
+        cached_files: The local paths of the files from `env.register_cached_file`, by name.
+        send_event: Sends an event to an operator coordinator. Takes the operator ID, the task and
+            the payload.
+        register_timer: Registers a timer. Takes the task's attempt ID, the operator ID and the time
+            in milliseconds.
+        work_dir: The slot's private directory, which is removed when the slot exits, or "" if it
+            has none.
+        job_dir: A local directory shared by the job's slots, or "" if there is only one slot.
+        send: Sends a message to the JobManager.
     """
 
     def __init__(
@@ -86,7 +89,7 @@ class SlotServices:
         self._has_warned = False
 
     def warn(self, text: str) -> None:
-        """See OperatorContext."""
+        """Log a user-facing warning, unless a slot that shares `job_dir` has already logged one."""
         if self._has_warned:
             return
         self._has_warned = True
@@ -94,12 +97,12 @@ class SlotServices:
             if self._job_dir:
                 Path(self._job_dir, "warned").touch(exist_ok=False)
         except FileExistsError:
-            return  # another slot of the job has given this warning already
+            return  # another slot of the job has already logged a warning
         user_log.warning("%s", text)
 
 
 class TaskOperatorContext:
-    """See `operators.operator.OperatorContext`."""
+    """The implementation of `operators.operator.OperatorContext` for one operator of a task."""
 
     def __init__(
         self,
@@ -127,41 +130,41 @@ class TaskOperatorContext:
         self._dead_letters = DeadLetterReporter(self, services.dead_letter_max, services.send)
 
     def user_code(self) -> AbstractContextManager[None]:
-        """See OperatorContext."""
+        """Return the cancellation guard to enter around calls to user code."""
         return self._guard
 
     def register_timer(self, when_ms: int) -> None:
-        """See OperatorContext."""
+        """Register a processing-time timer for this operator at `when_ms`."""
         self._services.register_timer(self.task.attempt_id, self.operator_id, when_ms)
 
     def send_event(self, payload: bytes) -> None:
-        """See OperatorContext."""
+        """Send an event to this operator's coordinator."""
         self._services.send_event(self.operator_id, self.task, payload)
 
     def dead_letter(self, operator: Operator[Any], checkpoint_id: int, error: Exception) -> bool:
-        """See OperatorContext."""
+        """Report a failed record as a dead letter. See `OperatorContext.dead_letter`."""
         return self._dead_letters.add(operator, checkpoint_id, error)
 
     def flush_dead_letters(self) -> None:
-        """See OperatorContext."""
+        """Make the records from `dead_letter` durable, or raise `OutputError`."""
         self._dead_letters.flush()
 
     def warn(self, text: str) -> None:
-        """See OperatorContext."""
+        """Log a user-facing warning. See `SlotServices.warn`."""
         self._services.warn(text)
 
     def cached_file(self, name: str) -> str:
-        """See OperatorContext.
+        """Return the local path of a cached file.
 
         Raises:
-            InputError: no file was registered under that name.
+            InputError: If no file is registered under that name.
         """
         try:
             return self._services.cached_files[name]
         except KeyError:
-            known = ", ".join(sorted(self._services.cached_files)) or "none"
+            registered_names = ", ".join(sorted(self._services.cached_files)) or "none"
             raise InputError(
                 f"no cached file is registered as {name!r}",
-                detail=f"registered: {known}",
+                detail=f"registered: {registered_names}",
                 hint=f"call env.register_cached_file(path, {name!r}) before execute()",
             ) from None

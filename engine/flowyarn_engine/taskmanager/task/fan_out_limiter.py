@@ -1,6 +1,6 @@
-"""How many rows a chain gets at once so that it emits no more than its consumers take soon.
+"""Limiting of a chain's input batches, so that it emits only what consumers can accept soon.
 
-What is emitted beyond that only waits, and the barriers of checkpoints wait behind it.
+Any excess output would be queued and would delay checkpoint barriers.
 """
 
 from __future__ import annotations
@@ -10,16 +10,16 @@ from typing import Final
 
 from flowyarn_engine.network.elements import ResultPartition
 
-#: The weight of the newest call in the average, when it gave fewer records for each row than
-#: before.
+#: The weight of the latest call in the moving average when its fan-out is below the estimate.
 _NEWEST: Final = 0.25
 
 
 class FanOutLimiter:
-    """Learns how many records come of a row, and so how many rows the outputs have room for.
+    """Estimates the output records per input row, and limits batches to the output capacity.
 
     Args:
-        partitions: the task's outputs; only those hold it back that go by their consumers' pace.
+        partitions: The task's outputs. Only partitions that are paced by their consumers limit the
+            batch size.
     """
 
     __slots__ = ("_before", "_partitions", "_per_row")
@@ -30,18 +30,18 @@ class FanOutLimiter:
         self._before = 0
 
     def rows(self, wanted: int) -> int:
-        """How many of the `wanted` rows the chain is to get now, at least one."""
+        """Return the number of rows to pass to the chain, between 1 and `wanted`."""
         partitions = self._partitions
         if not partitions:
             return wanted
         self._before = sum([partition.records_out for partition in partitions])
-        most = min([partition.batch_rows() for partition in partitions])
-        if wanted * self._per_row <= most:
+        capacity = min([partition.batch_rows() for partition in partitions])
+        if wanted * self._per_row <= capacity:
             return wanted
-        return int(most / self._per_row) or 1
+        return int(capacity / self._per_row) or 1
 
     def measured(self, rows: int) -> None:
-        """The chain got that many rows, after `rows` was asked."""
+        """Update the fan-out estimate with the row count processed since the last `rows()` call."""
         if rows and self._partitions:
             emitted = sum([partition.records_out for partition in self._partitions]) - self._before
             per_row = emitted / rows

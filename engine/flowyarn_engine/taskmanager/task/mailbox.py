@@ -1,7 +1,7 @@
-"""How other threads get something done on a thread that runs tasks.
+"""The mailbox through which other threads schedule actions on a task thread.
 
-Actions are run between two batches, in the order in which they were posted. Posting costs an append
-while the thread is busy, and one byte in a pipe while the main one sleeps.
+Actions run between batches, in the order in which they were posted. Posting costs one append while
+the thread is busy, plus a one-byte write to a pipe while the main thread sleeps.
 """
 
 from __future__ import annotations
@@ -14,7 +14,7 @@ from flowyarn_engine.network.io_loop import IoLoop
 
 
 class Waker:
-    """Where a thread waits that does not run the I/O loop."""
+    """The sleep and wake-up mechanism of a task thread that does not run the I/O loop."""
 
     def __init__(self) -> None:
         self._rung = threading.Event()
@@ -22,17 +22,19 @@ class Waker:
         self.wake: Callable[[], None] = self._rung.set
 
     def run(self, timeout_s: float | None) -> None:
-        """Sleep until `wake` or the timeout; not if there was a `wake` since the last time."""
+        """Sleep until `wake` or the timeout. Return at once if woken since the last call."""
         if timeout_s != 0.0:
             self._rung.wait(timeout_s)
         self._rung.clear()
 
 
 class SlotMailbox:
-    """The mailbox of one loop. `drain` and `wait` belong to its thread, the rest to anyone.
+    """The mailbox of one task loop.
+
+    Only the loop's thread may call `drain` and `wait`. The other methods are thread-safe.
 
     Args:
-        io: where the thread waits: the slot's I/O loop, if it is the main one.
+        io: The object that the thread waits on. For the main thread, this is the slot's I/O loop.
     """
 
     def __init__(self, io: IoLoop | Waker) -> None:
@@ -42,22 +44,22 @@ class SlotMailbox:
         self.wake: Callable[[], None] = io.wake
 
     def post(self, action: Callable[[], None]) -> None:
-        """Run `action` on the loop's thread, soon. From any thread, and from signal handlers."""
+        """Schedule `action` on the loop's thread. Safe from any thread and signal handlers."""
         self._actions.append(action)
         self._io.wake()
 
     def drain(self) -> None:
-        """Run what was posted before this call.
+        """Run the actions that were posted before this call.
 
-        An action that raises ends the draining; the rest stays for the next call.
+        If an action raises, the remaining actions stay queued for the next call.
         """
         actions = self._actions
         for _ in range(len(actions)):
             actions.popleft()()
 
     def wait(self, timeout_s: float | None) -> None:
-        """Take what the network has (main thread); if nothing came sleep until `wake` or timeout.
+        """Process network I/O (main thread only), or sleep until `wake` or the timeout.
 
-        Does not sleep if there was a `wake` since the last `wait`.
+        Does not sleep if network data has arrived or `wake` was called since the last `wait`.
         """
         self._io.run(timeout_s)

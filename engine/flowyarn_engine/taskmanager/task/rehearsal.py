@@ -1,6 +1,6 @@
-"""A subtask of a job that is only tried out: its functions are watched, and it notes its costs.
+"""Subtasks of a rehearsal, which monitor user functions and record resource usage.
 
-It works the same way in the process of `flow rehearse` and in a slot of a cluster.
+The behavior is the same in the `flow rehearse` process and in a cluster slot.
 """
 
 from __future__ import annotations
@@ -55,12 +55,12 @@ def prepare_process(settings: str) -> None:
 
 
 class RehearsedContext(TaskOperatorContext):
-    """Counts the records that are put aside.
+    """An operator context that only counts dead letters.
 
-    The JobManager does not hear of them: to keep them it would drop those of real jobs.
+    Dead letters are not sent to the JobManager, which would evict those of real jobs to store them.
 
     Attributes:
-        errors: how many there were, by the class of the error.
+        errors: The number of dead letters by exception class and operator.
     """
 
     def __init__(self, *arguments: Any) -> None:
@@ -68,7 +68,6 @@ class RehearsedContext(TaskOperatorContext):
         self.errors: Counter[str] = Counter()
 
     def dead_letter(self, operator: Operator[Any], checkpoint_id: int, error: Exception) -> bool:
-        """See OperatorContext."""
         if self.errors.total() >= self._services.dead_letter_max:
             return False
         self.errors[f"{type(error).__name__} in {self.operator_name}"] += 1
@@ -76,12 +75,14 @@ class RehearsedContext(TaskOperatorContext):
 
 
 class RehearsedChain(Chain):
-    """A chain that leaves `RehearsalReport` when it is closed.
+    """A chain that writes a `RehearsalReport` when it is closed.
+
+    See `Chain` for the other parameters.
 
     Args:
-        said: a `RehearsalConfig`, as JSON.
-        task: which subtask it is.
-        vertex, load_blob, make_context, partitions: see Chain. Contexts are RehearsedContexts.
+        said: A `RehearsalConfig` as JSON.
+        task: The subtask that runs the chain.
+        make_context: A factory that must return `RehearsedContext` objects.
     """
 
     def __init__(
@@ -93,9 +94,9 @@ class RehearsedChain(Chain):
         make_context: ContextFactory,
         partitions: Sequence[PartitionBinding],
     ) -> None:
-        rehearsed = msgspec.json.decode(said, type=RehearsalConfig)
+        config = msgspec.json.decode(said, type=RehearsalConfig)
         self._process = _process()
-        self._path = join(rehearsed.directory, f"{vertex.id}-{task.subtask_index}{NOTES_SUFFIX}")
+        self._path = join(config.directory, f"{vertex.id}-{task.subtask_index}{NOTES_SUFFIX}")
         self._state_bytes: int | None = None
         super().__init__(vertex, load_blob, make_context, partitions)
 
@@ -109,16 +110,16 @@ class RehearsedChain(Chain):
         return super().finish()
 
     def _measure_state(self) -> None:
-        """Note how large a savepoint would be, before the end of time fires and clears windows."""
+        """Measure the savepoint size before the final watermark fires and clears windows."""
         if self._state_bytes is not None:
             return
-        self._state_bytes, began_s = 0, time.thread_time()
+        self._state_bytes, start_s = 0, time.thread_time()
         for operator in self.operators.values():
             if isinstance(operator, FunctionOperator) and not operator.context.batch:
                 pieces = operator.snapshot(CheckpointRequest(1, operator.context.clock.now_ms()))
                 self._state_bytes += sum(len(piece.data) for piece in pieces)
                 operator.notify_checkpoint(1, completed=False)
-        self._process.ignored_s += time.thread_time() - began_s
+        self._process.ignored_s += time.thread_time() - start_s
 
     def close(self) -> None:
         try:
@@ -131,7 +132,7 @@ class RehearsedChain(Chain):
         for operator in self.operators.values():
             assert isinstance(operator.context, RehearsedContext), "the factory makes both"
             errors += operator.context.errors
-        notes = RehearsalReport(
+        report = RehearsalReport(
             process=f"{socket.gethostname()}:{os.getpid()}",
             cpu_s=time.process_time() - self._process.ignored_s,
             memory_bytes=resource.getrusage(resource.RUSAGE_SELF).ru_maxrss * 1024,
@@ -140,4 +141,4 @@ class RehearsedChain(Chain):
             refused=blocked_effects(),
         )
         with create_anew(self._path) as file:
-            write_all(file, msgspec.json.encode(notes))
+            write_all(file, msgspec.json.encode(report))

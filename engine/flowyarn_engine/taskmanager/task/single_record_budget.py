@@ -1,11 +1,13 @@
-"""When functions get their records singly, so that no result waits for the next call.
+"""The time budget for processing records one at a time, to keep latency low.
 
-What a function gave leaves when its batch is through. If a call in the midst of the batch takes
-seconds, as one to a service that does not answer does, all that was given before it is late. Nobody
-knows which call that will be. But a record alone has no results to hold up, and costs little more
-than one of many. So a task has a credit of time for that: enough for its first records, a share of
-the pauses in which its thread had nothing to do, and a share of what slow calls have taken. Quick
-functions that have much to do use up the first part, and get no more.
+A function's results are emitted only when its whole batch is processed. If one call takes seconds,
+for example because a service does not respond, all earlier results of the batch are delayed. Such
+calls cannot be predicted. A single-record batch has no earlier results to delay, and costs little
+more than a record in a larger batch.
+
+Each task therefore has a time budget for single-record batches. The budget consists of an initial
+amount for the first records, a share of the thread's idle time, and a share of the time spent in
+slow calls. Fast functions under high load use up the initial amount and earn no more.
 """
 
 from __future__ import annotations
@@ -15,32 +17,32 @@ from typing import Any, Final
 
 from flowyarn_engine.operators.operator import Operator
 
-#: What it costs about to give a record alone, and to pass on what comes of it (measured).
+#: The approximate measured cost of processing one record alone and forwarding its results.
 ALONE_S: Final = 0.00005
-#: What a new task has: enough for its first 50 records.
+#: The initial budget of a task, enough for its first 50 records.
 FIRST_S: Final = 50 * ALONE_S
-#: The most that can be saved: after an hour of silence, a backlog is to be quick again.
+#: The maximum budget. The cap ensures that a backlog after a long idle period is processed quickly.
 CREDIT_S_MAX: Final = 200 * ALONE_S
-#: A pause (s) in which the task's thread had nothing to do; shorter ones are also there where tasks
-#: of other threads cannot keep up.
+#: The minimum idle period that earns budget, in seconds. Shorter pauses also occur when tasks on
+#: other threads cannot keep up.
 PAUSE_S: Final = 0.05
-#: How much of the time of pauses is added: 200 records a second.
+#: The share of idle time that is added to the budget, equivalent to 200 records per second.
 PAUSE_SHARE: Final = 0.01
-#: A call that takes longer than this for a record is slow. All its time counts.
+#: A call that takes at least this long per record is slow, and its whole duration earns budget.
 SLOW_S: Final = 0.001
-#: So is one that takes longer than this for however many: there was a slow record among them.
+#: A call that takes at least this long in total is also slow, because its batch had a slow record.
 LATE_S: Final = 0.1
-#: How much of the time of slow calls is added: functions that are always slow get all their records
-#: singly.
+#: The share of a slow call's duration that is added to the budget. It lets consistently slow
+#: functions receive all records one at a time.
 SLOW_SHARE: Final = ALONE_S / SLOW_S
 
 
 class SingleRecordBudget:
-    """The credit of one task.
+    """The time that one task may spend on processing records one at a time.
 
     Args:
-        first_s: what it begins with, in seconds.
-        most_s: the most that it can have; 0: records never come singly.
+        first_s: The initial budget in seconds.
+        most_s: The maximum budget in seconds. 0 disables single-record mode.
     """
 
     __slots__ = ("_credit_s", "_most_s")
@@ -51,11 +53,12 @@ class SingleRecordBudget:
 
     @classmethod
     def for_task(cls, operators: Iterable[Operator[Any]], batch: bool) -> SingleRecordBudget:
-        """That of a task with these operators.
+        """Create the budget for a task with these operators.
 
         Args:
-            operators: set up.
-            batch: in BATCH mode nobody waits for single results.
+            operators: The task's operators, already set up.
+            batch: Whether the job runs in BATCH mode, where the latency of individual results is
+                irrelevant.
         """
         if batch or not any(map(_may_wait, operators)):
             return cls()
@@ -63,16 +66,16 @@ class SingleRecordBudget:
 
     @property
     def has_budget(self) -> bool:
-        """Whether the next record is to come alone."""
+        """Whether the next record should be processed alone."""
         return self._credit_s > 0
 
     def on_idle(self, seconds: float) -> None:
-        """The task's thread had nothing to do for so long."""
+        """Earn budget for a period in which the task's thread was idle."""
         if seconds >= PAUSE_S:
             self._credit_s = min(self._credit_s + PAUSE_SHARE * seconds, self._most_s)
 
     def on_call(self, rows: int, seconds: float) -> None:
-        """A call with that many rows took that long."""
+        """Update the budget after a call that processed `rows` records in `seconds`."""
         if seconds >= rows * SLOW_S or seconds >= LATE_S:
             self._credit_s = min(self._credit_s + SLOW_SHARE * seconds, self._most_s)
         if self._credit_s > 0:
@@ -80,5 +83,5 @@ class SingleRecordBudget:
 
 
 def _may_wait(operator: Operator[Any]) -> bool:
-    """A function that only reads its record has nothing to wait for."""
+    """Return whether the operator may block. Functions that only read their record cannot."""
     return operator.calls_functions and not operator.context.blob.facts.only_reads

@@ -1,17 +1,19 @@
 """One subtask: a chain of operators between an input gate and result partitions.
 
-The slot's main loop calls `run_slice`; a slice ends when its time is over, when there is no input,
-or when an output is full. In a slice the task takes elements from the gate (or asks its source),
-cuts batches into sub-batches small enough for the time slice, feeds the chain, combines watermarks
-over the channels and ends the chain when all inputs have ended.
+The slot's main loop calls `run_slice`. A slice ends when its time is up, no input is available, or
+an output is full. During a slice, the task polls the gate or its source, divides batches into
+sub-batches that fit the time slice, and feeds them to the chain. It also combines the watermarks of
+its channels, and finishes the chain when all inputs have ended.
 
-With checkpoints it does one of four things at a time: it processes, or its operators settle before
-a barrier, or, when all its data was processed, it stays for the barriers that still come, or it
-holds still behind the checkpoint that the job is to end with.
+With checkpointing, the task is in one of four states:
 
-The task knows nothing of sockets, threads or control messages: what it has to say goes to a
-`TaskObserver`. Errors of user code leave `run_slice` untouched: the slot decides what becomes of
-them and calls `fail` or `cancel`.
+- It processes records.
+- Its operators complete pending work before a barrier.
+- It has processed all data and only handles further barriers.
+- It is paused after the job's final checkpoint.
+
+The task is independent of sockets, threads and control messages. Exceptions from user code
+propagate unchanged from `run_slice`. The task loop handles them and calls `abandon`.
 """
 
 from __future__ import annotations
@@ -48,39 +50,40 @@ from flowyarn_engine.taskmanager.task.watermark_valve import Progress, TwoInputV
 
 
 class BarrierHandler(Protocol):
-    """What the task does with the barriers it meets; `task_checkpoints` has it."""
+    """The handler of a task's checkpoint barriers, implemented in `task_checkpoints`."""
 
     def on_barrier(self, channel: int, barrier: Barrier) -> None:
-        """A barrier arrived on a channel."""
+        """Handle a barrier that arrived on a channel."""
         ...
 
     def on_data_ended(self) -> None:
-        """All data was processed."""
+        """Handle the end of the task's data, after all records are processed."""
         ...
 
     def snapshot(self, barrier: Barrier) -> bool:
-        """Go on with a cut that has begun; False: the chain has to be resumed first."""
+        """Continue a started snapshot. Return False if the chain must be resumed first."""
         ...
 
 
 class Task:
-    """See the module's text. All methods belong to one thread.
+    """A subtask that runs in time slices. All methods must be called from one thread.
 
     Args:
-        info: which subtask this is.
-        chain: its operators, set up but not open.
-        gate: its input, or None for a source.
-        partitions: all its outputs.
-        guard: entered around user code.
-        clock: tells durations.
-        size: how many rows the chain gets at once.
-        restore: what it begins with; None: it begins anew.
-        caution: when records come singly; None: never.
+        info: The identity of the subtask.
+        chain: The operators, set up but not yet open.
+        gate: The input, or None for a source.
+        partitions: All outputs.
+        guard: The context manager that is entered around user code.
+        clock: The clock for measuring durations.
+        size: Determines how many rows the chain receives per call.
+        restore: The state to restore, or None to start without state.
+        caution: The budget for single-record mode, or None to disable that mode.
 
     Attributes:
-        barriers: set where the job has checkpoints.
-        data_ended: all data was processed, and the task stays for barriers.
-        restored_ended: so it was restored; then no code of the user's runs.
+        barriers: The barrier handler, set if the job has checkpoints.
+        data_ended: Whether all data is processed and the task only handles barriers.
+        restored_ended: Whether the task was restored as already finished, in which case no user
+            code runs.
     """
 
     def __init__(
@@ -110,12 +113,12 @@ class Task:
         #: The barrier for which the task must take its state: at once, or when its operators have
         #: finished the current batch.
         self._barrier: Barrier | None = None
-        #: The checkpoint after which the task stands still, as a job does that stops with a
-        #: savepoint.
+        #: The ID of the checkpoint after which the task is paused, as in stop-with-savepoint.
         self._held_by: int | None = None
         self._clock = clock
         self._size = size or BatchSize()
-        #: The size of the pieces that operators within the chain get where columns become rows.
+        #: The sub-batch size for operators inside the chain, where columnar batches are converted
+        #: to rows.
         self._pieces = self._size.anew()
         chain.piece_rows = self._pieces.rows(False)
         self._caution = caution or SingleRecordBudget()
@@ -139,12 +142,12 @@ class Task:
 
     @property
     def single_record_mode(self) -> bool:
-        """Whether the next call may take long, so that nothing is to wait for it."""
+        """Whether records are processed one at a time because the next call may be slow."""
         return self._caution.has_budget
 
     @property
     def watermark(self) -> int:
-        """The watermark of its input; NO_TIMESTAMP before the first and for sources."""
+        """The input watermark, or NO_TIMESTAMP for sources and before the first watermark."""
         return self._valve.current
 
     @property
@@ -154,12 +157,12 @@ class Task:
 
     @property
     def queued_records(self) -> int:
-        """How many records wait for it: in its gate, and in batches that it has begun."""
-        begun = sum([len(batch) - start for batch, start, _ in self._pending])
-        return begun + (self.gate.queued_records() if self.gate is not None else 0)
+        """The number of unprocessed records in the gate and in partly processed batches."""
+        pending_records = sum([len(batch) - start for batch, start, _ in self._pending])
+        return pending_records + (self.gate.queued_records() if self.gate is not None else 0)
 
     def open(self) -> None:
-        """Open the operators, with the state and at the watermark that they had."""
+        """Open the operators, restoring their state and watermark if applicable."""
         restore, self._restore = self._restore, None
         if restore is None:
             self.chain.open()
@@ -177,38 +180,41 @@ class Task:
     # ------------------------------------------------------------------------------- running
 
     def run_slice(self, deadline_ms: float) -> Outcome:
-        """Work until `deadline_ms` (monotonic), or until nothing can be done."""
+        """Work until `deadline_ms` (monotonic) or until no progress is possible."""
         started = time.perf_counter()
         self.times.resumed(started)
         self.work.resumed()
         monotonic_ms = self._clock.monotonic_ms
-        given = self._given() if self.single_record_mode else 0
+        emitted_before = self._given() if self.single_record_mode else 0
         outcome = self._do()
         while outcome is Outcome.MORE and monotonic_ms() < deadline_ms:
-            if self.single_record_mode and self._given() > given:
-                break  # others are to have that before the next call
+            if self.single_record_mode and self._given() > emitted_before:
+                break  # deliver the output before the next call
             outcome = self._do()
         self.work.paused()
         self.times.paused(time.perf_counter(), outcome)
         return outcome
 
     def rested(self, seconds: float) -> None:
-        """The task had nothing to do for so long, and its thread neither."""
+        """Record a period in which both the task and its thread were idle."""
         self._caution.on_idle(seconds)
         self.chain.single_record_mode = self.single_record_mode
 
     def _given(self) -> int:
-        """How many records have left for other tasks so far."""
+        """Return the number of records emitted to other tasks so far."""
         return sum([partition.records_out for partition in self.partitions])
 
     def quiescent(self) -> bool:
-        """Whether timers may fire: there is room, nothing unfinished, and more data may come."""
+        """Return whether timers may fire.
+
+        This requires output capacity, no unfinished work, and that the task may still receive data.
+        """
         if self._barrier is not None or self.data_ended or self.holds_still:
             return False
         return not self.chain.suspended and self.chain.available()
 
     def _process(self) -> Outcome:
-        """Do one thing with records: the smallest that there is."""
+        """Perform the smallest possible unit of record processing."""
         chain = self.chain
         if not chain.available():
             return Outcome.BLOCKED
@@ -226,7 +232,7 @@ class Task:
         return Outcome.MORE if self._take_next() else Outcome.IDLE
 
     def _take_next(self) -> bool:
-        """Take what the gate has next; whether there was anything."""
+        """Process the gate's next element, and return whether there was one."""
         assert self.gate is not None, "a task has a source or a gate"
         polled = self.gate.poll()
         if polled is None:
@@ -239,11 +245,11 @@ class Task:
         return True
 
     def _others_may_pass(self) -> bool:
-        """Whether an element of another channel is taken before the rest of a pending batch.
+        """Return whether another channel's element may overtake the rest of a pending batch.
 
-        With a slow function that rest may take minutes, and the other input may be rules that
-        apply to it. Marks inside a batch have been combined with the other channels' watermarks
-        already: those have to wait.
+        With a slow function, the rest of the batch may take minutes, and the other input may carry
+        rules that apply to it. Batches that contain watermarks cannot be overtaken, because these
+        watermarks were already combined with those of the other channels.
         """
         return (
             self._two_inputs
@@ -256,7 +262,8 @@ class Task:
         started = Stopwatch.now()
         self.chain.resume()
         if self.chain.suspended and self.chain.unfinished() == before:
-            # It waits for something that is not room: a result that will come by mail.
+            # No progress. Unless its output is full, the chain is waiting for a result from the
+            # mailbox.
             return Outcome.IDLE if self.chain.available() else Outcome.BLOCKED
         rows, elapsed_s = self.chain.piece_rows, started.elapsed_s()
         self._pieces.measured(rows, elapsed_s)
@@ -288,25 +295,25 @@ class Task:
     def _take_batch(self, channel: int, batch: RecordBatch) -> None:
         assert self.gate is not None, "a batch comes from a gate"
         if batch.watermarks:
-            # Watermarks within a batch are those of its channel. The operators need the task's,
-            # which is the least of all channels.
-            marks = []
+            # Watermarks inside a batch belong to its channel. Operators need the task's watermark,
+            # which is the minimum over all channels.
+            watermarks = []
             for offset, timestamp_ms in batch.watermarks:
                 combined = self._valve.watermark(channel, timestamp_ms)
                 if combined is not None:
-                    marks.append((offset, combined))
-            batch = batch.with_watermarks(tuple(marks))
+                    watermarks.append((offset, combined))
+            batch = batch.with_watermarks(tuple(watermarks))
         self._pending.appendleft((batch, 0, channel))
         self._feed()
 
     def _feed(self) -> None:
-        """Give the chain the next piece of a pending batch."""
+        """Pass the next slice of a pending batch to the chain."""
         assert self.gate is not None, "a batch comes from a gate"
         batch, start, channel = self._pending.popleft()
         input_index = self.gate.input_index[channel]
         columnar = batch.has_columns and not batch.has_rows
-        singly = self.single_record_mode and not columnar
-        rows = self._outflow.rows(1 if singly else self._size.rows(columnar))
+        single_record = self.single_record_mode and not columnar
+        rows = self._outflow.rows(1 if single_record else self._size.rows(columnar))
         length = len(batch)
         if start == 0 and rows >= length:
             piece = batch
@@ -339,7 +346,7 @@ class Task:
             self._size.columns_used(as_rows=piece.has_rows)
 
     def _learn(self, rows: int, elapsed_s: float) -> None:
-        """The chain took that long for so many records."""
+        """Update the single-record budget with the duration of a call to the chain."""
         self._caution.on_call(rows, elapsed_s)
         self.chain.single_record_mode = self.single_record_mode
 
@@ -376,17 +383,18 @@ class Task:
             del self._open_channels[input_index]
         self._ending = not self._open_channels
 
-    # ----------------------------------------------------------------------------------- cut
+    # ------------------------------------------------------------------------------------ snapshot
 
     def begin_snapshot(self, barrier: Barrier) -> None:
-        """Process nothing more before the state is taken and the barrier has left."""
+        """Stop processing until the snapshot is taken and the barrier is forwarded."""
         self._barrier = barrier
-        # What operators emit while they finish is in no state, so no cut may come in between.
+        # Output emitted while operators finish is not part of any state, so the snapshot must wait
+        # until they are done.
         if not self._finishing:
             self._do = self._take_snapshot
 
     def abort_snapshot(self, checkpoint_id: int) -> None:
-        """That checkpoint was given up: go on, if a cut for it has begun or was made."""
+        """Resume processing if the task is snapshotting or paused for the aborted checkpoint."""
         if self._barrier is not None and self._barrier.checkpoint_id <= checkpoint_id:
             self._go_on()
         elif self._held_by is not None and self._held_by <= checkpoint_id:
@@ -406,21 +414,21 @@ class Task:
 
     @property
     def holds_still(self) -> bool:
-        """Whether nothing is to be emitted: the job's last checkpoint would not have it."""
+        """Whether the task must not emit, because the final checkpoint would miss the output."""
         return self._held_by is not None
 
     def _hold_still(self) -> Outcome:
         return Outcome.IDLE
 
     def _go_on(self) -> None:
-        """No cut is to be made: do what was done before."""
+        """Leave the snapshot phase and resume the previous activity."""
         self._barrier = None
         self._do = self._stay if self.data_ended else self._process
 
     # ----------------------------------------------------------------------------------- end
 
     def end_source(self) -> None:
-        """Take no more of the source, and end as if it had none."""
+        """Stop reading from the source and finish as if it were exhausted."""
         if not (self._ending or self.restored_ended):
             self.chain.stop()
 
@@ -431,14 +439,14 @@ class Task:
         return self._close() if self.barriers is None else self._end_data()
 
     def _end_again(self) -> Outcome:
-        """It had ended before the restart: tell its consumers, who are new."""
+        """Signal the end of input to the new consumers of a task restored as finished."""
         self._valve.restore(MAX_WATERMARK)
         for partition in self.partitions:
             partition.broadcast(Watermark(MAX_WATERMARK))
         return self._close() if self.barriers is None else self._end_data()
 
     def _end_data(self) -> Outcome:
-        """Process nothing more, but stay, so that each checkpoint has all tasks."""
+        """Stop processing but keep running, so that every checkpoint includes all tasks."""
         assert self.barriers is not None, "without checkpoints a task closes at once"
         for partition in self.partitions:
             partition.broadcast(EndOfData())
@@ -449,7 +457,7 @@ class Task:
         return Outcome.MORE
 
     def _stay(self) -> Outcome:
-        """Take the barriers that still come."""
+        """Handle barriers that arrive after the end of data."""
         polled = self.gate.poll() if self.gate is not None else None
         if polled is None:
             return Outcome.IDLE
@@ -461,7 +469,7 @@ class Task:
         return Outcome.MORE
 
     def close_soon(self) -> None:
-        """The job needs no more checkpoints of this task."""
+        """Close the task in its next slice, once the job needs no more checkpoints from it."""
         assert self.data_ended or self.holds_still, "there is data to be processed"
         self._do = self._close
 
@@ -475,17 +483,17 @@ class Task:
         return Outcome.DONE
 
     def abandon(self) -> BaseException | None:
-        """After failure or cancellation: close the operators, drop what is unsent.
+        """Close the operators and discard unsent data after a failure or cancellation.
 
         Returns:
-            What closing an operator raised, if it did: worth a line in the log, no more.
+            The exception raised while closing an operator, or None. The caller should only log it.
         """
         self.guard.disarm()
         error: BaseException | None = None
         try:
             self.chain.close()
         except BaseException as raised:
-            # User code may raise anything, and the other operators must be closed all the same.
+            # User code may raise anything, and the cleanup must still complete.
             error = raised
         for partition in self.partitions:
             partition.close(discard=True)
@@ -497,26 +505,26 @@ class Task:
     # -------------------------------------------------------------------------------- output
 
     def flush(self) -> None:
-        """Send what the partitions hold back: the task has nothing else to do."""
+        """Send all buffered output. Called when the task has nothing else to do."""
         for partition in self.partitions:
             partition.flush()
 
     def flush_due(self, now_ms: float) -> None:
-        """Send what is due by the buffer timeout."""
+        """Flush the partitions whose buffer timeout has expired."""
         for partition in self.partitions:
             due = partition.next_flush_ms()
             if due is not None and due <= now_ms:
                 partition.flush()
 
     def flush_ahead(self, until_ms: float) -> None:
-        """Send what falls due before `until_ms` (monotonic): nobody will be there to do it then."""
+        """Flush output due by `until_ms` (monotonic), as the thread may be busy until then."""
         for partition in self.partitions:
             due = partition.next_flush_ms()
             if due is not None and due <= until_ms:
                 partition.flush(until_ms)
 
     def next_flush_ms(self) -> float | None:
-        """When `flush_due` has something to do next; None: nothing waits."""
+        """Return the time of the next due flush, or None if nothing is buffered."""
         earliest: float | None = None
         for partition in self.partitions:
             due = partition.next_flush_ms()

@@ -1,4 +1,7 @@
-"""From a TaskDeployment to a Task: blobs opened, channels connected, operators set up."""
+"""Creation of a Task from a TaskDeployment.
+
+The factory loads blobs, connects channels and sets up operators.
+"""
 
 from __future__ import annotations
 
@@ -29,19 +32,20 @@ from flowyarn_engine.taskmanager.task.task import Task
 if TYPE_CHECKING:
     from flowyarn_engine.taskmanager.task.task_metrics import TaskMetricsReporter
 
-#: How often a slot reports its metrics (ms); the web page asks every few seconds.
+#: The interval at which a slot reports metrics, in milliseconds. The web UI polls every few
+#: seconds.
 METRICS_INTERVAL_MS: Final = 500
 
 
 class Channels(Protocol):
-    """What the task needs of the slot's DataPlane."""
+    """The part of the slot's DataPlane that tasks use."""
 
     def locate(self, message: pb.SlotAddresses) -> None:
-        """Take note of where other slots are, from which subtasks are to read. From any thread."""
+        """Register the addresses of other slots that subtasks read from. Thread-safe."""
         ...
 
     def input_gate(self, deployment: pb.TaskDeployment) -> InputGate:
-        """The joined input channels of the subtask."""
+        """Return the gate that combines the subtask's input channels."""
         ...
 
     def result_partitions(
@@ -50,16 +54,17 @@ class Channels(Protocol):
         specs: Mapping[int, PartitionerSpec],
         user_code: AbstractContextManager[None],
     ) -> Sequence[ResultPartition]:
-        """One partition for each of `deployment.partitions`, in that order.
+        """Return one result partition for each of `deployment.partitions`, in order.
 
-        `specs`: the partitioners of edges that have a blob, by edge index.
-        `user_code` is entered where a partitioner calls functions of the user's.
+        Args:
+            specs: The partitioners of the edges that have a blob, by edge index.
+            user_code: The context manager that is entered when a partitioner calls user functions.
         """
         ...
 
 
 def task_info(job: pb.JobInformation, deployment: pb.TaskDeployment) -> TaskInfo:
-    """Which subtask a deployment describes."""
+    """Return the `TaskInfo` of the subtask that a deployment describes."""
     vertex, attempt = deployment.vertex, deployment.attempt
     restored = TaskRestore.FromString(deployment.restore) if deployment.restore else None
     timed = restored if restored is not None and restored.HasField("watermark") else None
@@ -83,16 +88,16 @@ def task_info(job: pb.JobInformation, deployment: pb.TaskDeployment) -> TaskInfo
 
 
 class TaskFactory:
-    """Makes the tasks of one slot.
+    """The factory for the tasks of one slot.
 
     Args:
-        job: what all tasks share.
-        load_blob: gives a blob of the job by its digest.
-        channels: the slot's data plane.
-        cached_files: name -> local path.
-        clock: the time.
-        work_dir: the slot's own directory; "" where it has none.
-        job_dir: a directory that all slots of the job have here; "" where there is one slot.
+        job: The job information that all tasks share.
+        load_blob: Returns a blob of the job by its digest.
+        channels: The slot's data plane.
+        cached_files: The local paths of cached files, by name.
+        clock: The time source.
+        work_dir: The slot's private directory, or "" if it has none.
+        job_dir: A local directory shared by the job's slots, or "" if there is only one slot.
     """
 
     metrics_interval_ms = METRICS_INTERVAL_MS
@@ -135,10 +140,10 @@ class TaskFactory:
         guard: CancellationGuard,
         wake: Callable[[], None],
     ) -> Task:
-        """The task, connected and set up, not yet open.
+        """Create a task that is connected and set up, but not yet open.
 
         Raises:
-            Exception: whatever the user's modules raise when they are imported by unpickling.
+            Exception: Any error that user modules raise when unpickling imports them.
         """
         edges = {edge.index: edge for edge in deployment.edges}
         specs = self._specs(edges)
@@ -151,10 +156,13 @@ class TaskFactory:
 
         context_class: type[TaskOperatorContext] = TaskOperatorContext
         make_chain: Callable[..., Chain] = Chain
-        if said := self.configuration.get(REHEARSED):
+        if rehearsal_json := self.configuration.get(REHEARSED):
             from flowyarn_engine.taskmanager.task.rehearsal import RehearsedChain, RehearsedContext
 
-            context_class, make_chain = RehearsedContext, partial(RehearsedChain, said, info)
+            context_class, make_chain = (
+                RehearsedContext,
+                partial(RehearsedChain, rehearsal_json, info),
+            )
 
         def make_context(descriptor: OperatorDescriptor, blob: OperatorBlob) -> OperatorContext:
             group = metrics.operator_group(descriptor.name)
@@ -169,8 +177,8 @@ class TaskFactory:
             gate.on_available(wake)
         size = BatchSize(self._rows_max, self.time_slice_ms / 2000)
         restore = TaskRestore.FromString(deployment.restore) if deployment.restore else None
-        caution = SingleRecordBudget.for_task(chain.operators.values(), self.batch)
-        return Task(info, chain, gate, partitions, guard, self._clock, size, restore, caution)
+        budget = SingleRecordBudget.for_task(chain.operators.values(), self.batch)
+        return Task(info, chain, gate, partitions, guard, self._clock, size, restore, budget)
 
     def _specs(self, edges: Mapping[int, JobEdge]) -> dict[int, PartitionerSpec]:
         return {

@@ -1,8 +1,8 @@
 """The loop that runs the subtasks of one pipeline cooperatively, on one thread.
 
-The loop takes mail, lets each task work for a slice, fires timers, and when nobody has anything to
-do sends what is buffered and sleeps. Control messages come in by `deliver`, from any thread; what
-the loop has to say leaves by the `send` it was given. `slot.py` says which task runs in which loop.
+Each turn drains the mailbox, runs every task for one slice, and fires timers. When all tasks are
+idle, the loop flushes buffered output and sleeps. Control messages arrive through `deliver` from
+any thread, and outgoing messages use the `send` callback. `slot.py` assigns tasks to loops.
 """
 
 from __future__ import annotations
@@ -36,26 +36,29 @@ from flowyarn_engine.taskmanager.task.timers import TimerQueue
 
 logger = logging.getLogger(__name__)
 
-#: How long a task may work while others of the slot wait (ms), unless `task.time-slice` is less. It
-#: is short, so that the next task finds its batch still in the processor's cache.
+#: The maximum time that a task runs while other tasks of the slot wait, in milliseconds, unless
+#: `task.time-slice` is shorter. It is short so that the next task finds its batch still in the CPU
+#: cache.
 TURN_MS_MAX: Final = 2.0
 
-#: A slice that took longer (ms) had a function in it that waits, and will again as a rule: before
-#: the next one, all tasks of the loop send what would fall due meanwhile.
+#: A slice longer than this (ms) indicates a blocking function, which will probably block again.
+#: Before that task's next slice, all tasks of the loop flush the output that would become due
+#: during it.
 WAITS_MS: Final = 20.0
 
-#: For so long (ms) a cautious task waits until those behind it have taken what it gave.
+#: The maximum time (ms) that a task in single-record mode waits for downstream tasks to consume its
+#: output.
 TAKEN_MS_MAX: Final = 2.0
 
-#: Sources and sinks: to call their functions again would read and write for a second time.
+#: Source and sink modules. Replaying their functions would repeat reads and writes.
 _AT_THE_ENDS: Final = ("flowyarn_engine.operators.sources.", "flowyarn_engine.operators.sinks.")
 
-#: So much of a job's id tells it from others.
+#: The length of a job ID prefix that is enough to identify the job.
 SHOWN_ID_DIGITS: Final = 8
 
 
 class _Entry(Struct):
-    """A task as the slot keeps it."""
+    """The loop's bookkeeping for one task."""
 
     info: TaskInfo
     attempt: pb.ExecutionAttempt
@@ -66,29 +69,31 @@ class _Entry(Struct):
     checkpoints: TaskCheckpoints | None = None
     #: Events and mail for operators that are busy or not open yet.
     waiting: list[Callable[[], None]] = field(default_factory=list)
-    #: Events that coordinators sent after their cut for a checkpoint; they wait for the task's own
-    #: cut.
+    #: Events that coordinators sent after their snapshot for a checkpoint. They are deferred until
+    #: the task has taken its own snapshot.
     held_back: list[pb.OperatorEvent] = field(default_factory=list)
-    #: How long its last slice took.
+    #: The duration of the last slice.
     slice_ms: float = 0.0
-    #: How its last slice ended. An idle task may send what it holds back, whatever others do.
+    #: The outcome of the last slice. An idle task may flush its output even if other tasks are
+    #: busy.
     outcome: Outcome = Outcome.MORE
-    #: Until when it waits for the tasks behind it (monotonic).
+    #: The monotonic time until which the task waits for downstream tasks.
     after_ms: float = 0.0
 
 
 class TaskLoop:
-    """See the module's text.
+    """A cooperative scheduler for the tasks of one thread.
 
     Args:
-        factory: makes tasks.
-        send: takes what the loop says to the TaskManager; from its thread.
-        mailbox: whoever has data for a task wakes it.
-        interrupt: makes the main thread run `check_cancelled`; from any thread. None: the loop has
-            another thread.
-        clock: the time.
-        interrupted: the loop runs on the user's own main thread: KeyboardInterrupt is the user's,
-            and this is told of it before anybody hears that the tasks have ended.
+        factory: Creates the tasks.
+        send: Sends a message to the TaskManager. Called on the loop's thread.
+        mailbox: The loop's mailbox, which producers wake when they have data for a task.
+        interrupt: A thread-safe callback that causes the main thread to run `check_cancelled`, or
+            None if the loop runs on another thread.
+        clock: The time source.
+        interrupted: Set if the loop runs on the user's main thread, where a KeyboardInterrupt
+            originates from the user. Called with the interrupt before the tasks are reported as
+            ended.
     """
 
     def __init__(
@@ -137,7 +142,7 @@ class TaskLoop:
     # -------------------------------------------------------------------------- from any thread
 
     def deliver(self, message: pb.ToSlot) -> None:
-        """Take a message from the TaskManager. Cancellation reaches user code at once."""
+        """Accept a message from the TaskManager. Cancellation interrupts user code at once."""
         kind = message.WhichOneof("message")
         if kind == "deploy_tasks":
             for deployment in message.deploy_tasks.tasks:
@@ -160,12 +165,12 @@ class TaskLoop:
         return list(self._entries)
 
     def check_cancelled(self) -> None:
-        """Raise TaskCancelled where user code of a cancelled task runs (main thread)."""
+        """Raise TaskCancelled if the main thread is in user code of a cancelled task."""
         for guard in list(self._guards.values()):
             guard.check()
 
     def _interrupt_thread(self) -> None:
-        """Raise TaskCancelled where user code of a cancelled task runs (not the main thread)."""
+        """Raise TaskCancelled in the loop's worker thread if it runs cancelled user code."""
         for guard in list(self._guards.values()):
             assert isinstance(guard, ThreadGuard), "the main thread is interrupted by a signal"
             guard.interrupt(self.thread_id)
@@ -173,7 +178,7 @@ class TaskLoop:
     # -------------------------------------------------------------------------------- the loop
 
     def run(self) -> None:
-        """Run tasks until told to shut down; then close what still runs."""
+        """Run tasks until a shutdown message arrives, then cancel the remaining tasks."""
         self.thread_id = threading.get_ident()
         try:
             while not self._stopping:
@@ -203,14 +208,14 @@ class TaskLoop:
                 self._within(entry, entry.task.flush)
         if self._takes_checkpoints:
             progress |= self._write_state(progress)
-        current.task = None  # what the network has to say is nobody's
+        current.task = None  # network activity belongs to no task
         if progress:
             self._mailbox.wait(0.0)
         else:
             self._sleep()
 
     def _run_task(self, entry: _Entry) -> bool:
-        """One slice of one task; whether there is more to do at once."""
+        """Run one slice of a task, and return whether more work is ready."""
         task = entry.task
         if task is None:
             return False
@@ -225,16 +230,16 @@ class TaskLoop:
             started_ms = self._clock.monotonic_ms()
             if task.single_record_mode and started_ms < entry.after_ms and self._others_take(entry):
                 return True
-            away_ms = inf if task.single_record_mode else entry.slice_ms
-            if away_ms > WAITS_MS:
+            expected_slice_ms = inf if task.single_record_mode else entry.slice_ms
+            if expected_slice_ms > WAITS_MS:
                 for other in self._running:
                     assert other.task is not None, "a running entry has a task"
-                    other.task.flush_ahead(started_ms + away_ms)
+                    other.task.flush_ahead(started_ms + expected_slice_ms)
             outcome = task.run_slice(started_ms + self._turn_ms)
             now_ms = self._clock.monotonic_ms()
             entry.slice_ms = now_ms - started_ms
-            # The next slice may take as long, with a function that sleeps: what falls due meanwhile
-            # leaves now, and the tasks behind this one get it in the same turn.
+            # If a function sleeps, the next slice may take just as long. Flush the output that
+            # would become due by then, so that downstream tasks receive it in this turn.
             if task.single_record_mode:
                 entry.after_ms = now_ms + TAKEN_MS_MAX
                 task.flush_ahead(inf)
@@ -249,17 +254,19 @@ class TaskLoop:
         if outcome is Outcome.DONE:
             self._end(entry, pb.FINISHED)
             return True
-        # What came meanwhile has woken the mailbox.
+        # Any input that arrived in the meantime has already woken the mailbox.
         return outcome is Outcome.MORE or (bool(entry.waiting) and task.quiescent())
 
     def _others_take(self, entry: _Entry) -> bool:
-        """Whether tasks behind this one are busy: with what it gave, perhaps."""
-        behind = self._running[self._running.index(entry) + 1 :]
-        return any([other.outcome is Outcome.MORE for other in behind])
+        """Return whether later tasks in the loop are busy, possibly with this task's output."""
+        downstream = self._running[self._running.index(entry) + 1 :]
+        return any([other.outcome is Outcome.MORE for other in downstream])
 
     def _write_state(self, busy: bool) -> bool:
-        """Write what tasks have taken for checkpoints; whether there is more to do at once."""
-        writing = [one for one in self._running if one.checkpoints and one.checkpoints.writes]
+        """Write the tasks' checkpoint snapshots, and return whether more work is ready."""
+        writing = [
+            entry for entry in self._running if entry.checkpoints and entry.checkpoints.writes
+        ]
         if not writing:
             return False
         until_ms = self._writing_time.begin(self._clock.monotonic_ms(), busy)
@@ -279,9 +286,9 @@ class TaskLoop:
 
     def _fire_timers(self) -> bool:
         fired = False
-        # Timers of a millisecond fire when it is over, since records may still come within it.
-        # Operators are told the time, not just the next timer: with one timer a turn, a busy task
-        # would fall further and further behind.
+        # A timer fires after its millisecond has passed, since records may still arrive within it.
+        # Operators advance to the current time, not just to the next timer. With only one timer per
+        # turn, a busy task would fall further and further behind.
         passed_ms = self._clock.now_ms() - 1
         for timer in self._timers.due(passed_ms):
             entry = self._entries.get(timer.attempt_id)
@@ -292,7 +299,7 @@ class TaskLoop:
         return fired
 
     def _sleep(self) -> None:
-        """Wait for mail, for data, or until something is due by the clock."""
+        """Wait for mail, data, or the next timer, flush or metrics report."""
         now_ms = self._clock.monotonic_ms()
         self._mailbox.wait(self._sleep_s(now_ms))
         slept_s = (self._clock.monotonic_ms() - now_ms) / 1000
@@ -301,7 +308,7 @@ class TaskLoop:
                 entry.task.rested(slept_s)
 
     def _sleep_s(self, now_ms: float) -> float:
-        """How long it is until something is due by the clock."""
+        """Return the seconds until the next timer, flush or metrics report is due."""
         until_ms = self._metrics_due_ms - now_ms
         for entry in self._running:
             assert entry.task is not None, "a running entry has a task"
@@ -313,10 +320,10 @@ class TaskLoop:
             until_ms = min(until_ms, timer_ms + 1 - self._clock.now_ms())
         return max(0.0, until_ms / 1000)
 
-    # ----------------------------------------------------------------------------- life of tasks
+    # ------------------------------------------------------------------------------ task lifecycle
 
     def _handle(self, kind: str | None, message: pb.ToSlot) -> None:
-        """A control message, on the main thread."""
+        """Handle a control message on the loop's thread."""
         if kind == "deploy_tasks":
             self._deploy(message.deploy_tasks)
         elif kind == "cancel_tasks":
@@ -328,14 +335,14 @@ class TaskLoop:
             self._on_operator_event(message.operator_event)
         elif kind == "trigger_checkpoint":
             trigger = message.trigger_checkpoint
-            told = trigger.barrier
+            barrier_message = trigger.barrier
             barrier = Barrier(
-                told.checkpoint_id,
-                told.timestamp_ms,
-                told.stop,
-                told.drain,
-                told.whole,
-                told.base_id,
+                barrier_message.checkpoint_id,
+                barrier_message.timestamp_ms,
+                barrier_message.stop,
+                barrier_message.drain,
+                barrier_message.whole,
+                barrier_message.base_id,
             )
             for _, checkpoints in self._checkpoints_of(trigger.attempt_ids):
                 checkpoints.trigger(barrier)
@@ -357,14 +364,14 @@ class TaskLoop:
     def _checkpoints_of(
         self, attempt_ids: Iterable[str]
     ) -> Iterator[tuple[_Entry, TaskCheckpoints]]:
-        """Those of the tasks that run here."""
+        """Yield the entry and checkpoint handler of each listed task that runs in this loop."""
         for attempt_id in attempt_ids:
             entry = self._entries.get(attempt_id)
             if entry is not None and entry.checkpoints is not None:
                 yield entry, entry.checkpoints
 
     def _deploy(self, message: pb.DeployTasks) -> None:
-        """Make all tasks first, then open them: their channels can be connected meanwhile."""
+        """Create all tasks before opening any, so their channels can connect in the meantime."""
         entries = []
         for deployment in message.tasks:
             info = task_info(self._factory.job, deployment)
@@ -417,7 +424,7 @@ class TaskLoop:
         self._report(entry, pb.RUNNING)
 
     def _on_error(self, entry: _Entry, error: BaseException) -> None:
-        """What an exception means that came out of a task."""
+        """Fail or cancel a task that raised an exception."""
         if isinstance(error, KeyboardInterrupt) and self._interrupted:
             raise error
         operator = entry.task.chain.failed_operator if entry.task is not None else None
@@ -434,7 +441,7 @@ class TaskLoop:
         self._release(entry)
 
     def _keep_call(self, entry: _Entry, error: BaseException) -> bool:
-        """Tell what the user's function was called with, for `flow debug`; False if none was."""
+        """Report the failed call for `flow debug`, and return whether one was captured."""
         step = None if entry.task is None else entry.task.chain.failed_step
         if step is None or not (self._factory.keeps_failed_calls and isinstance(error, Exception)):
             return False
@@ -444,7 +451,7 @@ class TaskLoop:
 
         try:
             call = failed_call(error, entry.info, *step, self._clock.now_ms())
-        except Exception:  # a user's objects may do anything when they are looked at
+        except Exception:  # inspecting user objects can raise anything
             logger.warning("what the function was called with is not kept", exc_info=True)
             return False
         if call is None:
@@ -489,11 +496,11 @@ class TaskLoop:
     # ------------------------------------------------------------------------- calls into a task
 
     def _give(self, entry: _Entry, action: Callable[[], None]) -> None:
-        """Call into the chain of a task once it is open.
+        """Call into a task's chain, deferring the call until the task is open.
 
-        Mail and events reach it even while it is suspended: it may be for them that it waits. What
-        they make it emit waits in the chain, where it has to. Only a task that holds still behind
-        the job's last checkpoint is to emit nothing.
+        Mail and events are delivered even to a suspended chain, which may be waiting for them. The
+        chain buffers the resulting output if necessary. Calls are also deferred while the task is
+        paused after the job's final checkpoint, because it must not emit then.
         """
         if entry.task is None or entry.state != pb.RUNNING or entry.task.holds_still:
             entry.waiting.append(action)
@@ -501,14 +508,14 @@ class TaskLoop:
             self._within(entry, action)
 
     def _give_in_order(self, entry: _Entry, action: Callable[[], None]) -> None:
-        """Call into the chain as soon as it has room and holds no unfinished work."""
+        """Call into the chain as soon as it has output capacity and no unfinished work."""
         if entry.state == pb.RUNNING and entry.task is not None and entry.task.quiescent():
             self._within(entry, action)
         else:
             entry.waiting.append(action)
 
     def _within(self, entry: _Entry, action: Callable[[], None]) -> None:
-        """Call `action`; what it raises is the task's failure."""
+        """Call `action`, and treat any exception as a failure of the task."""
         current.task = entry.info
         try:
             action()
@@ -535,10 +542,10 @@ class TaskLoop:
                 self._release_events(entry)
 
     def _release_events(self, entry: _Entry) -> None:
-        """Give operators their events, but for those that were sent behind a cut still to come.
+        """Deliver operator events, except those sent after a snapshot the task has yet to take.
 
-        What such an event brings is not in the coordinator's snapshot as gone, so it must not be in
-        the task's as there.
+        The coordinator's snapshot does not record such an event as sent, so the task's snapshot
+        must not record it as received.
         """
         task, passed = entry.task, entry.checkpoints.passed if entry.checkpoints else 0
         events, entry.held_back = entry.held_back, []

@@ -1,4 +1,4 @@
-"""What a task reports about itself: Flink's metric names, and the user's own."""
+"""Task metrics: built-in metrics under Flink's names, and user-defined metrics."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ if TYPE_CHECKING:
 
 
 class TaskMetricsReporter:
-    """Collects the numbers of one task, on its thread."""
+    """Collects the metrics of one task, on the task's thread."""
 
     def __init__(self, info: TaskInfo, clock_s: Callable[[], float] = time.monotonic) -> None:
         self._info = info
@@ -26,18 +26,19 @@ class TaskMetricsReporter:
         self._work_rates = Rates(clock_s=clock_s)
 
     def operator_group(self, operator_name: str) -> OperatorMetricGroup:
-        """Where that operator's own metrics live."""
+        """Return the operator's metric group, creating it if necessary."""
         return self._groups.setdefault(operator_name, OperatorMetricGroup())
 
     def io(self, task: Task | None) -> pb.IoMetrics:
-        """Totals since the task began."""
+        """Return the I/O totals since the task started."""
         if task is None:
             return pb.IoMetrics(input_watermark=NO_TIMESTAMP)
         records = list(task.chain.records().values())
         inputs, (sent, idle) = task.input_watermarks, task.chain.output_watermark()
         return pb.IoMetrics(
-            # For metrics, the input of a source is what it reads, and the output of the last task
-            # is what its sink took. Otherwise a job that is one chain would show no records at all.
+            # A source's input counts the records that it reads, and the last task's output counts
+            # the records that its sink received. Otherwise a single-chain job would show no records
+            # at all.
             records_in=records[0][1] if task.gate is None else records[0][0],
             records_out=(
                 sum(_count(p, "records_out") for p in task.partitions)
@@ -58,10 +59,10 @@ class TaskMetricsReporter:
         )
 
     def collect(self, task: Task | None, now_ms: int) -> pb.TaskMetrics:
-        """Totals, their rates over the last minute, and the operators' metrics.
+        """Return the totals, their rates over the last minute, and the operator metrics.
 
         Args:
-            now_ms: processing time, against which the watermark's lag is measured.
+            now_ms: The processing time against which the watermark lag is measured.
         """
         io = self.io(task)
         report = pb.TaskMetrics(attempt_id=self._info.attempt_id, io=io)
@@ -93,7 +94,7 @@ class TaskMetricsReporter:
         return report
 
     def _busy_parts(self, task: Task, busy_ms: float) -> dict[str, float]:
-        """The busy milliseconds of a second, divided as the slices of the last minute were."""
+        """Divide the busy time into computing, waiting and engine time, by last minute's shares."""
         work = task.work
         spent = {"Computing": work.computing, "Waiting": work.waiting, "Engine": work.engine}
         rates = self._work_rates.of(spent)
@@ -105,38 +106,40 @@ class TaskMetricsReporter:
 
 
 def _queue(task: Task, rates: Mapping[str, float]) -> dict[str, float]:
-    """The records that wait for a task, and how long it needs for them at its recent pace."""
+    """Return the input queue length and the time to process it at the recent rate."""
     if task.gate is None:
         return {}
-    records, taken = task.queued_records, rates["numRecordsIn"]
+    records, input_rate = task.queued_records, rates["numRecordsIn"]
     return {
         "inputQueueRecords": records,
-        "estimatedTimeToConsumeBuffersMs": records * rates["busyTimeMs"] / taken if taken else 0.0,
+        "estimatedTimeToConsumeBuffersMs": records * rates["busyTimeMs"] / input_rate
+        if input_rate
+        else 0.0,
     }
 
 
 def _lag(io: pb.IoMetrics, now_ms: int) -> dict[str, float]:
-    """How far a task's event time is behind the clock, while it has one."""
+    """Return the `watermarkLag` metric, or nothing if the task has no finite watermark."""
     watermark = io.input_watermark
     if watermark == NO_TIMESTAMP and io.HasField("output_watermark"):
-        watermark = io.output_watermark  # the task is a source, or makes the watermarks
+        watermark = io.output_watermark  # the task is a source or generates watermarks
     if watermark in (NO_TIMESTAMP, MAX_WATERMARK):
         return {}
     return {"watermarkLag": now_ms - watermark}
 
 
 def _operator_counts(task: Task) -> dict[str, float]:
-    """The records of each operator of the chain, which counts them a batch at a time."""
+    """Return the record counts of each operator. The chain updates them once per batch."""
     counts: dict[str, float] = {}
     is_source = task.gate is None
-    for name, (taken, given) in task.chain.records_by_name().items():
+    for name, (records_in, records_out) in task.chain.records_by_name().items():
         scope = plain(name)
-        counts[f"{scope}.numRecordsIn"] = given if is_source else taken
-        counts[f"{scope}.numRecordsOut"] = given
+        counts[f"{scope}.numRecordsIn"] = records_out if is_source else records_in
+        counts[f"{scope}.numRecordsOut"] = records_out
         is_source = False  # only the first operator of a chain can be a source
     return counts
 
 
 def _count(counted: object, name: str) -> int:
-    """A counter of a gate or partition; 0 where it keeps none (local channels count no bytes)."""
+    """Return a gate's or partition's counter, or 0 if absent (local channels count no bytes)."""
     return int(getattr(counted, name, 0))

@@ -1,4 +1,4 @@
-"""How a task's slices end, and where its time goes."""
+"""Slice outcomes and time accounting for tasks."""
 
 from __future__ import annotations
 
@@ -6,16 +6,16 @@ import enum
 
 
 class Outcome(enum.Enum):
-    """How a slice ended."""
+    """The reason that a slice ended."""
 
-    MORE = "MORE"  # the task has more to do at once
+    MORE = "MORE"  # the task has more work ready
     IDLE = "IDLE"  # the task has nothing to do until it is woken
     BLOCKED = "BLOCKED"  # an output of the task is full
     DONE = "DONE"  # the task's operators have finished and are closed
 
 
 class TaskTimes:
-    """How long a task worked, waited for input and waited for room, in seconds so far."""
+    """The cumulative busy, idle and backpressured time of a task, in seconds."""
 
     __slots__ = ("_outcome", "_since", "back_pressured", "busy", "idle")
 
@@ -27,7 +27,7 @@ class TaskTimes:
         self._outcome = Outcome.IDLE
 
     def resumed(self, now: float) -> None:
-        """A slice begins."""
+        """Record the start of a slice."""
         if self._since is not None:
             waited = now - self._since
             if self._outcome is Outcome.BLOCKED:
@@ -41,7 +41,7 @@ class TaskTimes:
         self._since = now
 
     def paused(self, now: float, outcome: Outcome) -> None:
-        """A slice ends."""
+        """Record the end of a slice."""
         if self._since is not None:
             self.busy += now - self._since
         self._since = now

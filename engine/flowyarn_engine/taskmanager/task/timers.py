@@ -1,4 +1,4 @@
-"""Processing-time timers of a slot's operators: a heap, and what is due. Pure."""
+"""A heap of processing-time timers for a slot's operators. Uses no clock or I/O."""
 
 from __future__ import annotations
 
@@ -7,7 +7,7 @@ from typing import NamedTuple
 
 
 class Timer(NamedTuple):
-    """One request of an operator to be called."""
+    """An operator's request for a callback at a processing time."""
 
     when_ms: int
     attempt_id: str
@@ -15,31 +15,31 @@ class Timer(NamedTuple):
 
 
 class TimerQueue:
-    """Timers in order of time. Asking twice for the same instant gives one call."""
+    """Timers ordered by time. Duplicate registrations fire only once."""
 
     def __init__(self) -> None:
         self._heap: list[Timer] = []
         self._known: set[Timer] = set()
 
     def register(self, attempt_id: str, operator_id: str, when_ms: int) -> None:
-        """Remember a request."""
+        """Add a timer unless it is already registered."""
         timer = Timer(when_ms, attempt_id, operator_id)
         if timer not in self._known:
             self._known.add(timer)
             heapq.heappush(self._heap, timer)
 
     def next_ms(self) -> int | None:
-        """When the first timer is due (processing time); None: there is none."""
+        """Return the processing time of the earliest timer, or None if there are no timers."""
         return self._heap[0].when_ms if self._heap else None
 
     def due(self, now_ms: int) -> list[Timer]:
-        """Take what is due at `now_ms`, earliest first."""
-        taken = []
+        """Remove and return the timers that are due at `now_ms`, earliest first."""
+        due_timers = []
         while self._heap and self._heap[0].when_ms <= now_ms:
             timer = heapq.heappop(self._heap)
             self._known.discard(timer)
-            taken.append(timer)
-        return taken
+            due_timers.append(timer)
+        return due_timers
 
     def forget(self, attempt_id: str) -> None:
         """Drop every timer of a task that has ended."""

@@ -1,13 +1,13 @@
-"""The watermark valve: many channels' watermarks and idleness in, one of each out.
+"""The watermark valve, which combines the watermarks and idleness of many channels.
 
-The watermark of an input is the least of its active channels'. An idle channel holds nothing back;
-one that becomes active again counts from when it has caught up with the watermark, so that time
-never goes back. A channel that has ended counts no more.
+The watermark of an input is the minimum over its active channels. Idle and ended channels are
+ignored. A channel that becomes active again is included only after it has caught up with the
+watermark, so event time never moves backward.
 
-Where an operator has two inputs, they are joined in the same way, but one that wakes counts at
-once: the other waits for it, so that what comes from it is not late.
+The two inputs of an operator are combined in the same way, except that a reactivated input is
+included immediately. The other input waits for it, so that its records are not late.
 
-Pure: it knows nothing of channels but their numbers, nor of clocks.
+The valve has no side effects, identifies channels only by index, and uses no clock.
 """
 
 from __future__ import annotations
@@ -24,13 +24,13 @@ class _Channel(Struct):
     watermark: int = NO_TIMESTAMP
     idle: bool = False
     ended: bool = False
-    #: Whether the channel has caught up with the task's watermark. After being idle, a channel
-    #: counts again only then.
+    #: Whether the channel has caught up with the task's watermark. A previously idle channel is
+    #: ignored until then.
     aligned: bool = True
 
 
 class Progress(Struct, frozen=True):
-    """What the task has to tell its operators: None where nothing changed."""
+    """A watermark and idleness update for the operators. None means unchanged."""
 
     watermark: int | None = None
     idle: bool | None = None
@@ -43,8 +43,8 @@ class WatermarkValve:
     """Combines the channels of one input.
 
     Args:
-        num_channels: how many there are.
-        waits: a channel that wakes is waited for until it has caught up.
+        num_channels: The number of channels.
+        waits: Whether a reactivated channel holds back the watermark until it has caught up.
     """
 
     def __init__(self, num_channels: int, *, waits: bool = False) -> None:
@@ -54,9 +54,9 @@ class WatermarkValve:
         self._idle = False
         #: The number of channels that have not ended, and how many of these are not idle.
         self._open = self._active = num_channels
-        #: The number of channels whose watermark is the least, and holds the task's back. Only when
-        #: there are none left are all channels compared: to do so for each watermark would cost by
-        #: the square of the channels.
+        #: The number of channels that hold back the task's watermark. All channels are compared
+        #: only when this reaches 0, because comparing on every watermark would be quadratic in the
+        #: number of channels.
         self._holding = num_channels
 
     @property
@@ -66,50 +66,52 @@ class WatermarkValve:
 
     @property
     def inputs(self) -> tuple[int, ...]:
-        """The watermark of each input: there is one."""
+        """The watermark of the only input, as a tuple."""
         return (self._watermark,)
 
     @property
     def ended(self) -> bool:
-        """Whether all channels have."""
+        """Whether all channels have ended."""
         return not self._open
 
     def restore(self, timestamp_ms: int) -> None:
-        """Begin where a checkpoint was taken: as if all channels had come that far."""
+        """Restore a checkpointed watermark, as if every channel had reached it."""
         self._watermark = timestamp_ms
         for channel in self._channels:
             channel.watermark = timestamp_ms
         self._holding = sum(map(self._holds, self._channels))
 
     def watermark(self, channel: int, timestamp_ms: int) -> int | None:
-        """A watermark of an active channel; the new combined one, or None if it stays."""
+        """Process a channel's watermark. Return the new combined watermark, or None if
+        unchanged.
+        """
         state = self._channels[channel]
         if state.ended or timestamp_ms <= state.watermark:
             return None
         if state.idle:
-            # From an idle channel only the last watermark counts, which says that the channel is
-            # about to end.
+            # An idle channel's watermarks are ignored, except for the final watermark, which
+            # signals that the channel is about to end.
             if timestamp_ms == MAX_WATERMARK:
                 state.watermark = timestamp_ms
             return None
-        held = self._holds(state)
+        was_holding = self._holds(state)
         state.watermark = timestamp_ms
         if not state.aligned and timestamp_ms >= self._watermark:
             state.aligned = True
-        self._holding += self._holds(state) - held
+        self._holding += self._holds(state) - was_holding
         return self._advance()
 
     def status(self, channel: int, idle: bool) -> Progress:
-        """A channel became idle, or active again."""
+        """Mark a channel as idle or active, and return the resulting update."""
         state = self._channels[channel]
         if state.ended or state.idle == idle:
             return _NOTHING
-        held = self._holds(state)
+        was_holding = self._holds(state)
         state.idle = idle
         self._active += -1 if idle else 1
         if idle:
             state.aligned = False
-            self._holding -= held
+            self._holding -= was_holding
             return self._left(held_back=self._waits or state.watermark == self._watermark)
         state.aligned = self._waits or state.watermark >= self._watermark
         self._holding += self._holds(state)
@@ -119,7 +121,7 @@ class WatermarkValve:
         return _NOTHING
 
     def end(self, channel: int) -> Progress:
-        """A channel has ended (its last watermark came before)."""
+        """Mark a channel as ended after its last watermark, and return the resulting update."""
         state = self._channels[channel]
         if state.ended:
             return _NOTHING
@@ -131,11 +133,10 @@ class WatermarkValve:
         return self._left(held_back=True)
 
     def _left(self, held_back: bool) -> Progress:
-        """After a channel stopped counting; it may have held back the others."""
+        """Return the update after a channel, which may have held back others, idles or ends."""
         if self._active:
             return Progress(watermark=self._advance())
-        # No channel is active. The watermarks that they had sent still hold, so the furthest of
-        # them counts.
+        # No channel is active. Their earlier watermarks remain valid, so use the highest.
         furthest = max((c.watermark for c in self._channels), default=NO_TIMESTAMP)
         if not self._open:
             furthest = min((c.watermark for c in self._channels), default=MAX_WATERMARK)
@@ -148,7 +149,7 @@ class WatermarkValve:
         return Progress(watermark=watermark)
 
     def _holds(self, state: _Channel) -> bool:
-        """Whether the watermark cannot go on before the channel's does."""
+        """Return whether the channel prevents the combined watermark from advancing."""
         counts = state.aligned and not state.idle and not state.ended
         return counts and state.watermark <= self._watermark
 
@@ -164,17 +165,19 @@ class WatermarkValve:
 
 
 class TwoInputValve:
-    """Combines the channels of an operator's two inputs; see the module's text.
+    """Combines the channels of an operator's two inputs, as the module docstring describes.
 
     Args:
-        input_index: the input of each channel.
+        input_index: The input index of each channel.
     """
 
     def __init__(self, input_index: Sequence[int]) -> None:
         self._input_index = input_index
-        #: The number of each channel within its input.
-        self._number = [input_index[:channel].count(one) for channel, one in enumerate(input_index)]
-        self._inputs = [WatermarkValve(input_index.count(one)) for one in range(2)]
+        #: The index of each channel within its input.
+        self._number = [
+            input_index[:channel].count(index) for channel, index in enumerate(input_index)
+        ]
+        self._inputs = [WatermarkValve(input_index.count(index)) for index in range(2)]
         self._joined = WatermarkValve(2, waits=True)
 
     @property
@@ -185,41 +188,45 @@ class TwoInputValve:
     @property
     def inputs(self) -> tuple[int, ...]:
         """The watermark of each input."""
-        return tuple(one.current for one in self._inputs)
+        return tuple(valve.current for valve in self._inputs)
 
     def restore(self, timestamp_ms: int) -> None:
-        """As `WatermarkValve.restore`."""
+        """Restore a checkpointed watermark, as if every channel had reached it."""
         for valve in (*self._inputs, self._joined):
             valve.restore(timestamp_ms)
 
     def watermark(self, channel: int, timestamp_ms: int) -> int | None:
-        """As `WatermarkValve.watermark`."""
+        """Process a channel's watermark. Return the new combined watermark, or None if
+        unchanged.
+        """
         index = self._input_index[channel]
         advanced = self._inputs[index].watermark(self._number[channel], timestamp_ms)
         return None if advanced is None else self._joined.watermark(index, advanced)
 
     def status(self, channel: int, idle: bool) -> Progress:
-        """As `WatermarkValve.status`."""
+        """Mark a channel as idle or active, and return the resulting update."""
         index = self._input_index[channel]
         return self._join(index, self._inputs[index].status(self._number[channel], idle))
 
     def end(self, channel: int) -> Progress:
-        """As `WatermarkValve.end`."""
+        """Mark a channel as ended after its last watermark, and return the resulting update."""
         index = self._input_index[channel]
         return self._join(index, self._inputs[index].end(self._number[channel]))
 
     def _join(self, index: int, progress: Progress) -> Progress:
-        """What the progress of one input means for both."""
-        joined, told = self._joined, []
+        """Apply one input's update, and return the combined update for both inputs."""
+        joined, updates = self._joined, []
         if progress.idle is False:
-            told.append(joined.status(index, False))
+            updates.append(joined.status(index, False))
         if progress.watermark is not None:
-            told.append(Progress(watermark=joined.watermark(index, progress.watermark)))
+            updates.append(Progress(watermark=joined.watermark(index, progress.watermark)))
         if progress.idle:
-            told.append(joined.status(index, True))
+            updates.append(joined.status(index, True))
         if self._inputs[index].ended:
-            told.append(joined.end(index))
+            updates.append(joined.end(index))
         return Progress(
-            watermark=next((o.watermark for o in reversed(told) if o.watermark is not None), None),
-            idle=next((o.idle for o in reversed(told) if o.idle is not None), None),
+            watermark=next(
+                (o.watermark for o in reversed(updates) if o.watermark is not None), None
+            ),
+            idle=next((o.idle for o in reversed(updates) if o.idle is not None), None),
         )

@@ -1,1 +1,1 @@
-"""MySQL and MariaDB: tables, and the binary log of their changes."""
+"""Change data capture for MySQL and MariaDB, using table snapshots and the binlog."""

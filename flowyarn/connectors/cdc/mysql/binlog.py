@@ -1,7 +1,8 @@
-"""Events of the binary log of MySQL and MariaDB: bytes to values.
+"""Parsing of MySQL and MariaDB binlog events.
 
-Pure: no connection, no state. An event is the bytes from its header on, without the checksum behind
-it. What rows hold is read by `binlog_rows.py`, with what a `TableMap` says of their columns.
+The functions are pure and need no connection. An event is passed as bytes that include the header
+but not the trailing checksum. Row values are decoded by `binlog_rows.py`, using the column metadata
+in a `TableMap`.
 """
 
 from __future__ import annotations
@@ -11,7 +12,7 @@ import zlib
 from collections.abc import Iterator
 from typing import Final, NamedTuple
 
-#: Numbers of event types (`Log_event_type`); those from 160 on are MariaDB's.
+#: Event type codes (`Log_event_type`). Codes from 160 up are specific to MariaDB.
 QUERY: Final = 2
 ROTATE: Final = 4
 FORMAT_DESCRIPTION: Final = 15
@@ -43,12 +44,13 @@ _table_number = slice(HEADER_BYTES, HEADER_BYTES + 6)
 
 
 class Header(NamedTuple):
-    """What is in front of every event.
+    """The common header of all binlog events.
 
     Attributes:
-        time_s: when its statement began, in seconds since 1970. event_type: `QUERY` and so on.
-        size: of the event, with its checksum, in bytes. end: where the next event begins in the
-        file: the lower 32 bits; 0 for one that is in no file.
+        time_s: The start time of the event's statement, in seconds since the epoch.
+        event_type: The event type code, such as `QUERY`.
+        size: The size of the event in bytes, including the checksum.
+        end: The lower 32 bits of the next event's file offset, or 0 if the event is not in a file.
     """
 
     time_s: int
@@ -60,12 +62,12 @@ class Header(NamedTuple):
 
 
 def read_header(event: bytes) -> Header:
-    """The header of an event."""
+    """Parse the header of an event."""
     return Header(*_header(event))
 
 
 def length_encoded(data: bytes, at: int) -> tuple[int, int]:
-    """A number of one to nine bytes, and where it ends."""
+    """Read a length-encoded integer (1 to 9 bytes) and return it with its end offset."""
     first = data[at]
     if first < 251:
         return first, at + 1
@@ -77,25 +79,26 @@ def length_encoded(data: bytes, at: int) -> tuple[int, int]:
 
 
 def read_rotate(event: bytes) -> tuple[str, int]:
-    """The file that is read from now on, and the position there."""
+    """Return the binlog file and offset that a `ROTATE` event points to."""
     at = HEADER_BYTES + 8
     return event[at:].decode(), int.from_bytes(event[HEADER_BYTES:at], "little")
 
 
 def read_gtid(event: bytes) -> tuple[str, int]:
-    """The GTID of the transaction that begins: its source and number (MySQL)."""
-    at = HEADER_BYTES + 1  # the flags before it are skipped
+    """Return the source UUID and transaction number from a MySQL `GTID` event."""
+    at = HEADER_BYTES + 1  # skip the flags byte
     source = event[at : at + 16].hex()
     parts = source[:8], source[8:12], source[12:16], source[16:20], source[20:]
     return "-".join(parts), int.from_bytes(event[at + 16 : at + 24], "little")
 
 
 class MariaDbGtid(NamedTuple):
-    """Names a transaction of MariaDB.
+    """The GTID and flags of a MariaDB transaction.
 
     Attributes:
-        is_statement: what follows is one statement that commits itself, as CREATE TABLE.
-        is_prepared: it is the first half of an XA transaction.
+        is_statement: Whether the transaction is a single statement that commits implicitly, such as
+            CREATE TABLE.
+        is_prepared: Whether this is the prepare phase of an XA transaction.
     """
 
     domain: int
@@ -106,14 +109,14 @@ class MariaDbGtid(NamedTuple):
 
 
 def read_mariadb_gtid(event: bytes) -> MariaDbGtid:
-    """The GTID of the transaction that begins (MariaDB)."""
+    """Parse the `MARIADB_GTID` event that starts a transaction."""
     number, domain, flags = struct.unpack_from("<QIB", event, HEADER_BYTES)
     server_id = int.from_bytes(event[5:9], "little")
     return MariaDbGtid(domain, server_id, number, bool(flags & 1), bool(flags & 64))
 
 
 def read_query(event: bytes, event_type: int = QUERY) -> tuple[str, str]:
-    """The default database of a statement, and the statement."""
+    """Return the default database and the SQL statement of a query event."""
     schema_size, _, status_size = struct.unpack_from("<BHH", event, HEADER_BYTES + 8)
     at = HEADER_BYTES + 13 + status_size
     end = at + schema_size
@@ -124,12 +127,12 @@ def read_query(event: bytes, event_type: int = QUERY) -> tuple[str, str]:
 
 
 def _unpacked(data: bytes) -> bytes:
-    """What MariaDB compressed: in front are the number of bytes that tell a size, and that size."""
+    """Decompress MariaDB data, skipping the width byte and the size that precede it."""
     return zlib.decompress(data[1 + (data[0] & 7) :])
 
 
 def unpack_transaction(event: bytes) -> Iterator[bytes]:
-    """The events of a transaction that is compressed (`binlog_transaction_compression`)."""
+    """Yield the events of a compressed transaction (`binlog_transaction_compression`)."""
     import pyarrow as pa
 
     fields: dict[int, int] = {}
@@ -141,7 +144,8 @@ def unpack_transaction(event: bytes) -> Iterator[bytes]:
         size, at = length_encoded(event, at)
         fields[field], _ = length_encoded(event, at)
         at += size
-    # Fields: 1 is the size, 2 the compression (0: zstd, 255: none), 3 the size when unpacked.
+    # Field 1 is the payload size, 2 the compression (0: zstd, 255: none), and 3 the uncompressed
+    # size.
     data = event[at : at + fields[1]]
     if fields.get(2, 0) == 0:
         data = pa.decompress(data, decompressed_size=fields[3], codec="zstd", asbytes=True)
@@ -156,21 +160,22 @@ def unpack_transaction(event: bytes) -> Iterator[bytes]:
 
 
 def table_number(event: bytes) -> bytes:
-    """What joins a `TABLE_MAP` event with those of its rows."""
+    """Return the table ID that links a `TABLE_MAP` event to its row events."""
     return event[_table_number]
 
 
 def table_definition(event: bytes) -> bytes:
-    """All that a `TABLE_MAP` event says, without the number that is new each time."""
+    """Return the body of a `TABLE_MAP` event without the table ID, which is not stable."""
     return event[HEADER_BYTES + 6 :]
 
 
 class LoggedRows(NamedTuple):
-    """The rows of an event, still as bytes.
+    """The undecoded rows of a row event.
 
     Attributes:
-        data: has them from `begin` to its end; updated ones come in pairs, before and after.
-        is_whole: all columns are there, of both.
+        data: A buffer that contains the rows from offset `begin` to its end. An update is a pair of
+            a before image and an after image.
+        is_whole: Whether every row image contains all columns.
     """
 
     data: bytes
@@ -179,7 +184,7 @@ class LoggedRows(NamedTuple):
 
 
 def read_rows(event: bytes, event_type: int) -> LoggedRows:
-    """Where the rows of an event are."""
+    """Locate the rows in a row event, decompressing them if necessary."""
     at = HEADER_BYTES + 8
     if event_type in _SECOND_VERSION:
         at += int.from_bytes(event[at : at + 2], "little")
@@ -187,7 +192,7 @@ def read_rows(event: bytes, event_type: int) -> LoggedRows:
     is_whole = True
     for _ in range(2 if event_type in UPDATED else 1):
         begin, at = at, at + (count + 7) // 8
-        # Bits behind the last column may be set, and are ignored.
+        # Ignore the padding bits after the last column, which may be set.
         missing = ~int.from_bytes(event[begin:at], "little") & ((1 << count) - 1)
         is_whole = is_whole and not missing
     if event_type not in _COMPRESSED:

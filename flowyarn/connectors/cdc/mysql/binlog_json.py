@@ -1,8 +1,8 @@
-"""MySQL's binary JSON, as the log has it: to the text that a query gives for the same value.
+"""Conversion of MySQL's binary JSON in the binlog to the string that a query returns.
 
-Each value is a type and a place; lists and objects begin with the places of what is in them,
-counted from their own beginning. Small ones have places of 2 bytes, large ones of 4
-(`sql-common/json_binary.h` of MySQL).
+Each value has a type and an offset. Arrays and objects start with the offsets of their elements,
+relative to the start of the container. Offsets take 2 bytes in small containers and 4 bytes in
+large containers. See `sql-common/json_binary.h` in the MySQL source.
 """
 
 from __future__ import annotations
@@ -26,10 +26,10 @@ _STRING: Final = 12
 _OPAQUE: Final = 15
 
 _LITERALS: Final = {0: "null", 1: "true", 2: "false"}
-#: Type of a number -> its `struct` code.
+#: Maps each integer type to its `struct` format.
 _NUMBERS: Final = {5: "<h", 6: "<H", 7: "<i", 8: "<I", 9: "<q", 10: "<Q"}
-#: Types whose values stand directly in a list, not at an offset: for small lists, and for large
-#: ones.
+#: Types whose values are inlined instead of stored at an offset. The first set applies to small
+#: containers, and the second to large containers.
 _INLINED: Final = (frozenset({_LITERAL, 5, 6}), frozenset({_LITERAL, 5, 6, 7, 8}))
 #: MySQL writes a number without an exponent if its decimal point is at most this far from the first
 #: digit.
@@ -37,10 +37,10 @@ _PLAIN_DIGITS_MAX: Final = 15
 
 
 def read_json(data: bytes) -> str:
-    """The text of a JSON value. An empty one stands for null.
+    """Convert a binary JSON value to a JSON string. Empty input is treated as null.
 
     Raises:
-        InputError: If the value is damaged.
+        InputError: If the value is corrupt.
     """
     try:
         return "".join(_value(data, data[0], 1)) if data else "null"
@@ -68,7 +68,7 @@ def _value(data: bytes, type_code: int, at: int) -> Iterator[str]:
 
 
 def _container(data: bytes, type_code: int, begin: int) -> Iterator[str]:
-    """A list or an object."""
+    """Yield the string fragments of a JSON array or object."""
     is_object = type_code <= _LARGE_OBJECT
     is_large = type_code in (_LARGE_OBJECT, _LARGE_LIST)
     width = 4 if is_large else 2
@@ -85,8 +85,8 @@ def _container(data: bytes, type_code: int, begin: int) -> Iterator[str]:
             yield ", "
         if is_object:
             key = keys + index * (width + 2)
-            place = begin + number(key)
-            yield _quoted(data[place : place + number(key + width, 2)]) + ": "
+            key_offset = begin + number(key)
+            yield _quoted(data[key_offset : key_offset + number(key + width, 2)]) + ": "
         entry = values + index * (width + 1)
         inlined = data[entry] in _INLINED[is_large]
         yield from _value(data, data[entry], entry + 1 if inlined else begin + number(entry + 1))
@@ -94,7 +94,7 @@ def _container(data: bytes, type_code: int, begin: int) -> Iterator[str]:
 
 
 def _sized(data: bytes, at: int) -> bytes:
-    """Bytes behind their number: 7 bits a byte, the last of which has no eighth."""
+    """Read bytes that are prefixed with their length as a varint (7 bits per byte)."""
     size = shift = 0
     while True:
         byte = data[at]
@@ -110,7 +110,7 @@ def _quoted(text: bytes) -> str:
 
 
 def double_text(value: float) -> str:
-    """A floating-point number as MySQL writes it in JSON."""
+    """Format a floating-point number the way MySQL does in JSON."""
     sign, numerals, exponent = Decimal(repr(value)).normalize().as_tuple()
     assert isinstance(exponent, int), "JSON has no infinity"
     digits = "".join(map(str, numerals))
@@ -127,7 +127,7 @@ def double_text(value: float) -> str:
 
 
 def _opaque(type_code: int, data: bytes) -> str:
-    """A value of a type that JSON does not have, made by CAST."""
+    """Format a value of a MySQL type that JSON lacks, as created by CAST."""
     if type_code in _OPAQUE_TEXTS:
         return _OPAQUE_TEXTS[type_code](data)
     return f'"base64:type{type_code}:{base64.b64encode(data).decode()}"'
@@ -138,7 +138,7 @@ def _decimal(data: bytes) -> str:
 
 
 def _packed(data: bytes) -> tuple[Any, ...]:
-    """Year and month, day, hour, minute, second, microseconds."""
+    """Unpack a temporal value into (year * 13 + month, day, hour, minute, second, micros)."""
     number = int.from_bytes(data, "little", signed=True)
     micros, number = abs(number) & 0xFFFFFF, abs(number) >> 24
     return number >> 22, number >> 17 & 31, number >> 12 & 31, number >> 6 & 63, number & 63, micros

@@ -1,8 +1,8 @@
-"""A reader of a table's rows in the binary log, compiled for its columns.
+"""Code generation for decoding a table's rows in the binlog.
 
-Rows have no structure of their own: what a value takes depends on the columns before it. So
-Python's code is made for each table, in which columns of fixed size that stand together are read by
-one `struct.Struct`. (An interpreter of column types takes ten times as long.)
+Rows are not self-describing, so the offset of a value depends on the preceding columns. Python code
+is generated for each table, and adjacent fixed-size columns are read with a single `struct.Struct`.
+Interpreting the column types instead takes ten times as long.
 """
 
 from __future__ import annotations
@@ -39,18 +39,18 @@ from flowyarn.connectors.cdc.mysql.values import (
 #: Reads the rows between two offsets in an event.
 RowReader = Callable[[bytes, int, int], list[Values]]
 
-#: Type of a column -> the `struct` code of its values.
+#: Maps each column type to the `struct` format of its values.
 _PLAIN: Final = {1: "b", 2: "h", 3: "i", 5: "d", 8: "q"}
 
 
 class _Layout(NamedTuple):
-    """How a column's value is read.
+    """The binary layout of a column's values.
 
     Attributes:
-        code: of `struct`, for a value of fixed size; "": its length is in front of it.
-        length_bytes: of that length.
-        convert: makes the value of what was read; None: it is that.
-        codec: of texts; "": they are bytes.
+        code: The `struct` format of a fixed-size value, or "" for a length-prefixed value.
+        length_bytes: The size of the length prefix in bytes.
+        convert: Converts the raw value to the column value. None means no conversion.
+        codec: The codec of a string column, or "" to leave the value as bytes.
     """
 
     code: str
@@ -60,23 +60,23 @@ class _Layout(NamedTuple):
 
 
 def can_read(column: LoggedColumn) -> bool:
-    """Whether there is a reader for columns of this type."""
+    """Return whether the column's type and character set can be decoded."""
     return column.type_code in _LAYOUTS and bool(codec_of(column.charset))
 
 
 def row_reader(columns: Sequence[LoggedColumn], wanted: Sequence[int]) -> RowReader:
-    """Compile a reader of rows.
+    """Compile a row reader for a table.
 
     Args:
-        columns: of the table; those of all types in the log that are not wanted are stepped over.
-        wanted: the positions of those whose values are given, in their order.
+        columns: All columns of the table, as described by the binlog.
+        wanted: The indexes of the columns to return, in output order. Other columns are skipped.
     """
     layouts = [_LAYOUTS[column.type_code](column) for column in columns]
     return _Code(layouts, frozenset(wanted)).compiled(wanted)
 
 
 class _Code:
-    """Writes the reader's code."""
+    """The code generator for a row reader."""
 
     def __init__(self, layouts: Sequence[_Layout], wanted: frozenset[int]) -> None:
         self._layouts = layouts
@@ -126,7 +126,7 @@ class _Code:
         return lines
 
     def _fixed(self, indexes: Sequence[int], pad: str) -> list[str]:
-        """Columns of fixed size that stand together."""
+        """Generate the code that reads adjacent fixed-size columns."""
         if not indexes:
             return []
         codes = [
@@ -134,14 +134,14 @@ class _Code:
             for index, layout in ((index, self._layouts[index]) for index in indexes)
         ]
         reader = struct.Struct("<" + "".join(codes))
-        wanted = [index for index in indexes if index in self._wanted]
-        if not wanted:
+        selected = [index for index in indexes if index in self._wanted]
+        if not selected:
             return [f"{pad}at += {reader.size}"]
         name = f"unpack{indexes[0]}_{len(indexes)}"
         self._names[name] = reader.unpack_from
-        targets = "".join([f"v{index}, " for index in wanted])
+        targets = "".join([f"v{index}, " for index in selected])
         lines = [f"{pad}{targets}= {name}(data, at); at += {reader.size}"]
-        for index in wanted:
+        for index in selected:
             convert = self._layouts[index].convert
             if convert is not None:
                 self._names[f"convert{index}"] = convert
@@ -149,7 +149,7 @@ class _Code:
         return lines
 
     def _variable(self, index: int, pad: str) -> list[str]:
-        """A column whose length is in front of it."""
+        """Generate the code that reads a length-prefixed column."""
         _, width, convert, codec = self._layouts[index]
         length = "data[at]" if width == 1 else f"int.from_bytes(data[at:at+{width}], 'little')"
         lines = [f"{pad}begin = at + {width}; at = begin + {length}"]
@@ -188,12 +188,12 @@ def _fixed_type(make: Callable[..., tuple[int, Any]]) -> Callable[[LoggedColumn]
 
 
 def _bit(column: LoggedColumn) -> _Layout:
-    """The detail: bits of the last byte, and whole bytes."""
+    """Return the layout of a BIT column, whose metadata is (extra bits, whole bytes)."""
     return _Layout(f"{column.detail[1] + bool(column.detail[0])}s")
 
 
 def _enum(column: LoggedColumn) -> _Layout:
-    words = ("", *column.words)  # an ENUM value of 0 was invalid, and is the empty text
+    words = ("", *column.words)  # index 0 marks an invalid ENUM value, which reads as ""
     return _Layout("B" if column.detail[1] == 1 else "H", convert=words.__getitem__)
 
 
@@ -208,11 +208,11 @@ def _set(column: LoggedColumn) -> _Layout:
 
 
 def _string(column: LoggedColumn) -> _Layout:
-    """CHAR or BINARY: of their length two bits are hidden in the type."""
+    """Return the layout of CHAR or BINARY, whose type byte holds two bits of the length."""
     first, length = column.detail
     length |= (first & 0x30 ^ 0x30) << 4
     codec = _text_codec(column)
-    # The log lacks the zeros at the end of BINARY values, so they are added.
+    # The binlog omits the trailing zero bytes of BINARY values, so restore them.
     convert = None if codec else lambda data: data.ljust(length, b"\0")
     return _Layout("", 2 if length > 255 else 1, convert, codec)
 

@@ -1,4 +1,4 @@
-"""Tables as the binary log describes them in front of their rows."""
+"""Parsing of the `TABLE_MAP` events that describe a table before its row events."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ from typing import Final, NamedTuple
 
 from flowyarn.connectors.cdc.mysql.binlog import length_encoded
 
-#: Numbers of column types (`enum_field_types`) that the code needs by name.
+#: The column type codes (`enum_field_types`) that are referenced by name.
 FLOAT: Final = 4
 VARCHAR: Final = 15
 BIT: Final = 16
@@ -20,7 +20,7 @@ STRING: Final = 254
 
 _NUMBERS: Final = frozenset({1, 2, 3, FLOAT, 5, 8, 9, 246})
 _TEXTS: Final = frozenset({VARCHAR, BLOB, VAR_STRING, STRING})
-#: Column type -> the number of bytes with further details; 0 for all others.
+#: Maps each column type to the size of its metadata in bytes. Other types have no metadata.
 _DETAIL_BYTES: Final[Mapping[int, int]] = {
     **dict.fromkeys((FLOAT, 5, 17, 18, 19, 140, 242, 245, 249, 250, 251, BLOB, 255), 1),
     **dict.fromkeys((VARCHAR, BIT, 141, 246, ENUM, SET, VAR_STRING, STRING), 2),
@@ -28,15 +28,15 @@ _DETAIL_BYTES: Final[Mapping[int, int]] = {
 
 
 class LoggedColumn(NamedTuple):
-    """A column, as far as its values in the log must be known.
+    """The column metadata that is needed to decode values in the binlog.
 
     Attributes:
-        type_code: of `enum_field_types`; ENUM and SET are told from CHAR.
-        detail: what the type needs to be known of it (length, precision, digits), as bytes.
-        name: "" if the log does not say.
-        is_unsigned: it has no negative numbers.
-        charset: what its texts are written in, by MySQL's name; "binary" if it has bytes.
-        words: of an ENUM or SET.
+        type_code: A code from `enum_field_types`. ENUM and SET are distinguished from CHAR.
+        detail: The raw type-specific metadata, such as length, precision or scale.
+        name: The column name, or "" if the binlog does not include it.
+        is_unsigned: Whether the column has an unsigned numeric type.
+        charset: MySQL's name of the character set, or "binary" for a column of bytes.
+        words: The permitted values of an ENUM or SET column.
     """
 
     type_code: int
@@ -48,12 +48,12 @@ class LoggedColumn(NamedTuple):
 
 
 class TableMap(NamedTuple):
-    """What the log says of a table in front of its rows.
+    """The table description in a `TABLE_MAP` event.
 
     Attributes:
-        columns: all of them, in order.
-        is_described: their names and all else are known; else only their types and details
-            (`binlog_row_metadata` is not FULL).
+        columns: All columns of the table, in order.
+        is_described: Whether the column names and other optional metadata are present. If
+            `binlog_row_metadata` is not FULL, only the types and their details are known.
     """
 
     schema: str
@@ -63,17 +63,17 @@ class TableMap(NamedTuple):
 
 
 def read_table_name(definition: bytes) -> tuple[str, str]:
-    """Database and name of a table, of its `table_definition`."""
+    """Return the database name and table name from the result of `table_definition`."""
     schema, at = _short_text(definition, 2)
     return schema, _short_text(definition, at)[0]
 
 
 def read_table(definition: bytes, charsets: Mapping[int, str]) -> TableMap:
-    """A table, of its `table_definition`.
+    """Parse a table definition.
 
     Args:
-        definition: see there.
-        charsets: the character sets of the server by the numbers of their collations.
+        definition: The result of `table_definition`.
+        charsets: Maps the server's collation IDs to character set names.
     """
     schema, at = _short_text(definition, 2)
     name, at = _short_text(definition, at)
@@ -81,7 +81,7 @@ def read_table(definition: bytes, charsets: Mapping[int, str]) -> TableMap:
     type_codes = definition[at : at + count]
     size, at = length_encoded(definition, at + count)
     details = definition[at : at + size]
-    # Skips the column details, and the bits of columns that may be NULL.
+    # Skip the column metadata and the nullability bitmap.
     at += size + (count + 7) // 8
     columns = []
     begin = 0
@@ -92,13 +92,14 @@ def read_table(definition: bytes, charsets: Mapping[int, str]) -> TableMap:
             type_code = detail[0]
         columns.append(LoggedColumn(type_code, detail))
         begin = end
-    more = dict(_optional_fields(definition, at))
-    if _COLUMN_NAMES not in more:
+    optional_fields = dict(_optional_fields(definition, at))
+    if _COLUMN_NAMES not in optional_fields:
         return TableMap(schema, name, tuple(columns), False)
-    return TableMap(schema, name, tuple(_described(columns, more, charsets)), True)
+    return TableMap(schema, name, tuple(_described(columns, optional_fields, charsets)), True)
 
 
-#: Numbers of the optional fields behind a table's columns (`Optional_metadata_field_type`).
+#: Type codes of the optional metadata fields that follow the columns
+#: (`Optional_metadata_field_type`).
 _SIGNS: Final = 1
 _DEFAULT_CHARSET: Final = 2
 _CHARSETS: Final = 3
@@ -110,7 +111,7 @@ _WORDS_CHARSETS: Final = 11
 
 
 def _short_text(data: bytes, at: int) -> tuple[str, int]:
-    """A text with its length in front and a zero behind, and where what follows it begins."""
+    """Read a length-prefixed, null-terminated string and return it with its end offset."""
     end = at + 1 + data[at]
     return data[at + 1 : end].decode(), end + 1
 
@@ -126,14 +127,16 @@ def _optional_fields(definition: bytes, at: int) -> Iterator[tuple[int, bytes]]:
 def _described(
     columns: Sequence[LoggedColumn], more: Mapping[int, bytes], charsets: Mapping[int, str]
 ) -> Iterator[LoggedColumn]:
-    """The columns with all that the optional fields say of them."""
+    """Yield the columns, completed with the optional metadata."""
     names = _texts(more[_COLUMN_NAMES], "utf8mb4")
     signs = int.from_bytes(more.get(_SIGNS, b""), "big")
     sign_bit = 8 * len(more.get(_SIGNS, b""))
-    texts = sum(column.type_code in _TEXTS for column in columns)
-    with_words = sum(column.type_code in (ENUM, SET) for column in columns)
-    of_texts = iter(_collations(more, _DEFAULT_CHARSET, _CHARSETS, texts))
-    of_words = iter(_collations(more, _WORDS_DEFAULT_CHARSET, _WORDS_CHARSETS, with_words))
+    string_count = sum(column.type_code in _TEXTS for column in columns)
+    enum_set_count = sum(column.type_code in (ENUM, SET) for column in columns)
+    string_collations = iter(_collations(more, _DEFAULT_CHARSET, _CHARSETS, string_count))
+    enum_set_collations = iter(
+        _collations(more, _WORDS_DEFAULT_CHARSET, _WORDS_CHARSETS, enum_set_count)
+    )
     words = {code: _word_lists(more.get(field, b"")) for code, field in _WORD_FIELDS.items()}
     for column in columns:
         type_code = column.type_code
@@ -142,11 +145,11 @@ def _described(
             sign_bit -= 1
             column = column._replace(is_unsigned=bool(signs >> sign_bit & 1))
         elif type_code in _TEXTS:
-            column = column._replace(charset=charsets[next(of_texts)])
+            column = column._replace(charset=charsets[next(string_collations)])
         elif type_code in _WORD_FIELDS:
-            charset = charsets[next(of_words)]
-            texts_of_column = [decoded(word, charset) for word in next(words[type_code])]
-            column = column._replace(charset=charset, words=tuple(texts_of_column))
+            charset = charsets[next(enum_set_collations)]
+            members = [decoded(word, charset) for word in next(words[type_code])]
+            column = column._replace(charset=charset, words=tuple(members))
         yield column
 
 
@@ -154,7 +157,10 @@ _WORD_FIELDS: Final = {ENUM: _ENUM_WORDS, SET: _SET_WORDS}
 
 
 def _collations(more: Mapping[int, bytes], default: int, each: int, count: int) -> list[int]:
-    """The collation of each column with texts: all are listed, or all but the default."""
+    """Return the collation ID of each string column.
+
+    The binlog lists either all collations, or a default and the exceptions to it.
+    """
     numbers = _numbers(more.get(each, b""))
     if numbers or default not in more:
         return numbers
@@ -182,7 +188,7 @@ def _texts(data: bytes, charset: str) -> Iterator[str]:
 
 
 def _word_lists(data: bytes) -> Iterator[list[bytes]]:
-    """The words of each column that has some."""
+    """Yield the permitted values of each ENUM or SET column."""
     at = 0
     while at < len(data):
         count, at = length_encoded(data, at)
@@ -194,9 +200,9 @@ def _word_lists(data: bytes) -> Iterator[list[bytes]]:
         yield words
 
 
-# ---------------------------------------------------------------------------------------- texts
+# ----------------------------------------------------------------------------------------- strings
 
-#: MySQL's character sets -> Python's codecs, if the names differ.
+#: Maps MySQL character sets to Python codecs where the names differ.
 _CODECS: Final[Mapping[str, str]] = {
     "armscii8": "",
     "cp932": "cp932",
@@ -231,21 +237,21 @@ _CODECS: Final[Mapping[str, str]] = {
 
 
 def codec_of(charset: str) -> str:
-    """Python's name of one of MySQL's character sets; "" if Python does not have it."""
+    """Return the Python codec for a MySQL character set, or "" if Python has none."""
     return _CODECS.get(charset, charset)
 
 
 def decoded(data: bytes, charset: str) -> str:
-    """A text of the log."""
+    """Decode a binlog string in the given MySQL character set."""
     return data.decode(codec_of(charset), UNDEFINED)
 
 
 def _as_it_is(error: UnicodeError) -> tuple[str, int]:
-    """MySQL's latin1 is cp1252, but bytes without a character there stand for themselves."""
+    """Decode undefined bytes as Latin-1, as MySQL's latin1 (otherwise cp1252) does."""
     assert isinstance(error, UnicodeDecodeError)
     return error.object[error.start : error.end].decode("latin_1"), error.end
 
 
-#: The name of the handler by which `bytes.decode` treats bytes without a character.
+#: The name of the `bytes.decode` error handler for bytes that a codec does not define.
 UNDEFINED: Final = "flowyarn.mysql"
 codecs.register_error(UNDEFINED, _as_it_is)

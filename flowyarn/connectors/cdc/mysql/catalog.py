@@ -1,4 +1,4 @@
-"""What a server says of itself and of its tables."""
+"""Queries for metadata about a MySQL server and its tables."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from flowyarn.connectors.cdc.mysql.server import query, value
 if TYPE_CHECKING:
     from pymysql.connections import Connection
 
-#: Type in `information_schema.columns.data_type` -> its number in the log.
+#: Maps each `information_schema.columns.data_type` to its type code in the binlog.
 _TYPE_CODES: Final = {
     "tinyint": 1,
     "smallint": 2,
@@ -39,18 +39,18 @@ _TYPE_CODES: Final = {
     "char": binlog_tables.STRING,
     "binary": binlog_tables.STRING,
 }
-#: The number for all other types, which are geometries.
+#: The type code for all other types, which are the spatial types.
 _GEOMETRY: Final = 255
 
 
 class Column(NamedTuple):
-    """A column of a table.
+    """A table column, as described by `information_schema`.
 
     Attributes:
-        data_type: as "int".
-        declaration: the whole type, as "int unsigned" or "enum('a','b')".
-        charset: "binary" for what is no text.
-        collation: "" for what is no text.
+        data_type: The base type, such as "int".
+        declaration: The full type, such as "int unsigned" or "enum('a','b')".
+        charset: The character set, or "binary" for a non-character column.
+        collation: The collation, or "" for a non-character column.
     """
 
     name: str
@@ -60,7 +60,7 @@ class Column(NamedTuple):
     collation: str
 
     def logged(self, event: binlog_tables.LoggedColumn) -> binlog_tables.LoggedColumn | None:
-        """What the log does not say of it; None if the log has another type."""
+        """Return the binlog column with its missing metadata added, or None if the types differ."""
         if event.type_code != _TYPE_CODES.get(self.data_type, _GEOMETRY):
             return None
         words = re.findall("'((?:[^']|'')*)'", self.declaration)
@@ -73,11 +73,11 @@ class Column(NamedTuple):
 
 
 class BinlogOffset(NamedTuple):
-    """A place in a server's log, by which transactions are compared.
+    """A binlog position that is used to order transactions.
 
     Attributes:
-        server: places of different ones cannot be compared.
-        file_number: the end of the file's name.
+        server: The server's ID. Positions from different servers are not comparable.
+        file_number: The numeric suffix of the binlog file name.
     """
 
     server: str
@@ -86,7 +86,7 @@ class BinlogOffset(NamedTuple):
 
 
 class Catalog:
-    """Asks a server. Keeps the connection that it is given."""
+    """Metadata queries that run on a connection provided by the caller."""
 
     def __init__(self, connection: Connection[Any]) -> None:
         self.connection = connection
@@ -94,44 +94,47 @@ class Catalog:
 
     @cached_property
     def server_id(self) -> str:
-        """Tells the server from all that have other logs."""
+        """The ID that distinguishes this server from servers with other binlogs."""
         variable = "server_id" if self.is_mariadb else "server_uuid"
         return str(value(self.connection, f"SELECT @@{variable}"))
 
     @cached_property
     def has_gtids(self) -> bool:
-        """Whether all transactions have GTIDs: MariaDB's do."""
+        """Whether all transactions have GTIDs, which is always true on MariaDB."""
         return self.is_mariadb or value(self.connection, "SELECT @@gtid_mode") == "ON"
 
     def log_end(self) -> tuple[str, int]:
-        """File and offset behind the last transaction in the log."""
+        """Return the binlog file and offset after the last transaction."""
         try:
             rows = query(self.connection, "SHOW MASTER STATUS")
         except Exception as error:
             if error.args[0] != _SYNTAX_ERROR:
                 raise
-            # The statement of MySQL since 8.4.
+            # MySQL 8.4 and later use this statement instead.
             rows = query(self.connection, "SHOW BINARY LOG STATUS")
         file, offset = rows[0][:2]
         return file, offset
 
     def executed(self) -> str:
-        """The GTIDs of all transactions that can be seen for sure."""
+        """Return the GTIDs of the transactions that are guaranteed to be visible.
+
+        The result is empty on MariaDB or if GTIDs are disabled.
+        """
         if not self.has_gtids or self.is_mariadb:
             return ""
         return "".join(value(self.connection, "SELECT @@gtid_executed").split())
 
     def gtids_at(self, file: str, offset: int) -> str | None:
-        """MariaDB's GTIDs at a place of its log; None if it does not have that place."""
+        """Return MariaDB's GTIDs at a binlog position, or None if the position does not exist."""
         gtids: str | None = value(self.connection, "SELECT BINLOG_GTID_POS(%s, %s)", (file, offset))
         return gtids
 
     def log_files(self) -> list[str]:
-        """Those that the server still has, in order."""
+        """Return the names of the binlog files that the server still has, in order."""
         return [row[0] for row in query(self.connection, "SHOW BINARY LOGS")]
 
     def columns(self, schema: str, table: str) -> list[Column]:
-        """The columns of a table, in order; none if there is no such table."""
+        """Return a table's columns in order, or an empty list if the table does not exist."""
         rows = query(
             self.connection,
             "SELECT column_name, data_type, column_type, character_set_name, collation_name "
@@ -145,7 +148,7 @@ class Catalog:
         ]
 
     def charsets(self) -> dict[int, str]:
-        """The names of character sets by the numbers of their collations."""
+        """Return a mapping from collation IDs to character set names."""
         rows = query(
             self.connection,
             "SELECT id, character_set_name FROM information_schema.collations "
@@ -164,10 +167,10 @@ _SYNTAX_ERROR: Final = 1064
 
 
 def file_number(file: str) -> int:
-    """The number at the end of a log file's name, by which they are in order."""
+    """Return the numeric suffix of a binlog file name, which determines the file order."""
     return int(file.rpartition(".")[2])
 
 
 def quoted(name: str) -> str:
-    """A name as SQL has it, in statements with placeholders."""
+    """Quote an identifier for use in an SQL statement with `%s` placeholders."""
     return "`{}`".format(name.replace("`", "``").replace("%", "%%"))

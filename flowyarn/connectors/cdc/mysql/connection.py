@@ -1,8 +1,7 @@
-"""What PyMySQL does not do: the stream of the binary log, and answers to queries as columns of
-texts.
+"""Protocol features that PyMySQL lacks: binlog streaming and raw, columnar query results.
 
-PyMySQL logs in, with TLS and whatever the server wants; then its socket is read here. Only this
-module uses names of it that are not public.
+PyMySQL handles TLS and authentication. This module then reads from the connection's socket
+directly, using PyMySQL's private attributes.
 """
 
 from __future__ import annotations
@@ -19,28 +18,28 @@ if TYPE_CHECKING:
 _COM_QUERY: Final = 3
 _COM_BINLOG_DUMP: Final = 18
 _COM_BINLOG_DUMP_GTID: Final = 30
-#: Flags of the commands that read the log: end when nothing is left, and begin by GTIDs.
+#: Flags of the binlog dump commands: stop at the end of the binlog, and start from a GTID set.
 _NON_BLOCK: Final = 1
 _THROUGH_GTID: Final = 4
 
-#: The first bytes of packets, which tell their kind.
+#: Values of a packet's first byte, which identifies the packet type.
 _ERROR: Final = 255
 _END: Final = 254
 _NULL: Final = 251
 
-#: The longest packet: a longer one continues in the next.
+#: The maximum packet size. A longer payload continues in the next packet.
 _PACKET_BYTES_MAX: Final = 0xFFFFFF
 _RECEIVED_BYTES: Final = 1 << 18
 _CHECKSUM_BYTES: Final = 4
-#: How long the server may take to send what is already in the log, s.
+#: The timeout for receiving events that are already in the binlog, in seconds.
 _ANSWER_MAX_S: Final = 60.0
 
 
 class BinlogServerError(Exception):
-    """The server ended a stream with an error.
+    """An error packet with which the server terminated a stream.
 
     Attributes:
-        number: MySQL's, 1236 if it cannot send the log.
+        number: The MySQL error code, such as 1236 if the server cannot send the binlog.
     """
 
     def __init__(self, packet: bytes) -> None:
@@ -50,14 +49,16 @@ class BinlogServerError(Exception):
 
 
 class BinlogStream:
-    """The events of the binary log from a place on.
+    """A stream of binlog events, starting at a requested position.
 
     Args:
-        connection: is used up.
-        has_checksums: the server writes them now. (Of each file its first event says it.)
+        connection: The connection to read from. It cannot be used for anything else afterward.
+        has_checksums: Whether the server currently writes checksums. The first event of each binlog
+            file overrides this value.
 
     Attributes:
-        has_ended: there was nothing more, and `ends` was asked for. See `until_end`.
+        has_ended: Whether a stream requested with `ends` has reached the end of the binlog. See
+            `until_end`.
     """
 
     def __init__(self, connection: Connection[Any], has_checksums: bool) -> None:
@@ -73,13 +74,13 @@ class BinlogStream:
         self.has_ended = False
 
     def begin(self, server_id: int, file: str, offset: int, ends: bool = False) -> None:
-        """Ask for what follows a place in a file."""
+        """Request the events that start at an offset in a binlog file."""
         flags = _NON_BLOCK if ends else 0
         command = struct.pack("<BIHI", _COM_BINLOG_DUMP, offset, flags, server_id)
         self._send(command + file.encode())
 
     def begin_behind(self, server_id: int, gtids: bytes, ends: bool = False) -> None:
-        """Ask MySQL for all transactions that are not in a set, as `GtidSet.encoded` has it."""
+        """Request all MySQL transactions that are not in a GTID set (see `GtidSet.encoded`)."""
         flags = _THROUGH_GTID | (_NON_BLOCK if ends else 0)
         command = struct.pack("<BHII", _COM_BINLOG_DUMP_GTID, flags, server_id, 0)
         self._send(command + struct.pack("<QI", 4, len(gtids)) + gtids)
@@ -88,10 +89,10 @@ class BinlogStream:
         self._connection._write_bytes(struct.pack("<I", len(command)) + command)
 
     def read(self) -> bytes | None:
-        """The next event, without its checksum; None if there is none yet.
+        """Return the next event without its checksum, or None if no event is available yet.
 
         Raises:
-            BinlogServerError: it ends the stream, and why.
+            BinlogServerError: If the server terminated the stream with an error.
         """
         while True:
             data, at = self._data, self._at
@@ -123,7 +124,7 @@ class BinlogStream:
         return None
 
     def until_end(self) -> Iterator[bytes]:
-        """All events that there are now, of a stream that ends."""
+        """Yield all remaining events of a stream that was requested with `ends`."""
         while not self.has_ended:
             event = self.read()
             if event is not None:
@@ -132,10 +133,10 @@ class BinlogStream:
                 raise TimeoutError("the server does not send its log")
 
     def wait(self, timeout_s: float) -> bool:
-        """Receive more; False if nothing came in time.
+        """Receive more data, and return False if none arrives within the timeout.
 
         Raises:
-            OSError: the connection broke.
+            OSError: If the connection was lost.
         """
         self._socket.settimeout(timeout_s)
         try:
@@ -153,26 +154,26 @@ class BinlogStream:
         return True
 
     def close(self) -> None:
-        """Hang up: there is no other way to end a stream."""
+        """Close the connection, which is the only way to stop a binlog stream."""
         self._connection._force_close()
 
 
 def query_columns(
     connection: Connection[Any], sql: str, rows: int
 ) -> Iterator[list[tuple[bytes | None, ...]]]:
-    """The columns of an answer, as many rows at a time; their values are texts.
+    """Run a query and yield columnar batches of up to `rows` rows, with undecoded values.
 
-    (PyMySQL makes a value after the other: three times as slow.) The iterator may be closed in the
-    middle; then the connection cannot be used for more.
+    PyMySQL converts one value at a time, which takes three times as long. The iterator may be
+    closed early, but the connection is then unusable.
 
     Raises:
-        BinlogServerError: the query failed.
+        BinlogServerError: If the query fails.
     """
     connection._execute_command(_COM_QUERY, sql.encode("utf-8", "surrogateescape"))
     read = connection._rfile.read
 
     def packet() -> bytes:
-        whole = b""
+        payload = b""
         while True:
             header = read(4)
             if len(header) < 4:
@@ -181,14 +182,14 @@ def query_columns(
             data: bytes = read(size)
             if size < _PACKET_BYTES_MAX:
                 break
-            whole += data
-        data = whole + data if whole else data
+            payload += data
+        data = payload + data if payload else data
         if data[0] == _ERROR and data[3:4] == b"#":
             raise BinlogServerError(data)
         return data
 
     width = packet()[0]
-    for _ in range(width + 1):  # skips the descriptions of the columns and the end mark
+    for _ in range(width + 1):  # skip the column definitions and the EOF packet
         packet()
     block: list[list[bytes | None]] = []
     while True:
@@ -204,7 +205,7 @@ def query_columns(
 
 
 def _texts(data: bytes, width: int) -> list[bytes | None]:
-    """The values of a row."""
+    """Split a result row packet into its undecoded values."""
     at = 0
     row: list[bytes | None] = []
     for _ in range(width):
@@ -221,6 +222,6 @@ def _texts(data: bytes, width: int) -> list[bytes | None]:
 
 
 def with_values(connection: Connection[Any], sql: str, values: Sequence[Any]) -> str:
-    """A statement with its values in place of `%s`."""
+    """Return the statement with each `%s` replaced by its escaped value."""
     with connection.cursor() as cursor:
         return str(cursor.mogrify(sql, list(values)))

@@ -1,4 +1,4 @@
-"""MySQL and MariaDB as databases whose tables can be copied and followed."""
+"""The `Database` implementation for MySQL and MariaDB."""
 
 from __future__ import annotations
 
@@ -31,22 +31,23 @@ from flowyarn.errors import InputLostError
 
 #: The default of `scan.incremental.snapshot.chunk.size`, as in Flink CDC.
 CHUNK_ROWS: Final = 8096
-#: The number of chunks of a table, about at most, if their size is not configured.
+#: The approximate maximum number of chunks per table if no chunk size is configured.
 _CHUNKS_MAX: Final = 1000
-#: How long a call of `cut` may take, s.
+#: The time budget for one call of `cut`, in seconds.
 _CUT_S: Final = 1.0
 
 
 @dataclass(frozen=True)
 class MySqlDatabase(Database):
-    """Tables of a server.
+    """The captured tables of a MySQL or MariaDB server.
 
     Attributes:
-        server: where it is.
-        selection: which tables.
-        chunk_rows: of a chunk; None: as many as make at most a thousand chunks.
-        fetch_rows: that are fetched at one go.
-        ignores_truncate: tables that are emptied are passed over.
+        server: The connection settings.
+        selection: The tables to capture.
+        chunk_rows: The number of rows per chunk. None selects a size that results in at most about
+            1,000 chunks.
+        fetch_rows: The number of rows per fetch.
+        ignores_truncate: Whether TRUNCATE statements are ignored.
     """
 
     startup_modes = (
@@ -83,10 +84,10 @@ class MySqlDatabase(Database):
             while time.monotonic() < end_s:
                 condition, values = between(table, low, None)
                 order = f"{names} LIMIT 1 OFFSET {rows - 1}"
-                found = list(select_rows(catalog, keys, condition, values, order=order))
-                if not found:
+                batches = list(select_rows(catalog, keys, condition, values, order=order))
+                if not batches:
                     return bounds, True
-                low = found[0][0]
+                low = batches[0][0]
                 bounds.append(low)
         return bounds, False
 
@@ -125,7 +126,7 @@ def _is_before(place: BinlogOffset, mark: BinlogOffset) -> bool:
 
 
 def _chunk_rows(catalog: Catalog, table: Table) -> int:
-    """So many rows that there are not too many chunks, by what the server knows of the table."""
+    """Return a chunk size that limits the chunk count, based on the estimated row count."""
     [(rows,)] = query(
         catalog.connection,
         "SELECT table_rows FROM information_schema.tables "

@@ -1,4 +1,4 @@
-"""Sets of GTIDs: which transactions a server, or a reader of its log, has had."""
+"""GTID sets, which identify the transactions that a server or binlog reader has processed."""
 
 from __future__ import annotations
 
@@ -10,22 +10,22 @@ from flowyarn.errors import ConfigurationError
 
 
 class GtidSet:
-    """GTIDs of MySQL: of each source some ranges of numbers. Mutable.
+    """A mutable MySQL GTID set, with ranges of transaction numbers for each source.
 
     Args:
-        text: as MySQL writes it: `uuid:1-5:8,uuid:1-3`.
+        text: The set in MySQL's notation, such as `uuid:1-5:8,uuid:1-3`.
 
     Raises:
-        ConfigurationError: it is none, or some have tags.
+        ConfigurationError: If `text` is not a valid GTID set or contains tagged GTIDs.
     """
 
     def __init__(self, text: str = "") -> None:
-        #: Source -> ascending ranges of transactions: [first, last + 1].
+        #: Maps each source to its ascending transaction ranges, stored as [first, last + 1].
         self._ranges: dict[str, list[list[int]]] = {}
         for part in filter(None, "".join(text.split()).split(",")):
             source, *ranges = part.split(":")
             try:
-                self._ranges[source.lower()] = [_range(one) for one in ranges]
+                self._ranges[source.lower()] = [_range(interval) for interval in ranges]
                 bytes.fromhex(source.replace("-", ""))
             except ValueError as error:
                 raise ConfigurationError(
@@ -35,13 +35,13 @@ class GtidSet:
 
     def __str__(self) -> str:
         return ",".join(
-            ":".join([source, *[_range_text(*one) for one in ranges]])
+            ":".join([source, *[_range_text(*interval) for interval in ranges]])
             for source, ranges in sorted(self._ranges.items())
         )
 
     @classmethod
     def decoded(cls, data: bytes) -> GtidSet:
-        """A set as the log has it; see `encoded`."""
+        """Parse a set from its binary format in the binlog. See `encoded`."""
         gtids = cls()
         (sources,) = struct.unpack_from("<Q", data)
         at = 8
@@ -61,7 +61,7 @@ class GtidSet:
         return bool(self._ranges)
 
     def add(self, source: str, number: int) -> None:
-        """Add a transaction. Usually it is the next one."""
+        """Add a transaction. The common case is the next number in the sequence."""
         ranges = self._ranges.setdefault(source, [])
         if ranges and ranges[-1][1] == number:
             ranges[-1][1] += 1
@@ -75,7 +75,7 @@ class GtidSet:
         return any(first <= number < end for first, end in self._ranges.get(source, ()))
 
     def __le__(self, other: GtidSet) -> bool:
-        """Whether the other set has all of these."""
+        """Return whether this set is a subset of `other`."""
         return all(
             any(first >= begin and end <= stop for begin, stop in other._ranges.get(source, ()))
             for source, ranges in self._ranges.items()
@@ -83,11 +83,11 @@ class GtidSet:
         )
 
     def encoded(self) -> bytes:
-        """As the command `COM_BINLOG_DUMP_GTID` has it."""
+        """Return the set in the binary format of the `COM_BINLOG_DUMP_GTID` command."""
         parts = [struct.pack("<Q", len(self._ranges))]
         for source, ranges in self._ranges.items():
             parts += [bytes.fromhex(source.replace("-", "")), struct.pack("<Q", len(ranges))]
-            parts += [struct.pack("<QQ", *one) for one in ranges]
+            parts += [struct.pack("<QQ", *interval) for interval in ranges]
         return b"".join(parts)
 
 
@@ -101,7 +101,7 @@ def _range_text(first: int, end: int) -> str:
 
 
 def _joined(ranges: Iterable[list[int]]) -> list[list[int]]:
-    """Ranges in order, those that touch as one."""
+    """Sort the ranges and merge any that overlap or are adjacent."""
     joined: list[list[int]] = []
     for first, end in sorted(ranges):
         if joined and joined[-1][1] >= first:
@@ -112,20 +112,23 @@ def _joined(ranges: Iterable[list[int]]) -> list[list[int]]:
 
 
 class MariaDbGtids:
-    """The last GTID of each domain, which is all that MariaDB keeps: `0-1-5,1-2-7`. Mutable."""
+    """A mutable MariaDB GTID position, such as `0-1-5,1-2-7`.
+
+    MariaDB tracks only the last GTID of each replication domain.
+    """
 
     def __init__(self, text: str = "") -> None:
-        self._last = {one.split("-")[0]: one for one in filter(None, text.split(","))}
+        self._last = {gtid.split("-")[0]: gtid for gtid in filter(None, text.split(","))}
 
     def __str__(self) -> str:
         return ",".join([self._last[domain] for domain in sorted(self._last, key=int)])
 
     def add(self, domain: int, server_id: int, number: int) -> None:
-        """A transaction has been read."""
+        """Record a transaction as the latest in its domain."""
         self._last[str(domain)] = f"{domain}-{server_id}-{number}"
 
     def __le__(self, other: MariaDbGtids) -> bool:
-        """Whether a server with the other ones may have had all transactions up to these."""
+        """Return whether `other` has reached or passed this position in every domain."""
         return all(
             domain in other._last and _number(gtid) <= _number(other._last[domain])
             for domain, gtid in self._last.items()

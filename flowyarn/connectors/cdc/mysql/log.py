@@ -1,4 +1,4 @@
-"""Follows the binary log from a position on."""
+"""Continuous reading of changes from the binlog, starting at a given position."""
 
 from __future__ import annotations
 
@@ -19,29 +19,29 @@ from flowyarn.errors import InputError, InputLostError
 
 logger = logging.getLogger(__name__)
 
-#: How long `fetch` waits for new events, s.
+#: The time that `fetch` waits for new events, in seconds.
 _WAIT_S: Final = 0.1
-#: How often a new position without changes is reported, s.
+#: The minimum interval between position updates that carry no changes, in seconds.
 _IDLE_INTERVAL_S: Final = 1.0
-#: Events of other tables are read in portions of this many.
+#: The maximum number of events per `fetch` call, including events of other tables.
 _EVENTS_MAX: Final = 10_000
-#: A server that is silent for this long counts as gone, s.
+#: The time without any data after which the connection is considered lost, in seconds.
 _SILENT_MAX_S: Final = 6 * HEARTBEAT_S
-#: The server's error "could not send the log", whatever the reason is.
+#: The error code that the server uses for any failure to send the binlog.
 _CANNOT_SEND: Final = 1236
 
 
 class MySqlLog(Log):
-    """Reads the changes of some tables.
+    """A reader of the binlog changes of selected tables.
 
     Args:
-        server: whose log.
-        tables: whose changes.
-        position: where to begin.
-        ignores_truncate: emptied tables are passed over.
+        server: The server to read from.
+        tables: The tables whose changes are returned.
+        position: The position to start from.
+        ignores_truncate: Whether TRUNCATE statements are ignored.
 
     Raises:
-        InputLostError: the server does not have what followed the position.
+        InputLostError: If the server does not have the changes after `position`.
     """
 
     def __init__(
@@ -89,8 +89,8 @@ class MySqlLog(Log):
                         break
                 elif changes or not self._hear(stream):
                     break
-        except BinlogServerError as said:
-            raise self._refused(said) from said
+        except BinlogServerError as server_error:
+            raise self._refused(server_error) from server_error
         except OSError as error:
             raise InputError(f"the {self._server.address} is gone: {error}") from error
         position = self._reader.position
@@ -100,7 +100,7 @@ class MySqlLog(Log):
         return LogBlock(changes, position)
 
     def _hear(self, stream: BinlogStream) -> bool:
-        """Receive more; False if nothing comes."""
+        """Receive more data, and return False if none arrives."""
         now_s = time.monotonic()
         if stream.wait(_WAIT_S):
             self._heard_s = now_s
@@ -110,7 +110,7 @@ class MySqlLog(Log):
         return False
 
     def _is_time_to_tell(self, position: Position) -> bool:
-        """Whether a position without changes is told: else a checkpoint would keep an old one."""
+        """Return whether to report a position without changes, to keep checkpoints current."""
         now_s = time.monotonic()
         if position == self._told_position or now_s < self._idle_s + _IDLE_INTERVAL_S:
             return False
@@ -138,10 +138,10 @@ class MySqlLog(Log):
 
 
 def _where_to_begin(server: Server, catalog: Catalog, position: Position) -> Position:
-    """The position on this server, whichever it is.
+    """Return the position to resume from on this server, which may be a different server.
 
     Raises:
-        InputLostError: it does not have it.
+        InputLostError: If the server does not have the position.
     """
     connection, gtids = catalog.connection, position.gtids
     by_gtids = position._replace(file="", offset=0)

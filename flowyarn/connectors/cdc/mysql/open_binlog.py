@@ -1,4 +1,4 @@
-"""Opens the stream of a server's log."""
+"""Setup of a replication connection that streams a server's binlog."""
 
 from __future__ import annotations
 
@@ -9,26 +9,26 @@ from flowyarn.connectors.cdc.mysql.gtids import GtidSet
 from flowyarn.connectors.cdc.mysql.server import Server, query, value
 from flowyarn.connectors.cdc.mysql.transactions import Position
 
-#: How often an idle server sends a sign of life, s.
+#: The heartbeat interval of an idle server, in seconds.
 HEARTBEAT_S: Final = 10
-#: The value by which a client tells MariaDB that it understands GTIDs.
+#: The capability level with which a client announces GTID support to MariaDB.
 _MARIADB_CAPABILITY: Final = 4
 
 
 def open_stream(
     server: Server, position: Position, ends: bool = False, is_mariadb: bool = False
 ) -> BinlogStream:
-    """The events from a position on: of its file, or by its GTIDs if it has none.
+    """Open a binlog stream at a position, using its GTIDs if it has no file name.
 
     Args:
-        server: whose.
-        position: where to begin.
-        ends: the stream ends with the last event that there is now.
-        is_mariadb: by GTIDs it is asked in another way.
+        server: The server to read from.
+        position: The position to start from.
+        ends: Whether the stream stops at the current end of the binlog.
+        is_mariadb: Whether the server is MariaDB, which uses a different request for GTIDs.
     """
     connection = server.connect()
     has_checksums = value(connection, "SELECT @@global.binlog_checksum") == "CRC32"
-    # MySQL and MariaDB read different names, so both are set.
+    # MySQL and MariaDB use different variable names, so set both.
     period_ns = HEARTBEAT_S * 10**9
     query(
         connection,

@@ -1,4 +1,4 @@
-"""The order of keys: the server's, for nobody else knows its collations."""
+"""Key comparison in the server's sort order, which depends on its collations."""
 
 from __future__ import annotations
 
@@ -12,35 +12,35 @@ from flowyarn.connectors.cdc.database import Key, Table, ranks_here
 from flowyarn.connectors.cdc.mysql.catalog import Catalog, quoted
 from flowyarn.connectors.cdc.mysql.server import query
 
-#: The longest key in MySQL: 3072 bytes.
+#: MySQL limits keys to 3072 bytes.
 _KEY_CHARACTERS_MAX: Final = 3072
 
 
 class Order:
-    """Finds keys between bounds.
+    """A lookup of the ranges that keys fall into, in the server's sort order.
 
     Args:
-        catalog: of the server that is asked.
+        catalog: The catalog of the server to query.
     """
 
     def __init__(self, catalog: Catalog) -> None:
         self._catalog = catalog
-        #: Table -> for each column of its key the character set and collation, or None if it is no
-        #: text.
+        #: Maps each table to the character set and collation of each key column. The entry is None
+        #: for a non-character column.
         self._collations: dict[str, list[tuple[str, str] | None]] = {}
 
     def ranks(self, table: Table, bounds: Sequence[Key], keys: Sequence[Key]) -> list[int]:
-        """See `Log.ranks`."""
+        """Return the number of bounds that are less than each key. See `Log.ranks`."""
         if not bounds or not keys:
             return [0] * len(keys)
         collations = self._collations.get(table.path)
         if collations is None:
             columns = self._catalog.columns(table.schema, table.name)
-            known = {
+            collations_by_column = {
                 column.name: (column.charset, column.collation) if column.collation else None
                 for column in columns
             }
-            collations = [known[table.columns[position]] for position in table.key]
+            collations = [collations_by_column[table.columns[position]] for position in table.key]
             self._collations[table.path] = collations
         if not any(collations):
             return ranks_here(bounds, keys)
@@ -52,15 +52,17 @@ class Order:
         bounds: Sequence[Key],
         keys: Sequence[Key],
     ) -> list[int]:
-        """Have the server sort both, and count the bounds in front of each key."""
+        """Sort the keys and bounds on the server, and count the bounds before each key."""
         columns: list[Sequence[Any]] = list(zip(*keys, *bounds, strict=True))
         declared, order = [], []
         for index, collation in enumerate(collations):
             name = f"c{index}"
-            # Without a collation, the key's place among the compared ones is enough.
+            # Without a collation, it is enough to send each value's rank among the compared values.
             if collation is None:
-                places = {one: place for place, one in enumerate(sorted(set(columns[index])))}
-                columns[index] = [places[one] for one in columns[index]]
+                value_ranks = {
+                    cell: value_rank for value_rank, cell in enumerate(sorted(set(columns[index])))
+                }
+                columns[index] = [value_ranks[cell] for cell in columns[index]]
                 declared.append(f"{name} INT PATH '$[{index + 1}]'")
                 order.append(name)
             else:
@@ -82,8 +84,8 @@ class Order:
         return ranks
 
 
-#: Types of values that Python orders as the server does, or that are texts, whose order the server
-#: is asked for.
+#: The supported key types. Python either sorts their values as the server does, or they are
+#: character types, which are sorted on the server.
 KEY_TYPES: Final = frozenset(
     [
         "tinyint",
@@ -110,9 +112,9 @@ KEY_TYPES: Final = frozenset(
 
 
 def between(table: Table, low: Key | None, high: Key | None) -> tuple[str, list[Any]]:
-    """The condition low < key <= high, and its values.
+    """Return an SQL condition for low < key <= high, and its parameter values.
 
-    (MySQL finds no rows by an index for `(a, b) > (1, 2)`.)
+    The comparison is expanded because MySQL does not use an index for `(a, b) > (1, 2)`.
     """
     names = [quoted(table.columns[position]) for position in table.key]
     conditions, values = ["TRUE"], []
@@ -120,17 +122,17 @@ def between(table: Table, low: Key | None, high: Key | None) -> tuple[str, list[
         if bound is None:
             continue
         condition = f"{names[-1]} {last} %s"
-        of_bound = [bound[-1]]
-        for name, one in zip(names[-2::-1], bound[-2::-1], strict=True):
+        bound_values = [bound[-1]]
+        for name, key_value in zip(names[-2::-1], bound[-2::-1], strict=True):
             condition = f"{name} {sign}= %s AND ({name} {sign} %s OR {condition})"
-            of_bound = [one, one, *of_bound]
+            bound_values = [key_value, key_value, *bound_values]
         conditions.append(f"({condition})")
-        values += of_bound
-    return " AND ".join(conditions), [_literal(one) for one in values]
+        values += bound_values
+    return " AND ".join(conditions), [_literal(key_value) for key_value in values]
 
 
 def _literal(value: Any) -> Any:
-    """Instants are compared in UTC, which is the session's time zone."""
+    """Convert a key value to a query parameter. Timestamps use the session time zone, UTC."""
     if isinstance(value, datetime.datetime):
         return value.replace(tzinfo=None)
     return str(value) if isinstance(value, Decimal) else value

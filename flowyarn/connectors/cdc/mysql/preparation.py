@@ -1,4 +1,4 @@
-"""What must be so before a MySQL database is read: settings, tables, and where the log begins."""
+"""Startup of a MySQL source: checks settings, resolves tables and finds the start position."""
 
 from __future__ import annotations
 
@@ -25,43 +25,45 @@ WHERE table_type = 'BASE TABLE'
     AND table_schema NOT IN ('mysql', 'sys', 'information_schema', 'performance_schema')
 ORDER BY 1, 2
 """
-#: The query for the columns of unique indexes without NULL; the primary key comes first.
+#: Selects the columns of a table's unique indexes and their nullability, primary key first.
 _KEYS_SQL: Final = """
 SELECT index_name, column_name, nullable = 'YES' FROM information_schema.statistics
 WHERE table_schema = %s AND table_name = %s AND non_unique = 0
 ORDER BY index_name <> 'PRIMARY', index_name, seq_in_index
 """
-#: Settings that the server needs to write whole rows into the log -> their values.
+#: The server settings, and their required values, for writing full rows to the binlog.
 _SETTINGS: Final = {"log_bin": "ON", "binlog_format": "ROW", "binlog_row_image": "FULL"}
 
 
 class Preparation:
-    """Finds tables, and a place in the log."""
+    """Discovery of the tables to capture and of the binlog start position."""
 
     def __init__(self, server: Server, selection: Selection) -> None:
         self._server = server
         self._selection = selection
 
     def start(self, startup: Startup) -> Start:
-        """See `Database.prepare`."""
+        """Check the server, and return the tables and start position. See `Database.prepare`."""
         with self._server.session() as connection:
             catalog = Catalog(connection)
             self._check_settings(catalog)
-            every = [(schema, name) for schema, name in query(connection, _TABLES_SQL)]
-            names = self._selection.choose(every, self._server.address)
-            tables = tuple([self._table(catalog, *one) for one in names])
+            all_tables = [(schema, name) for schema, name in query(connection, _TABLES_SQL)]
+            names = self._selection.choose(all_tables, self._server.address)
+            tables = tuple([self._table(catalog, *qualified_name) for qualified_name in names])
             return Start(tables, self._begin(catalog, startup))
 
     def _check_settings(self, catalog: Catalog) -> None:
         rows = query(catalog.connection, "SHOW GLOBAL VARIABLES WHERE variable_name REGEXP '_?bin'")
         settings = dict(rows)
-        for name, right in _SETTINGS.items():
-            if settings.get(name, right) != right:
-                where = "in the server's configuration" if name == "log_bin" else "with SET GLOBAL"
+        for name, required_value in _SETTINGS.items():
+            if settings.get(name, required_value) != required_value:
+                instruction = (
+                    "in the server's configuration" if name == "log_bin" else "with SET GLOBAL"
+                )
                 raise ConfigurationError(
                     f"the {self._server.address} does not log all changes of rows",
                     detail=f"its setting {name} is {settings[name]}",
-                    hint=f"set {name} to {right} {where}",
+                    hint=f"set {name} to {required_value} {instruction}",
                 )
         if settings.get("binlog_row_value_options"):
             raise ConfigurationError(
@@ -79,8 +81,8 @@ class Preparation:
 
     def _table(self, catalog: Catalog, schema: str, name: str) -> Table:
         columns = {column.name: column for column in catalog.columns(schema, name)}
-        wanted = list(columns if self._selection.columns is None else self._selection.columns)
-        missing = [one for one in wanted if one not in columns]
+        selected = list(columns if self._selection.columns is None else self._selection.columns)
+        missing = [column_name for column_name in selected if column_name not in columns]
         path = f"{schema}.{name}"
         if missing:
             raise ConfigurationError(
@@ -88,31 +90,33 @@ class Preparation:
                 detail=f"it has {', '.join(columns)}",
             )
         key = self._key(catalog, schema, name)
-        names = (*wanted, *[one for one in key if one not in wanted])
-        for one in names:
-            _see_that_it_can_be_read(path, columns[one])
-        for one in key:
-            if columns[one].data_type not in KEY_TYPES:
+        names = (*selected, *[column_name for column_name in key if column_name not in selected])
+        for column_name in names:
+            _see_that_it_can_be_read(path, columns[column_name])
+        for column_name in key:
+            if columns[column_name].data_type not in KEY_TYPES:
                 raise ConfigurationError(
-                    f"the table {path} cannot be read by its key: {one!r} has the type "
-                    f"{columns[one].data_type}",
+                    f"the table {path} cannot be read by its key: {column_name!r} has the type "
+                    f"{columns[column_name].data_type}",
                     hint="'scan.incremental.snapshot.chunk.key-column' names another unique column",
                 )
         return Table(schema, name, names, tuple(map(names.index, key)))
 
     def _key(self, catalog: Catalog, schema: str, name: str) -> list[str]:
-        """The columns that tell rows apart."""
+        """Return the columns that uniquely identify a row."""
         keys: dict[str, list[str]] = {}
         may_be_null = set()
         for index, column, is_nullable in query(catalog.connection, _KEYS_SQL, (schema, name)):
             keys.setdefault(index, []).append(column)
             if is_nullable or column is None:  # None means that the index has an expression
                 may_be_null.add(index)
-        wanted = self._selection.key
+        key_column = self._selection.key
         for index, columns in keys.items():
-            if index not in may_be_null and wanted in (None, *columns[: len(columns) == 1]):
+            if index not in may_be_null and key_column in (None, *columns[: len(columns) == 1]):
                 return columns
-        reason = "no primary key" if wanted is None else f"no unique index of {wanted!r} alone"
+        reason = (
+            "no primary key" if key_column is None else f"no unique index of {key_column!r} alone"
+        )
         raise ConfigurationError(
             f"the table {schema}.{name} has {reason}: its rows cannot be told apart",
             hint="a unique index of columns that are NOT NULL will do",
@@ -121,7 +125,7 @@ class Preparation:
     # ------------------------------------------------------------------------------------- log
 
     def _begin(self, catalog: Catalog, startup: Startup) -> Position:
-        """Where the log is followed from."""
+        """Return the binlog start position for the startup mode."""
         mode, options = startup.mode, startup.options
         if mode is StartupMode.EARLIEST_OFFSET:
             return self._at(catalog, catalog.log_files()[0], 4)
@@ -134,7 +138,7 @@ class Preparation:
         return log_end(self._server, catalog)
 
     def _at(self, catalog: Catalog, file: str, offset: int) -> Position:
-        """A place in a file, with the GTIDs before it."""
+        """Return the position at a file offset, including the GTIDs that precede it."""
         if file not in catalog.log_files():
             raise ConfigurationError(
                 f"the {self._server.address} has no log file {file}",
@@ -151,14 +155,14 @@ class Preparation:
         return position._replace(offset=offset)
 
     def _first_since(self, catalog: Catalog, time_ms: int) -> Position:
-        """Before the first transaction that began at a time or later."""
+        """Return the position before the first transaction that began at or after `time_ms`."""
         files = catalog.log_files()
         while len(files) > 1 and self._created_ms(files[-1]) > time_ms:
             files.pop()
         return self._scan(catalog, self._at(catalog, files[-1], 4), None, time_ms)
 
     def _created_ms(self, file: str) -> int:
-        """When a log file was begun."""
+        """Return the creation time of a binlog file, in milliseconds since the epoch."""
         stream = open_stream(self._server, Position("", file, 4, ""), ends=True)
         try:
             for event in stream.until_end():
@@ -171,7 +175,7 @@ class Preparation:
     def _scan(
         self, catalog: Catalog, begin: Position, end: int | None, time_ms: int | None
     ) -> Position:
-        """Read on to a place in the file, or to a time; where that is."""
+        """Read the binlog up to offset `end` or time `time_ms`, and return the position reached."""
         reader = TransactionReader(catalog.server_id, catalog.is_mariadb, begin, [], {}, catalog)
         stream = open_stream(self._server, begin, ends=True)
         changes: list[Any] = []
@@ -194,8 +198,9 @@ _BEGINS: Final = (binlog.GTID, binlog.ANONYMOUS_GTID, binlog.MARIADB_GTID)
 
 def _see_that_it_can_be_read(path: str, column: Column) -> None:
     if column.data_type not in OF_TEXTS or not binlog_tables.codec_of(column.charset):
-        what = column.data_type if column.data_type not in OF_TEXTS else column.charset
+        unsupported = column.data_type if column.data_type not in OF_TEXTS else column.charset
         raise ConfigurationError(
-            f"the column {column.name!r} of the table {path} cannot be read: {what} is not known",
+            f"the column {column.name!r} of the table {path} cannot be read: {unsupported} is not "
+            "known",
             hint="declare the table without that column",
         )

@@ -1,4 +1,4 @@
-"""Connections to a MySQL or MariaDB server, and what its errors mean."""
+"""Connections to a MySQL or MariaDB server, and translation of its errors."""
 
 from __future__ import annotations
 
@@ -21,13 +21,13 @@ if TYPE_CHECKING:
 
 logger = logging.getLogger(__name__)
 
-#: Settings of the session: texts must not depend on the server's defaults, and the server must not
-#: disconnect a reader whose job is slow.
+#: Session settings. Value formatting must not depend on the server's defaults, and the server must
+#: not disconnect the reader of a slow job.
 _SESSION: Final = (
     "SET time_zone = '+00:00', sql_mode = '', net_write_timeout = 86400, wait_timeout = 86400"
 )
-#: Error numbers that a retry cannot mend: access denied (1044, 1045, 1142, 1143, 1227, 1698), no
-#: such database (1049) or table (1146), no common way to log in (1251, 2059).
+#: Non-retryable error codes: access denied (1044, 1045, 1142, 1143, 1227, 1698), unknown database
+#: (1049) or table (1146), and unsupported authentication method (1251, 2059).
 _LASTING: Final = frozenset({1044, 1045, 1049, 1142, 1143, 1146, 1227, 1251, 1698, 2059})
 _TLS_ERROR: Final = 2026
 
@@ -37,13 +37,14 @@ Tls = Literal["preferred", "required", "disabled"]
 
 @dataclass(frozen=True)
 class Server:
-    """Where a server is, and who asks.
+    """The address, credentials and connection settings of a server.
 
     Attributes:
-        timeout_s: for one try to connect.
-        retry_timeout_s: how long the server may be away before the job fails.
-        replica_ids: the first and last number by which it may know who reads its log: each reader
-            needs another one; None: any above a million.
+        timeout_s: The timeout of one connection attempt, in seconds.
+        retry_timeout_s: The time in seconds that the server may be unavailable before the job
+            fails.
+        replica_ids: The inclusive range of server IDs for binlog readers. Each reader needs a
+            unique ID. None selects a random ID above one million.
     """
 
     host: str
@@ -57,26 +58,26 @@ class Server:
 
     @property
     def address(self) -> str:
-        """What the server is called in messages."""
+        """The description of the server that is used in messages."""
         return f"MySQL server {self.host}:{self.port}"
 
     def replica_id(self) -> int:
-        """A number for a reader of the log."""
+        """Return a random server ID for a binlog reader."""
         return random.randint(*(self.replica_ids or (1 << 20, (1 << 31) - 1)))
 
     def connect(self) -> Connection[Any]:
-        """A connection, when there is one to be had; each statement is committed.
+        """Open an autocommit connection, retrying while the server is unavailable.
 
         Raises:
-            InputError: nobody has answered for too long.
-            ConfigurationError: the server does not let this user in.
+            InputError: If the server is still unreachable after `retry_timeout_s`.
+            ConfigurationError: If the server rejects the user.
         """
         import pymysql
 
         outage, pauses = OutageLog(logger), exponential_backoff(self.retry_timeout_s)
         end = (
             time.monotonic() + self.retry_timeout_s
-        )  # the limit holds for attempts and pauses together
+        )  # the limit covers both the attempts and the backoff delays
         while True:
             try:
                 return self._connected()
@@ -112,8 +113,8 @@ class Server:
 
         if self.tls == "disabled":
             return connect(ssl_disabled=True)
-        # PyMySQL itself would load all certificates of the machine, which takes longer than the
-        # rest.
+        # PyMySQL's default context loads all system certificates, which takes longer than the rest
+        # of the connection setup.
         context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
         context.check_hostname = False
         context.verify_mode = ssl.CERT_NONE
@@ -126,17 +127,17 @@ class Server:
 
     @contextmanager
     def session(self) -> Iterator[Connection[Any]]:
-        """A connection that is closed in the end; see `errors`."""
+        """Yield a connection that is closed on exit. Errors are translated as in `errors`."""
         connection = self.connect()
         try:
             with self.errors():
                 yield connection
         finally:
-            connection._force_close()  # closes the connection even in the middle of an answer
+            connection._force_close()  # works even while a result is only partly read
 
     @contextmanager
     def errors(self) -> Iterator[None]:
-        """What the server refuses is an `InputError`; if it always will, a `ConfigurationError`."""
+        """Translate server errors to `InputError`, or to `ConfigurationError` if not retryable."""
         import pymysql
 
         try:
@@ -159,10 +160,10 @@ class Server:
 
 
 def replica_ids(text: str | None) -> tuple[int, int] | None:
-    """Numbers for readers of the log: "5400", or a range "5400-5408".
+    """Parse the server IDs for binlog readers, such as "5400" or "5400-5408".
 
     Raises:
-        ConfigurationError: it is neither.
+        ConfigurationError: If `text` is not a valid ID or range.
     """
     if text is None:
         return None
@@ -175,14 +176,14 @@ def replica_ids(text: str | None) -> tuple[int, int] | None:
 
 
 def query(connection: Connection[Any], sql: str, values: Sequence[Any] = ()) -> list[Any]:
-    """The rows of an answer."""
+    """Run a query and return all rows."""
     with connection.cursor() as cursor:
         cursor.execute(sql, list(values) or None)
         return list(cursor.fetchall())
 
 
 def value(connection: Connection[Any], sql: str, values: Sequence[Any] = ()) -> Any:
-    """The only value of an answer."""
+    """Run a query and return its single value."""
     return query(connection, sql, values)[0][0]
 
 

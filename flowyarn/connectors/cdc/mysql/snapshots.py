@@ -1,10 +1,13 @@
-"""Snapshots of tables, and what of the log each has seen.
+"""Table snapshots and the binlog offsets that they correspond to.
 
-MariaDB tells the place in the log that a snapshot has. MySQL does not, and a transaction is in its
-log before it can be seen: for microseconds, or for seconds, if a replica that it waits for is late.
-So there the transactions are read that are between two places: one before which all could be seen
-when the snapshot was made, and the log's end just afterwards. What they changed is compared with
-the snapshot (`SnapshotMarker.corrections`), and all of them count as seen.
+MariaDB reports the exact binlog offset of a snapshot, but MySQL does not. MySQL also logs a
+transaction before it becomes visible. The delay is usually microseconds, but can be seconds if the
+commit waits for a slow replica.
+
+On MySQL, this module therefore reads the transactions between two positions. Everything before the
+first position was visible when the snapshot was taken. The second position is the end of the binlog
+just after that. The changes in between are compared with the snapshot
+(`SnapshotMarker.corrections`), and all of these transactions count as included in it.
 """
 
 from __future__ import annotations
@@ -24,12 +27,12 @@ from flowyarn.connectors.cdc.mysql.server import Server, query
 from flowyarn.connectors.cdc.mysql.tables import select_rows
 from flowyarn.connectors.cdc.mysql.transactions import Position, TransactionReader
 
-#: How long a commit may take from the log to the tables, s. Without GTIDs the server cannot be
-#: asked.
+#: The assumed maximum delay between logging a commit and its visibility, in seconds. Without GTIDs,
+#: the server cannot report which commits are visible.
 _COMMIT_MAX_S: Final = 2.0
-#: The number of places that are remembered.
+#: The maximum number of cached positions.
 _NOTES_MAX: Final = 100
-#: One query asks for at most this many keys.
+#: The maximum number of keys per query.
 _KEYS_MAX: Final = 1000
 
 
@@ -39,44 +42,47 @@ class _Note(NamedTuple):
 
 
 class BinlogOffsetCache:
-    """Remembers places in a server's log, for chunks to come: they spare a search.
+    """A cache of a server's binlog positions, which saves later chunks a search of the binlog.
 
-    Without GTIDs a place must have been noted some time ago, so that all before it can be seen.
+    Without GTIDs, a position is usable only when it is old enough for all earlier transactions to
+    be visible.
     """
 
     def __init__(self) -> None:
         self._notes: deque[_Note] = deque(maxlen=_NOTES_MAX)
 
     def add(self, position: Position) -> None:
-        """Note the log's end as it is now."""
+        """Record the current end of the binlog."""
         self._notes.append(_Note(time.monotonic(), position))
 
     def visible(self, catalog: Catalog) -> Position:
-        """The newest place before which a snapshot that is made now sees all. May wait."""
+        """Return the latest position before which a new snapshot sees all commits. May block."""
         server = catalog.server_id
-        notes = [note for note in self._notes if note.position.server == server]
+        entries = [entry for entry in self._notes if entry.position.server == server]
         if catalog.has_gtids:
             executed = catalog.executed()
-            every = GtidSet(executed)
-            for note in reversed(notes):
-                if GtidSet(note.position.gtids) <= every:
-                    return note.position
+            executed_gtids = GtidSet(executed)
+            for entry in reversed(entries):
+                if GtidSet(entry.position.gtids) <= executed_gtids:
+                    return entry.position
             return Position(server, "", 0, executed)
         commit_s = _COMMIT_MAX_S + _waits_for_replicas_s(catalog)
-        if not notes or time.monotonic() - notes[0].time_s < commit_s:
+        if not entries or time.monotonic() - entries[0].time_s < commit_s:
             self.add(Position(server, *catalog.log_end(), ""))
-            notes.append(self._notes[-1])
-            time.sleep(max(0.0, notes[0].time_s + commit_s - time.monotonic()))
+            entries.append(self._notes[-1])
+            time.sleep(max(0.0, entries[0].time_s + commit_s - time.monotonic()))
         now_s = time.monotonic()
-        return next(note.position for note in reversed(notes) if now_s - note.time_s >= commit_s)
+        return next(
+            entry.position for entry in reversed(entries) if now_s - entry.time_s >= commit_s
+        )
 
 
-#: Server -> the places that this process knows.
+#: Returns this process's offset cache for a server.
 known_places = cache(lambda server: BinlogOffsetCache())
 
 
 def _waits_for_replicas_s(catalog: Catalog) -> float:
-    """How long a commit that is in the log may wait for replicas."""
+    """Return the maximum time that a logged commit waits for replicas, in seconds."""
     settings = dict(query(catalog.connection, "SHOW VARIABLES LIKE 'rpl_semi_sync_%'"))
     for name in ("source", "master"):
         if settings.get(f"rpl_semi_sync_{name}_enabled") == "ON":
@@ -85,9 +91,10 @@ def _waits_for_replicas_s(catalog: Catalog) -> float:
 
 
 def log_end(server: Server, catalog: Catalog) -> Position:
-    """The end of the log, with the GTIDs of all that is before it.
+    """Return the end of the binlog, with the GTIDs of all earlier transactions.
 
-    Of MariaDB that of what can be seen: all that is behind it will be missing in no snapshot.
+    For MariaDB, return the end of the visible transactions, so that every later snapshot includes
+    everything before the position.
     """
     if catalog.is_mariadb:
         file, offset = _begin_exact(catalog)
@@ -107,10 +114,10 @@ def _read_until(
     end: tuple[str, int],
     tables: Sequence[Table],
 ) -> tuple[list[Change], Position]:
-    """What the log has between two places, and the second one with its GTIDs."""
-    place = BinlogOffset(catalog.server_id, file_number(end[0]), end[1])
+    """Return the changes between two positions, and the end position with its GTIDs."""
+    end_offset = BinlogOffset(catalog.server_id, file_number(end[0]), end[1])
     changes: list[Change] = []
-    if begin.file and begin.place >= place:
+    if begin.file and begin.place >= end_offset:
         return changes, begin
     reader = TransactionReader(catalog.server_id, False, begin, tables, catalog.charsets(), catalog)
     stream = open_stream(server, begin, ends=True)
@@ -118,17 +125,16 @@ def _read_until(
         for event in stream.until_end():
             reader.take(event, changes)
             position = reader.position
-            if position.file and position.place >= place:
+            if position.file and position.place >= end_offset:
                 return changes, position
     finally:
         stream.close()
-    # Nothing was between the two places, or only transactions that the reader already has by their
-    # GTIDs.
-    return changes, reader.position._replace(server=place.server, file=end[0], offset=end[1])
+    # The range was empty, or contained only transactions that are already in the reader's GTID set.
+    return changes, reader.position._replace(server=end_offset.server, file=end[0], offset=end[1])
 
 
 def _begin_exact(catalog: Catalog) -> tuple[str, int]:
-    """Have MariaDB make a snapshot; the place of the log that it has."""
+    """Start a consistent snapshot on MariaDB and return its binlog file and offset."""
     query(catalog.connection, "START TRANSACTION WITH CONSISTENT SNAPSHOT")
     status = dict(query(catalog.connection, "SHOW STATUS LIKE 'binlog_snapshot_%'"))
     return status["Binlog_snapshot_file"], int(status["Binlog_snapshot_position"])
@@ -141,18 +147,18 @@ def open_snapshot(
     low: Key | None,
     high: Key | None,
 ) -> SnapshotMarker:
-    """Begin a transaction that reads one snapshot of a range of keys; what it has seen."""
+    """Begin a snapshot transaction for a key range and return the snapshot's marker."""
     connection = catalog.connection
     query(connection, "SET SESSION TRANSACTION ISOLATION LEVEL REPEATABLE READ")
     if catalog.is_mariadb:
         file, offset = _begin_exact(catalog)
         return SnapshotMarker(BinlogOffset(catalog.server_id, file_number(file), offset))
-    places = known_places(server)
-    begin = places.visible(catalog)
+    cached_offsets = known_places(server)
+    begin = cached_offsets.visible(catalog)
     query(connection, "START TRANSACTION WITH CONSISTENT SNAPSHOT")
     end = catalog.log_end()
     changes, position = _read_until(server, catalog, begin, end, [table])
-    places.add(position)
+    cached_offsets.add(position)
     latest: dict[Key, Values | None] = {}
     for change in changes:
         if change.before is not None:
@@ -170,17 +176,25 @@ def _corrections(
     high: Key | None,
     latest: dict[Key, Values | None],
 ) -> list[tuple[Values | None, Values | None]]:
-    """Where the open snapshot differs from the latest rows of keys."""
+    """Return (snapshot row, latest row) for each key in the range whose rows differ."""
     bounds = [bound for bound in (low, high) if bound is not None]
-    every = list(latest)
-    ranks = Order(catalog).ranks(table, bounds, every)
-    within = [key for key, rank in zip(every, ranks, strict=True) if rank == (low is not None)]
+    changed_keys = list(latest)
+    ranks = Order(catalog).ranks(table, bounds, changed_keys)
+    keys_in_range = [
+        key for key, rank in zip(changed_keys, ranks, strict=True) if rank == (low is not None)
+    ]
     names = ", ".join([quoted(table.columns[position]) for position in table.key])
     row = f"({', '.join(['%s'] * len(table.key))})"
-    seen: dict[Key, Values] = {}
-    for begin in range(0, len(within), _KEYS_MAX):
-        keys = within[begin : begin + _KEYS_MAX]
+    snapshot_rows: dict[Key, Values] = {}
+    for begin in range(0, len(keys_in_range), _KEYS_MAX):
+        keys = keys_in_range[begin : begin + _KEYS_MAX]
         where = f"({names}) IN ({', '.join([row] * len(keys))})"
-        for rows in select_rows(catalog, table, where, [one for key in keys for one in key]):
-            seen.update((table.key_of(values), values) for values in rows)
-    return [(seen.get(key), latest[key]) for key in within if seen.get(key) != latest[key]]
+        for rows in select_rows(
+            catalog, table, where, [key_part for key in keys for key_part in key]
+        ):
+            snapshot_rows.update((table.key_of(values), values) for values in rows)
+    return [
+        (snapshot_rows.get(key), latest[key])
+        for key in keys_in_range
+        if snapshot_rows.get(key) != latest[key]
+    ]

@@ -1,4 +1,4 @@
-"""`MySqlSource`: changes of MySQL and MariaDB for programs of streams."""
+"""`MySqlSource`: a CDC source for MySQL and MariaDB in the DataStream API."""
 
 from __future__ import annotations
 
@@ -11,17 +11,37 @@ from flowyarn.connectors.cdc.source import CdcSource
 
 
 class MySqlSourceBuilder(CdcSourceBuilder):
-    """Collects what a source needs: host, user, password, tables and a deserializer."""
+    """A builder for a MySQL or MariaDB CDC source.
+
+    The host name, user name, password and deserializer are required, and so is at least one of
+    `table_list` and `database_list`. The port defaults to 3306.
+    """
 
     default_port = 3306
 
     def database_list(self, *databases: str) -> MySqlSourceBuilder:
-        """Set the databases, by names or regular expressions that fit whole names."""
+        """Set the databases whose tables are all read.
+
+        This setting applies only if `table_list` selects no tables.
+
+        Args:
+            *databases: Database names, or regular expressions that match whole names.
+        """
         self._schemas = databases
         return self
 
     def server_id(self, server_id: str) -> MySqlSourceBuilder:
-        """Set a number, or a range "5400-5408", that no replica of the server has."""
+        """Set the server ID that the source uses to read the binlog.
+
+        No replica of the server may use the same ID. By default, a random ID is used.
+
+        Args:
+            server_id: A number such as "5400", or an inclusive range such as "5400-5408" from which
+                an ID is chosen at random.
+
+        Raises:
+            ConfigurationError: If `server_id` is not a valid ID or range of IDs.
+        """
         self._server["replica_ids"] = replica_ids(server_id)
         return self
 
@@ -38,7 +58,9 @@ class MySqlSourceBuilder(CdcSourceBuilder):
 
 
 class MySqlSource:
-    """Copies tables, then follows their changes; make one by `builder()`.
+    """A CDC source that takes a snapshot of MySQL or MariaDB tables, then reads their changes.
+
+    Create the source with `builder()`:
 
         source = (
             MySqlSource.builder()
@@ -52,11 +74,12 @@ class MySqlSource:
         )
         changes = env.from_source(source, WatermarkStrategy.no_watermarks(), "shop")
 
-    The user needs SELECT on the tables, and REPLICATION SLAVE and REPLICATION CLIENT on *.*; the
-    server must log rows (`binlog_format = ROW`). With checkpoints each change comes exactly once.
+    The user needs SELECT on the tables, and REPLICATION SLAVE and REPLICATION CLIENT on *.*. The
+    server must use row-based logging (`binlog_format = ROW`). With checkpointing enabled, each
+    change is emitted exactly once.
     """
 
     @staticmethod
     def builder() -> MySqlSourceBuilder:
-        """Begin a source."""
+        """Return a new builder for a MySQL or MariaDB CDC source."""
         return MySqlSourceBuilder()

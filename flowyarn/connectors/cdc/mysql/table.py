@@ -1,5 +1,4 @@
-"""The connector `mysql-cdc`: tables of MySQL and MariaDB with their changes, by Flink CDC's
-options."""
+"""The `mysql-cdc` table connector for MySQL and MariaDB, with Flink CDC's options."""
 
 from __future__ import annotations
 
@@ -39,8 +38,8 @@ _SKIPPED: Final = "debezium.skipped.operations"
 _USE_TLS: Final = "jdbc.properties.useSSL"
 _TLS_MODE: Final = "jdbc.properties.sslMode"
 
-#: Further options that are accepted without effect, since their purpose is fulfilled anyway -> the
-#: accepted values.
+#: Additional options that are accepted but ignored because their purpose is already met, mapped to
+#: their accepted values.
 _FULFILLED: Final[Mapping[str, Collection[str]]] = {
     "connection.pool.size": (),
     "chunk-key.even-distribution.factor.lower-bound": (),
@@ -51,7 +50,7 @@ _FULFILLED: Final[Mapping[str, Collection[str]]] = {
 
 
 class MySqlCdc(CdcTable):
-    """Tables of MySQL or MariaDB, read from the binary log."""
+    """A connector that reads the changes of MySQL or MariaDB tables from the binlog."""
 
     name = "mysql-cdc"
     side_effect_free = True
@@ -70,7 +69,7 @@ class MySqlCdc(CdcTable):
     )
     startup_modes = MySqlDatabase.startup_modes
     fulfilled = {**FULFILLED, **_FULFILLED}
-    #: MySQL's databases are called schemas elsewhere.
+    #: A MySQL database corresponds to a schema in other systems.
     metadata_names = {
         "database_name": "schema_name",
         "table_name": "table_name",
@@ -129,7 +128,9 @@ class MySqlCdc(CdcTable):
         )
 
     def adjustments(self, table: TableDescriptor) -> Adjustments:
-        """Instants may be wanted as clocks show them, and sets as lists."""
+        """Return the converters for TIMESTAMP columns (to local time) and ARRAY columns (from
+        SET).
+        """
         zone = table.options.get(_TIME_ZONE) or TableConfig(Configuration()).get_local_timezone()
         try:
             local_time = LocalTime(zone)
@@ -145,10 +146,10 @@ class MySqlCdc(CdcTable):
 
 @dataclass(frozen=True)
 class LocalTime:
-    """Makes the wall clock of a time zone from instants. (A DATETIME is one already.)
+    """A converter from instants to local time in a time zone. DATETIME values are unchanged.
 
     Raises:
-        KeyError, ValueError: there is no such zone.
+        KeyError, ValueError: If the time zone is unknown.
     """
 
     zone: str
@@ -157,12 +158,12 @@ class LocalTime:
         ZoneInfo(self.zone)
 
     def __call__(self, value: datetime.datetime) -> datetime.datetime:
-        """The clock at that moment."""
+        """Return the local time of `value` as a naive datetime."""
         if value.tzinfo is None:
             return value
         return value.astimezone(ZoneInfo(self.zone)).replace(tzinfo=None)
 
 
 def words(value: Any) -> Any:
-    """The words of a SET."""
+    """Split a SET value into a list of its members."""
     return list(filter(None, value.split(","))) if isinstance(value, str) else value

@@ -1,4 +1,4 @@
-"""Rows of tables, as queries give them."""
+"""Reading of table rows with SELECT queries."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from flowyarn.connectors.cdc.mysql.connection import query_columns, with_values
 from flowyarn.connectors.cdc.mysql.values import OF_TEXTS
 from flowyarn.errors import InputLostError
 
-#: Rows are fetched in portions of this many, unless configured.
+#: The default number of rows per fetch.
 FETCH_ROWS: Final = 1024
 
 
@@ -23,25 +23,26 @@ def select_rows(
     fetch_rows: int = FETCH_ROWS,
     order: str = "",
 ) -> Generator[list[Values], None, None]:
-    """Rows of a table, `fetch_rows` at a time.
+    """Yield the matching rows of a table in batches.
 
     Args:
-        catalog: has the connection, which cannot be used for more until all rows are read.
-        table: whose.
-        condition: which ones, with `%s` for its values.
-        values: of the condition.
-        fetch_rows: at most, at one go.
-        order: by what.
+        catalog: Provides the connection, which cannot be used for other queries until all rows are
+            read.
+        table: The table to read.
+        condition: The WHERE condition, with `%s` placeholders.
+        values: The values of the placeholders.
+        fetch_rows: The maximum number of rows per batch.
+        order: The ORDER BY expression, or "" for no particular order.
     """
-    known = {column.name: column for column in catalog.columns(table.schema, table.name)}
-    missing = [name for name in table.columns if name not in known]
+    columns_by_name = {column.name: column for column in catalog.columns(table.schema, table.name)}
+    missing = [name for name in table.columns if name not in columns_by_name]
     if missing:
         raise InputLostError(
             f"the table {table.path} has no column {missing[0]!r} any more",
-            detail=f"it has {', '.join(known) or 'none'}",
+            detail=f"it has {', '.join(columns_by_name) or 'none'}",
             hint="declare the table without it, and start the job anew",
         )
-    columns = [known[name] for name in table.columns]
+    columns = [columns_by_name[name] for name in table.columns]
     converters = [OF_TEXTS[column.data_type] for column in columns]
     sql = (
         f"SELECT {', '.join(map(_expression, columns))} "
@@ -50,17 +51,19 @@ def select_rows(
     if order:
         sql += f" ORDER BY {order}"
     connection = catalog.connection
-    for texts in query_columns(connection, with_values(connection, sql, values), fetch_rows):
+    for raw_columns in query_columns(connection, with_values(connection, sql, values), fetch_rows):
         converted = [
             list(map(convert, column))  # type: ignore[arg-type]  # there is no None
             if None not in column
             else [None if text is None else convert(text) for text in column]
-            for convert, column in zip(converters, texts, strict=True)
+            for convert, column in zip(converters, raw_columns, strict=True)
         ]
         yield list(zip(*converted, strict=True))
 
 
 def _expression(column: Column) -> str:
-    """What gives a column's whole value: of a FLOAT MySQL shows six digits only."""
+    """Return the SQL for a column's full-precision value. MySQL prints only six digits of a
+    FLOAT.
+    """
     name = quoted(column.name)
     return f"{name} + 0e0" if column.data_type == "float" else name

@@ -1,6 +1,6 @@
-"""Changes and positions of the binary log's events.
+"""Conversion of binlog events to changes and positions.
 
-Pure but for one question: what columns a table has, if the log does not say it.
+The only I/O is the lookup of a table's columns when the binlog does not describe them.
 """
 
 from __future__ import annotations
@@ -17,27 +17,29 @@ from flowyarn.connectors.cdc.mysql.gtids import GtidSet, MariaDbGtids
 from flowyarn.errors import InputLostError
 
 _COPY_AGAIN: Final = "start the job without its checkpoints, to copy the tables again"
-#: Matches statements that change rows, or end a table, without writing rows to the log.
+#: Matches statements that change rows or remove a table without logging row events.
 _STATEMENT: Final = re.compile(
     r"(?:\s|/\*.*?\*/)*(truncate|insert|update|delete|replace|load"
     r"|(?:drop|rename)(?=\s+tables?\b)|create(?=\s+or\s+replace\s+table\b)"
     r"|alter(?=.*\b(?:partition|rename(?!\s+(?:column|index|key)\b))\b))\b",
     re.IGNORECASE | re.DOTALL,
 )
-#: Those after which a table is empty, or gone.
+#: Statements after which a table is empty or no longer exists.
 _EMPTYING: Final = ("TRUNCATE", "DROP", "RENAME", "CREATE")
-#: The number of table definitions that are kept: each ALTER TABLE makes a new one.
+#: The maximum number of cached table definitions. Each ALTER TABLE creates a new definition.
 _DEFINITIONS_MAX: Final = 1000
 
 
 class Position(NamedTuple):
-    """Where the log is read on: before a transaction.
+    """A binlog position from which reading can resume. It points to the start of a transaction.
 
     Attributes:
-        server: whose file that is, see `Catalog.server_id`.
-        file, offset: the place; "": it is told by GTIDs only.
-        gtids: of all transactions before it, by which another server can go on; "": nobody knows.
-        told: how many of the transaction's changes were told.
+        server: The ID of the server that wrote the file. See `Catalog.server_id`.
+        file: The binlog file, or "" if only the GTIDs identify the position.
+        offset: The byte offset in the file.
+        gtids: The GTIDs of all earlier transactions, or "" if unknown. They allow reading to resume
+            on another server.
+        told: The number of the transaction's changes that were already emitted.
     """
 
     server: str
@@ -48,7 +50,7 @@ class Position(NamedTuple):
 
     @property
     def place(self) -> BinlogOffset:
-        """To be compared."""
+        """The position as a comparable binlog offset."""
         return BinlogOffset(self.server, file_number(self.file), self.offset)
 
     def __str__(self) -> str:
@@ -56,23 +58,23 @@ class Position(NamedTuple):
 
 
 class Describer(Protocol):
-    """Knows what the log may not say."""
+    """A provider of table metadata that may be missing from the binlog."""
 
     def columns(self, schema: str, table: str) -> Sequence[Column]:
-        """See `Catalog.columns`."""
+        """Return the current columns of a table, as `Catalog.columns` does."""
 
 
 class TransactionReader:
-    """Takes events one by one.
+    """A reader that converts binlog events to changes, one event at a time.
 
     Args:
-        server: whose they are.
-        is_mariadb: its GTIDs are MariaDB's.
-        position: where the first event is.
-        tables: those whose changes are wanted.
-        charsets: see `Catalog.charsets`.
-        describer: is asked for columns where the log does not name them.
-        ignores_truncate: emptied tables are passed over.
+        server: The ID of the server that wrote the events.
+        is_mariadb: Whether the GTIDs are in MariaDB's format.
+        position: The position of the first event.
+        tables: The tables to capture.
+        charsets: The result of `Catalog.charsets`.
+        describer: Provides the columns of tables that the binlog does not describe.
+        ignores_truncate: Whether to ignore statements that empty or remove a table.
     """
 
     def __init__(
@@ -91,8 +93,8 @@ class TransactionReader:
         self._describer = describer
         self._ignores_truncate = ignores_truncate
         self._gtids = MariaDbGtids(position.gtids) if is_mariadb else GtidSet(position.gtids)
-        #: The position behind the last transaction that was read completely. If reading began by
-        #: GTIDs, it is unknown before the first transaction.
+        #: The position after the last completely read transaction. If reading started from GTIDs,
+        #: the file and offset are unknown until the first transaction.
         self._position = position
         self._file = position.file
         self._begins_by_gtids = not position.file or position.server != server
@@ -102,13 +104,13 @@ class TransactionReader:
         self._is_open = False
         self._count = 0
         self._skipped = position.told
-        #: Number of a table in the current file -> its reader; None if nobody reads the table.
+        #: Table ID in the current file -> the table's reader, or None if the table is not captured.
         self._readers: dict[bytes, _TableReader | None] = {}
         self._definitions: dict[bytes, _TableReader | None] = {}
 
     @property
     def position(self) -> Position:
-        """Where to read on."""
+        """The position from which to resume reading."""
         if self._gtids_changed:
             self._gtids_changed = False
             self._position = self._position._replace(gtids=str(self._gtids))
@@ -117,10 +119,10 @@ class TransactionReader:
     _gtids_changed = False
 
     def take(self, event: bytes, changes: list[Change]) -> None:
-        """Take the next event: its changes are added to the others.
+        """Process the next event and append its changes to `changes`.
 
         Raises:
-            InputLostError: the log does not have the rows that were changed.
+            InputLostError: If the binlog does not contain the changed rows.
         """
         header = binlog.read_header(event)
         if header.event_type == binlog.ROTATE:
@@ -137,7 +139,7 @@ class TransactionReader:
     def _take(
         self, event: bytes, event_type: int, header: binlog.Header, changes: list[Change]
     ) -> None:
-        """Take an event, which lies where `header` says."""
+        """Process an event at the binlog position in `header`."""
         if event_type == binlog.TABLE_MAP:
             self._take_table(event)
         elif event_type in binlog.ROWS:
@@ -176,12 +178,12 @@ class TransactionReader:
     _is_prepared = False
 
     def _note_begin(self, header: binlog.Header) -> None:
-        """A transaction begins at an event."""
+        """Start a new transaction at the event with this header."""
         offset = header.end - header.size
-        name = ":" if isinstance(self._gtids, GtidSet) else "-"
+        separator = ":" if isinstance(self._gtids, GtidSet) else "-"
         source = {"file": self._file, "pos": offset, "server_id": header.server_id}
         if self._gtid is not None:
-            source["gtid"] = name.join(map(str, self._gtid))
+            source["gtid"] = separator.join(map(str, self._gtid))
         self._commit = Commit(
             BinlogOffset(self._server, file_number(self._file), offset),
             header.time_s * 1000,
@@ -192,12 +194,11 @@ class TransactionReader:
         self._count = 0
 
     def _end(self, header: binlog.Header) -> None:
-        """A transaction was read whole."""
+        """Finish the current transaction and advance the position past it."""
         if self._gtid is not None:
             self._gtids.add(*self._gtid)
             self._gtids_changed = True
-        # Behind an event at 4 GB the position would need more than 32 bits. A new file follows
-        # there.
+        # The end offset of an event at 4 GB overflows 32 bits. A new file follows such an event.
         if header.end > self._position.offset:
             self._position = self._position._replace(offset=header.end, told=0)
         self._commit = self._gtid = None
@@ -219,7 +220,7 @@ class TransactionReader:
                 self._end(header)
 
     def _check(self, schema: str, statement: str) -> None:
-        """See that a statement changes no rows that the log does not have."""
+        """Raise an error if a statement changes a captured table without logging row events."""
         match = _STATEMENT.match(statement)
         if match is None:
             return
@@ -231,7 +232,7 @@ class TransactionReader:
             if schema != table.schema and table.schema not in names:
                 continue
             name = rf"(?<![\w$]){re.escape(table.name)}(?![\w$])"
-            # Tools that alter large tables put a copy in their place: RENAME a TO b, copy TO a.
+            # Online schema change tools replace a table with a copy: RENAME a TO b, copy TO a.
             is_replaced = re.search(rf"\bto\s+(?:\S+\.)?`?{name}", names, re.IGNORECASE)
             if re.search(name, names) and not is_replaced:
                 raise InputLostError(
@@ -255,13 +256,13 @@ class TransactionReader:
         self._readers[binlog.table_number(event)] = self._definitions[definition]
 
     def _reader(self, table: Table, definition: bytes) -> _TableReader:
-        """A reader of a table's rows as they are logged from now on."""
+        """Create a reader for rows that are logged with this table definition."""
         _, _, columns, is_described = binlog_tables.read_table(definition, self._charsets)
         if not is_described:
-            known = self._describer.columns(table.schema, table.name)
-            both = zip(known, columns, strict=False)
-            described = [column.logged(event) for column, event in both]
-            if len(known) != len(columns) or None in described:
+            catalog_columns = self._describer.columns(table.schema, table.name)
+            column_pairs = zip(catalog_columns, columns, strict=False)
+            described = [column.logged(event) for column, event in column_pairs]
+            if len(catalog_columns) != len(columns) or None in described:
                 raise InputLostError(
                     f"the table {table.path} was altered, and the log does not say what its "
                     "columns were then",
@@ -288,12 +289,12 @@ class TransactionReader:
                 f"the log does not have all columns of the table {path}",
                 hint=f"SET GLOBAL binlog_row_image = 'FULL'; then {_COPY_AGAIN}",
             )
-        found = reader.changes(rows, event_type, self._commit)
-        self._count += len(found)
+        event_changes = reader.changes(rows, event_type, self._commit)
+        self._count += len(event_changes)
         if self._count <= self._skipped:
             return
-        skipped_here = max(0, self._skipped - self._count + len(found))
-        changes += found[skipped_here:] if skipped_here else found
+        skipped_here = max(0, self._skipped - self._count + len(event_changes))
+        changes += event_changes[skipped_here:] if skipped_here else event_changes
         self._position = self._position._replace(told=self._count)
 
     def _refuse_partial(self, event: bytes) -> None:
@@ -306,7 +307,7 @@ class TransactionReader:
 
 
 def _hint(word: str) -> str:
-    """What helps after a statement whose rows are not in the log."""
+    """Return the error hint for a statement that logs no row events."""
     if word in _EMPTYING:
         keep = "'debezium.skipped.operations' = 't' keeps what was read of them"
         return f"{_COPY_AGAIN}; or {keep}"
@@ -316,7 +317,7 @@ def _hint(word: str) -> str:
 
 
 class _TableReader:
-    """Makes changes of a table's events, until it is altered."""
+    """A decoder of row events for one definition of a table."""
 
     def __init__(self, table: Table, columns: Sequence[binlog_tables.LoggedColumn]) -> None:
         self.table = table
@@ -328,11 +329,11 @@ class _TableReader:
                 detail=f"it has {', '.join(names)}",
                 hint="declare the table without it, and start the job anew",
             )
-        wanted = [names.index(name) for name in table.columns]
-        self._read: RowReader = row_reader(columns, wanted)
+        column_indexes = [names.index(name) for name in table.columns]
+        self._read: RowReader = row_reader(columns, column_indexes)
 
     def changes(self, logged: binlog.LoggedRows, event_type: int, commit: Commit) -> list[Change]:
-        """What an event did."""
+        """Return the changes in a row event."""
         table = self.table
         rows = self._read(logged.data, logged.begin, len(logged.data))
         if event_type in binlog.INSERTED:

@@ -1,8 +1,8 @@
-"""The values of MySQL's types: of their bytes in the log, and of their texts in answers to queries.
+"""Decoding of MySQL values from their binary form in the binlog and their text form in queries.
 
-Both give the same value (`Values` in `cdc/database.py`). Three things are not what SQL says there:
-a date with a zero in it ('0000-00-00') is NULL, a SET is a text with commas, and a TIME that is no
-time of day is refused.
+Both forms decode to the same value (`Values` in `cdc/database.py`). There are three special cases.
+A date with a zero part ('0000-00-00') becomes NULL, a SET becomes a comma-separated string, and a
+TIME that is not a time of day is rejected.
 """
 
 from __future__ import annotations
@@ -16,23 +16,26 @@ import numpy as np
 
 from flowyarn.errors import InputError
 
-#: Number of decimal digits -> the number of bytes that they take.
+#: Number of decimal digits -> their size in bytes.
 _DIGITS_BYTES: Final = (0, 1, 1, 2, 2, 3, 3, 4, 4, 4)
 #: MySQL's decimals have 65 digits at most.
 _scaled: Final = Context(prec=65).scaleb
 _EPOCH: Final = datetime.datetime(1970, 1, 1, tzinfo=datetime.UTC)
 
-#: The length of a value, and the function that decodes it.
+#: The size of a value in bytes, and the function that decodes it.
 FixedType = tuple[int, Callable[[bytes], Any]]
 
 
 def float_of(value: float) -> float:
-    """The shortest number that a FLOAT of 4 bytes stands for: 1.1, not 1.10000002384."""
+    """Return the shortest decimal form of a 4-byte FLOAT, such as 1.1 for 1.10000002384."""
     return float(str(np.float32(value)))
 
 
 def decimal_type(precision: int, scale: int) -> FixedType:
-    """DECIMAL in the log: groups of nine digits, the first bit says that it is not negative."""
+    """Return the size and decoder of a binlog DECIMAL.
+
+    Digits are stored in groups of nine. The first bit is set for non-negative values.
+    """
     whole_groups, whole_digits = divmod(precision - scale, 9)
     groups, digits = divmod(scale, 9)
     parts = [(4, 10**9)] * (whole_groups + groups)
@@ -62,13 +65,13 @@ def decimal_type(precision: int, scale: int) -> FixedType:
 
 
 def _fraction(digits: int) -> tuple[int, int]:
-    """Bytes of a fraction of a second, and what makes microseconds of its number."""
+    """Return the byte size of fractional seconds and the factor that gives microseconds."""
     size = (digits + 1) // 2
     return size, 10 ** (6 - size * 2)
 
 
 def datetime_type(digits: int) -> FixedType:
-    """DATETIME in the log: a wall clock."""
+    """Return the size and decoder of a binlog DATETIME, which has no time zone."""
     size, factor = _fraction(digits)
     bits, mask = size * 8, (1 << size * 8) - 1
 
@@ -88,7 +91,7 @@ def datetime_type(digits: int) -> FixedType:
 
 
 def timestamp_type(digits: int) -> FixedType:
-    """TIMESTAMP in the log: an instant."""
+    """Return the size and decoder of a binlog TIMESTAMP, which is an instant."""
     size, factor = _fraction(digits)
     bits, mask = size * 8, (1 << size * 8) - 1
 
@@ -102,7 +105,7 @@ def timestamp_type(digits: int) -> FixedType:
 
 
 def time_type(digits: int) -> FixedType:
-    """TIME in the log."""
+    """Return the size and decoder of a binlog TIME."""
     size, factor = _fraction(digits)
     bits, mask = size * 8, (1 << size * 8) - 1
 
@@ -126,18 +129,18 @@ def _time_of_day(sign: str, hour: int, minute: int, second: int, micros: int) ->
 
 
 def read_date(data: bytes) -> datetime.date | None:
-    """DATE in the log."""
+    """Decode a binlog DATE. Return None if its year, month or day is zero."""
     number = int.from_bytes(data, "little")
     year, month, day = number >> 9, number >> 5 & 15, number & 31
     return datetime.date(year, month, day) if year and month and day else None
 
 
 def read_year(number: int) -> int:
-    """YEAR in the log."""
+    """Decode a binlog YEAR."""
     return number + 1900 if number else 0
 
 
-# ------------------------------------------------------------------------- answers to queries
+# ----------------------------------------------------------------------------------- query results
 
 
 def _text(data: bytes) -> str:
@@ -163,7 +166,7 @@ def _datetime(data: bytes) -> datetime.datetime | None:
 
 
 def _instant(data: bytes) -> datetime.datetime | None:
-    """The session's time zone is UTC."""
+    """Parse a TIMESTAMP in the session time zone, which is UTC."""
     value = _datetime(data)
     return None if value is None else value.replace(tzinfo=datetime.UTC)
 

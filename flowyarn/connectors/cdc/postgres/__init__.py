@@ -1,1 +1,1 @@
-"""PostgreSQL, over psycopg and libpq's replication protocol."""
+"""Change data capture for PostgreSQL, using psycopg and libpq's replication protocol."""

@@ -1,8 +1,8 @@
-"""PostgreSQL as `database.py` asks for it.
+"""The PostgreSQL implementation of the `Database` interface in `cdc/database.py`.
 
-A mark is a snapshot (`txid_current_snapshot`): which transactions it has seen is exact. LSNs would
-not be: a transaction is in the log before others see it, for seconds where a replica has to confirm
-it.
+A snapshot marker holds a transaction snapshot (`txid_current_snapshot`), which identifies the
+visible transactions exactly. An LSN would be inexact because a transaction is written to the WAL
+before it becomes visible. The delay can be seconds if a replica has to confirm the commit.
 """
 
 from __future__ import annotations
@@ -34,26 +34,26 @@ from flowyarn.connectors.cdc.selection import Selection
 if TYPE_CHECKING:
     from psycopg import Connection
 
-#: How long a call of `cut` may take, s.
+#: The time budget of one call to `cut`, in seconds.
 _CUT_S: Final = 1.0
-#: The number of chunks of a table if their size is not configured. Each needs a mark until the log
-#: has passed it.
+#: The maximum number of chunks per table if no chunk size is configured. Each chunk needs a
+#: snapshot marker until the WAL reader has passed it.
 _CHUNKS_MAX: Final = 1000
-#: The assumed size of rows in a table that was never analysed, bytes.
+#: The assumed row size of a table that was never analyzed, in bytes.
 _ROW_BYTES_MAX: Final = 200
-#: The size of a page of the log, which begins with a header.
+#: The size of a WAL page. Each page begins with a header.
 _PAGE_BYTES: Final = 8192
 _HEADER_MAX_BYTES: Final = 40
 
 
 class TransactionSnapshot(NamedTuple):
-    """Which transactions a snapshot has seen.
+    """The set of transactions that are visible in a snapshot.
 
     Attributes:
-        low: all before this one.
-        high: none from this one on.
-        running: none of these, in between.
-        lsn: the commits of all are before it.
+        low: All transactions with a lower ID are visible.
+        high: No transaction with this or a higher ID is visible.
+        running: The IDs between `low` and `high` that are not visible.
+        lsn: All visible transactions were committed before this LSN.
     """
 
     low: int
@@ -64,14 +64,15 @@ class TransactionSnapshot(NamedTuple):
 
 @dataclass(frozen=True)
 class PostgresDatabase(Database):
-    """Tables of a PostgreSQL database.
+    """The captured tables of a PostgreSQL database.
 
     Attributes:
         slot: The replication slot, which a fresh start creates together with its publication.
-        chunk_rows: of a chunk; None: as many as make at most a thousand chunks.
-        fetch_rows: that are fetched at one go.
-        ignores_truncate: tables that are emptied are passed over.
-        ends_with_job: the slot is dropped when the job is cancelled.
+        chunk_rows: The number of rows per chunk. None chooses a size that results in at most about
+            1000 chunks.
+        fetch_rows: The number of rows per fetch.
+        ignores_truncate: Whether to ignore TRUNCATE.
+        ends_with_job: Whether to drop the slot when the job is canceled.
         source_id: The source that uses the database; see `for_source`.
         released: Set by `release`, to stop a preparation that is still waiting.
     """
@@ -113,15 +114,15 @@ class PostgresDatabase(Database):
             rows = self.chunk_rows or _chunk_rows(connection, table)
             while time.monotonic() < end_s:
                 where, values = _between(table, low, None)
-                found = connection.execute(
+                bound = connection.execute(
                     f"SELECT {key} FROM ONLY {named(table)} WHERE {where} "
                     f"ORDER BY {key} OFFSET {rows - 1} LIMIT 1",
                     values,
                 ).fetchone()
-                if found is None:
+                if bound is None:
                     return bounds, True
-                low = found
-                bounds.append(found)
+                low = bound
+                bounds.append(bound)
         return bounds, False
 
     def read_chunk(
@@ -131,7 +132,7 @@ class PostgresDatabase(Database):
         where, values = _between(table, low, high)
         with self.server.session() as connection:
             connection.execute("BEGIN ISOLATION LEVEL REPEATABLE READ READ ONLY")
-            mark = SnapshotMarker(_seen(connection))
+            marker = SnapshotMarker(_seen(connection))
             with connection.cursor("chunk") as cursor:
                 cursor.execute(
                     f"SELECT {columns} FROM ONLY {named(table)} WHERE {where} "
@@ -139,11 +140,11 @@ class PostgresDatabase(Database):
                     values,
                 )
                 rows = cursor.fetchmany(self.fetch_rows)
-                yield CopiedRows(rows, mark)
+                yield CopiedRows(rows, marker)
                 while len(rows) == self.fetch_rows:
                     rows = cursor.fetchmany(self.fetch_rows)
                     if rows:
-                        yield CopiedRows(rows, mark)
+                        yield CopiedRows(rows, marker)
 
     def open_log(self, tables: Sequence[Table], position: Position) -> PostgresLog:
         return PostgresLog(self.server, self.slot, tables, position, self.ignores_truncate)
@@ -155,8 +156,8 @@ class PostgresDatabase(Database):
 
     def has_seen(self, mark: SnapshotMarker, commit: Commit) -> bool:
         low, high, running, _ = mark.seen
-        # The log has only the lower 32 bits of a transaction's number: the nearest one to the
-        # snapshot is meant.
+        # The WAL has only the lower 32 bits of a transaction ID. Use the full ID closest to the
+        # snapshot.
         xid = high + ((commit.order - high + 0x80000000) & 0xFFFFFFFF) - 0x80000000
         return bool(xid < low or (xid < high and xid not in running))
 
@@ -165,16 +166,16 @@ class PostgresDatabase(Database):
 
 
 def _seen(connection: Connection[Any]) -> TransactionSnapshot:
-    """What the open transaction has seen."""
+    """Return the snapshot of the open transaction."""
     row = connection.execute("SELECT txid_current_snapshot()::text").fetchone()
     assert row is not None
     low, high, running = row[0].split(":")
-    # Visible transactions may not be on disk yet, so the end of the log in memory counts.
+    # Visible transactions may not be flushed yet, so use the WAL insert position.
     row = connection.execute("SELECT pg_current_wal_insert_lsn() - '0/0'::pg_lsn").fetchone()
     assert row is not None
     lsn = int(row[0])
     if lsn % _PAGE_BYTES <= _HEADER_MAX_BYTES:
-        # The log of an idle server ends before the header of the next page.
+        # The WAL of an idle server ends before the header of the next page.
         lsn -= lsn % _PAGE_BYTES
     return TransactionSnapshot(
         int(low), int(high), frozenset(map(int, filter(None, running.split(",")))), lsn
@@ -182,7 +183,7 @@ def _seen(connection: Connection[Any]) -> TransactionSnapshot:
 
 
 def _chunk_rows(connection: Connection[Any], table: Table) -> int:
-    """So many rows that there are not too many chunks, by what the server knows of the table."""
+    """Return a chunk size in rows that limits the chunk count, based on table statistics."""
     row = connection.execute(
         "SELECT greatest(reltuples, pg_relation_size(oid) / %s) FROM pg_class "
         "WHERE oid = (quote_ident(%s) || '.' || quote_ident(%s))::regclass",
@@ -201,12 +202,12 @@ def _key(table: Table) -> str:
 
 
 def _between(table: Table, low: Key | None, high: Key | None) -> tuple[str, list[Any]]:
-    """The condition low < key <= high, and its values."""
-    places = ", ".join(["%s"] * len(table.key))
+    """Return the SQL condition `low < key <= high` and its parameter values."""
+    placeholders = ", ".join(["%s"] * len(table.key))
     conditions = ["true"]
     values: list[Any] = []
     for bound, comparison in ((low, ">"), (high, "<=")):
         if bound is not None:
-            conditions.append(f"({_key(table)}) {comparison} ({places})")
+            conditions.append(f"({_key(table)}) {comparison} ({placeholders})")
             values += bound
     return " AND ".join(conditions), values

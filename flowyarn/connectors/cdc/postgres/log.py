@@ -1,4 +1,4 @@
-"""The changes that a replication slot has kept, in the order of their commits."""
+"""Reading of changes from a replication slot, in commit order."""
 
 from __future__ import annotations
 
@@ -31,30 +31,30 @@ from flowyarn.io.retry import OutageLog
 
 logger = logging.getLogger(__name__)
 
-#: How long `fetch` waits for new messages, s.
+#: The time that `fetch` waits for new messages, in seconds.
 _WAIT_S: Final = 0.1
-#: How often the reader reports to the server, s: the server disconnects readers that are silent for
-#: a minute (`wal_sender_timeout`).
+#: The interval between status updates to the server, in seconds. The server disconnects readers
+#: that are silent for a minute (`wal_sender_timeout`).
 _STATUS_INTERVAL_S: Final = 1.0
-#: How often a new position without changes is reported, s.
+#: The minimum interval between position updates without changes, in seconds.
 _IDLE_INTERVAL_S: Final = 1.0
-#: How often is looked whether the server still sends changes of all tables, s.
+#: The interval between checks that all tables are still published, in seconds.
 _PUBLICATION_INTERVAL_S: Final = 30.0
-#: How long a dead reader may still occupy a slot, s: the server gives up a silent machine after a
-#: minute.
+#: The maximum wait for a dead reader's slot to become free, in seconds. The server disconnects an
+#: unresponsive client after a minute.
 TAKEN_MAX_S: Final = 90.0
-#: Messages of other tables are read in portions of this many.
+#: The maximum number of messages per `fetch`, including those of tables that are not captured.
 _MESSAGES_MAX: Final = 10_000
 
 
 class Position(NamedTuple):
-    """Where the log is read on.
+    """A WAL position from which reading can resume.
 
     Attributes:
-        system: the server's identifier.
-        lsn: behind the last transaction that was read whole.
-        transaction: the LSN of the commit of one that was read in part, or 0.
-        told: how many of its changes were.
+        system: The server's system identifier.
+        lsn: The LSN after the last completely read transaction.
+        transaction: The commit LSN of a partially read transaction, or 0.
+        told: The number of that transaction's changes that were already read.
     """
 
     system: str
@@ -64,19 +64,19 @@ class Position(NamedTuple):
 
 
 def as_text(lsn: int) -> str:
-    """An LSN as PostgreSQL writes it."""
+    """Format an LSN in PostgreSQL's notation."""
     return f"{lsn >> 32:X}/{lsn & 0xFFFFFFFF:X}"
 
 
 class PostgresLog(Log):
-    """Reads a slot.
+    """A reader of a logical replication slot.
 
     Args:
-        server: whose.
-        slot: which one.
-        tables: whose changes are read.
-        position: where to begin.
-        ignores_truncate: emptied tables are passed over, as Debezium does by default.
+        server: The server to connect to.
+        slot: The replication slot to read.
+        tables: The tables to capture.
+        position: The position to start from.
+        ignores_truncate: Whether to ignore TRUNCATE, as Debezium does by default.
     """
 
     def __init__(
@@ -104,7 +104,7 @@ class PostgresLog(Log):
         self._skipped = 0
         self._status_s = self._idle_s = 0.0
         self._told_position = position
-        #: The tables of the publication as they were first.
+        #: The publication's tables at the last check.
         self._published: dict[tuple[str, str], Published] = {}
         self._publication_s = 0.0
 
@@ -142,10 +142,12 @@ class PostgresLog(Log):
         return LogBlock(changes, self._position)
 
     def _see_that_tables_are_published(self) -> None:
-        """The log says nothing of a table that is renamed or dropped: its changes just end.
+        """Periodically check that the captured tables are still published.
+
+        The WAL does not report a renamed or dropped table. Its changes simply stop.
 
         Raises:
-            InputLostError: one has.
+            InputLostError: If a table was renamed, dropped, recreated or unpublished.
         """
         now_s = time.monotonic()
         if now_s < self._publication_s:
@@ -153,18 +155,24 @@ class PostgresLog(Log):
         self._publication_s = now_s + _PUBLICATION_INTERVAL_S
         try:
             with replace(self._server, retry_timeout_s=0).session() as connection:
-                found = published(connection, self._slot.publication)
-                gone = [one for one in self._tables.values() if not exists(connection, one)]
+                published_tables = published(connection, self._slot.publication)
+                missing_tables = [
+                    captured_table
+                    for captured_table in self._tables.values()
+                    if not exists(connection, captured_table)
+                ]
         except FlowyarnError as error:
-            # The log can be read all the same.
+            # Reading the WAL does not depend on this check.
             self._outage.warn("the publication's tables are not known reason=%s", error)
             return
         for names, table in self._tables.items():
             before = self._published.get(names)
-            if names in found and (before is None or before.oid == found[names].oid):
+            if names in published_tables and (
+                before is None or before.oid == published_tables[names].oid
+            ):
                 continue
-            # A table that is dropped keeps its rows if one that is emptied does.
-            if self._ignores_truncate and (names in found or table in gone):
+            # If TRUNCATE is ignored, dropping a table is ignored too.
+            if self._ignores_truncate and (names in published_tables or table in missing_tables):
                 continue
             raise InputLostError(
                 f"changes of the table {table.path} do not come any more: it was renamed, dropped "
@@ -172,10 +180,10 @@ class PostgresLog(Log):
                 detail=f"database: {self._server.address}",
                 hint="start the job without its checkpoints, to copy the table again",
             )
-        self._published = found
+        self._published = published_tables
 
     def _is_time_to_tell(self) -> bool:
-        """Whether to tell a position without changes, so that the server need not keep its log."""
+        """Return whether to emit a position without changes, so that the server can free WAL."""
         now_s = time.monotonic()
         if self._position == self._told_position or now_s < self._idle_s + _IDLE_INTERVAL_S:
             return False
@@ -183,7 +191,7 @@ class PostgresLog(Log):
         return True
 
     def _take(self, message: bytes, changes: list[Change]) -> None:
-        """Take a message: a change is added to the others."""
+        """Process a message. Append a row change to `changes`."""
         first = message[0]
         if first in (pgoutput.INSERT, pgoutput.UPDATE, pgoutput.DELETE):
             self._take_change(message, changes)
@@ -227,7 +235,7 @@ class PostgresLog(Log):
     # --------------------------------------------------------------------------------- opening
 
     def _open(self) -> ReplicationStream | None:
-        """Ask for the slot's messages; None while another reader has it."""
+        """Start streaming from the slot. Return None if another reader is using it."""
         self._see_that_nothing_is_lost()
         stream = ReplicationStream(self._server.conninfo)
         system = stream.system_identifier()
@@ -239,31 +247,34 @@ class PostgresLog(Log):
                 hint="its log has other positions: start the job without its checkpoints, to copy "
                 "the tables again",
             )
-        refusal = stream.start(self._slot.name, self._slot.publication, self._position.lsn)
-        if refusal is None:
+        start_error = stream.start(self._slot.name, self._slot.publication, self._position.lsn)
+        if start_error is None:
             self._stream = stream
             return stream
         stream.close()
-        if "is active" not in refusal:
+        if "is active" not in start_error:
             raise InputError(
-                f"the replication slot {self._slot.name} cannot be read: {refusal}",
+                f"the replication slot {self._slot.name} cannot be read: {start_error}",
                 detail=f"database: {self._server.address}",
             )
         if time.monotonic() > self._taken_until_s:
             raise InputError(
-                f"the replication slot {self._slot.name} is read by somebody else: {refusal}",
+                f"the replication slot {self._slot.name} is read by somebody else: {start_error}",
                 hint="each job needs a 'slot.name' of its own",
             )
-        # The server has not noticed yet that the last reader is dead.
-        self._outage.warn("waiting for a replication slot reason=%s", refusal)
+        # The server may not have noticed yet that the previous reader has died.
+        self._outage.warn("waiting for a replication slot reason=%s", start_error)
         time.sleep(_WAIT_S)
         return None
 
     def _see_that_nothing_is_lost(self) -> None:
-        """The server begins where the slot is, whatever it is asked for, and says nothing.
+        """Check that the slot still retains all changes after the current position.
+
+        If the slot has advanced past the requested LSN, the server silently starts at the slot's
+        position.
 
         Raises:
-            InputLostError: it is behind the position.
+            InputLostError: If the slot was dropped, has lost its WAL or is past the position.
         """
         with self._server.session() as connection:
             row = connection.execute(
@@ -271,31 +282,32 @@ class PostgresLog(Log):
                 "FROM pg_replication_slots s WHERE slot_name = %s",
                 (self._slot.name,),
             ).fetchone()
-        since = f"changes since {as_text(self._position.lsn)} are lost"
+        loss_message = f"changes since {as_text(self._position.lsn)} are lost"
         hint = "start the job without its checkpoints, to copy the tables again"
         if row is None:
             raise InputLostError(
-                f"{since}: the replication slot {self._slot.name} was dropped",
+                f"{loss_message}: the replication slot {self._slot.name} was dropped",
                 detail=f"database: {self._server.address}",
                 hint=hint,
             )
         confirmed, status = row
         if status == "lost":
             raise InputLostError(
-                f"{since}: the server has removed what the replication slot {self._slot.name} "
+                f"{loss_message}: the server has removed what the replication slot "
+                f"{self._slot.name} "
                 "had kept",
                 detail="its setting max_slot_wal_keep_size limits that",
                 hint=f"{hint}; drop the slot before",
             )
         if confirmed is not None and int(confirmed) > self._position.lsn:
             raise InputLostError(
-                f"{since}: the replication slot {self._slot.name} has gone on to "
+                f"{loss_message}: the replication slot {self._slot.name} has gone on to "
                 f"{as_text(int(confirmed))}",
                 detail="another job has read it, or this one from a later checkpoint",
                 hint=hint,
             )
 
-    # --------------------------------------------------------------------------- what is asked
+    # --------------------------------------------------------------------------- other Log methods
 
     def ranks(self, table: Table, bounds: Sequence[Key], keys: Sequence[Key]) -> list[int]:
         if self._order is None:
@@ -316,10 +328,10 @@ class PostgresLog(Log):
 
 
 class _Relation:
-    """Makes values of a table's messages, until the table is altered.
+    """A decoder of row messages for one definition of a table.
 
     Raises:
-        InputLostError: a column is gone.
+        InputLostError: If a captured column no longer exists.
     """
 
     def __init__(self, relation: pgoutput.Relation, table: Table) -> None:
@@ -334,19 +346,25 @@ class _Relation:
                 hint="declare the table without it, and start the job anew",
             )
         self.table = table
-        places = [relation.columns.index(name) for name in table.columns]
-        # itemgetter gives no tuple of a single value.
-        choose: Callable[[Sequence[Any]], Sequence[Any]] = itemgetter(*places)
-        self._choose = choose if len(places) > 1 else lambda texts: (texts[places[0]],)
+        column_indexes = [relation.columns.index(name) for name in table.columns]
+        # With a single index, itemgetter does not return a tuple.
+        choose: Callable[[Sequence[Any]], Sequence[Any]] = itemgetter(*column_indexes)
+        self._choose = (
+            choose
+            if len(column_indexes) > 1
+            else lambda raw_values: (raw_values[column_indexes[0]],)
+        )
         transformer = Transformer(ValueContext())
-        transformer.set_loader_types([relation.types[place] for place in places], Format.TEXT)
+        transformer.set_loader_types(
+            [relation.types[index] for index in column_indexes], Format.TEXT
+        )
         self._load = transformer.load_sequence
 
     def values(self, change: pgoutput.RowChange) -> tuple[Values | None, Values | None]:
-        """The row before and after.
+        """Return the row before and after the change.
 
         Raises:
-            InputLostError: the log no longer has old rows.
+            InputLostError: If the WAL no longer contains complete old rows.
         """
         if not change.is_whole:
             raise InputLostError(

@@ -1,4 +1,4 @@
-"""The order of keys: the server's, for nobody else knows its collations."""
+"""Comparison of keys in the server's sort order, which depends on the server's collations."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from flowyarn.connectors.cdc.postgres.server import Server
 if TYPE_CHECKING:
     from psycopg import Connection
 
-#: Types whose values Python orders as the server does.
+#: Types that sort the same way in Python and on the server.
 _SAME_HERE: Final = (
     "smallint",
     "integer",
@@ -38,11 +38,11 @@ quote_ident(%s))::regclass AND a.attnum > 0 AND NOT a.attisdropped
 
 @dataclass(frozen=True)
 class _Column:
-    """A column of a key.
+    """A key column.
 
     Attributes:
-        collation: as SQL names it; "": the database's, or none.
-        same_here: Python orders its values in the same way.
+        collation: The collation's SQL name, or "" for the database default or no collation.
+        same_here: Whether the values sort the same way in Python and on the server.
     """
 
     type_name: str
@@ -51,17 +51,17 @@ class _Column:
 
 
 def quoted(name: str) -> str:
-    """A name as SQL has it, in statements with placeholders."""
+    """Quote an identifier for use in a statement with `%s` placeholders."""
     return '"{}"'.format(name.replace('"', '""').replace("%", "%%"))
 
 
 def named(table: Table) -> str:
-    """A table as SQL has it."""
+    """Return the quoted, schema-qualified name of a table."""
     return f"{quoted(table.schema)}.{quoted(table.name)}"
 
 
 class Order:
-    """Finds keys between bounds. Keeps a connection."""
+    """Locates keys among chunk boundaries. Holds a connection until it is closed."""
 
     def __init__(self, server: Server) -> None:
         self._server = server
@@ -69,7 +69,7 @@ class Order:
         self._columns: dict[str, list[_Column]] = {}
 
     def ranks(self, table: Table, bounds: Sequence[Key], keys: Sequence[Key]) -> list[int]:
-        """See `Log.ranks`."""
+        """Return the number of bounds below each key, as `Log.ranks` does."""
         columns = self._columns.get(table.path)
         if columns is None:
             columns = self._columns[table.path] = self._key_columns(table)
@@ -93,7 +93,7 @@ class Order:
     def _ask(
         self, columns: Sequence[_Column], bounds: Sequence[Key], keys: Sequence[Key]
     ) -> list[int]:
-        """Have the server sort both, and count the bounds in front of each key."""
+        """Sort the bounds and keys on the server, and count the bounds before each key."""
         names = [f"c{number}" for number in range(len(columns))]
         arrays = ", ".join([f"%s::{column.type_name}[]" for column in columns])
         order = ", ".join(
@@ -113,7 +113,9 @@ SELECT rank FROM (
         UNION ALL SELECT false, * FROM unnest({arrays}) WITH ORDINALITY
     ) both_ones (is_bound, {", ".join(names)}, number)
 ) ranked WHERE NOT is_bound ORDER BY number"""
-        values = [list(column) for ones in (bounds, keys) for column in zip(*ones, strict=True)]
+        values = [
+            list(column) for key_list in (bounds, keys) for column in zip(*key_list, strict=True)
+        ]
         return [rank for (rank,) in self._connected().execute(sql, values)]
 
     def _connected(self) -> Connection[Any]:
@@ -122,6 +124,6 @@ SELECT rank FROM (
         return self._connection
 
     def close(self) -> None:
-        """Give the connection back."""
+        """Close the connection, if one is open."""
         if self._connection is not None:
             self._connection.close()

@@ -1,7 +1,8 @@
-"""PostgreSQL's logical replication messages (the plugin `pgoutput`, protocol 1): bytes to values.
+"""Parsing of PostgreSQL's logical replication messages (`pgoutput` plugin, protocol version 1).
 
-Pure. A message is what stands in a CopyData frame of the kind `w`, behind its header. Values are
-texts, as a SELECT has them; who loads those also knows their types.
+This module does no I/O. A message is the payload of a CopyData frame of type `w`, without the
+frame's header. Column values are in text format, as in a SELECT result. The caller converts them
+according to their types.
 """
 
 from __future__ import annotations
@@ -9,7 +10,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import Final, NamedTuple, TypeAlias
 
-#: The first bytes of messages, which tell their kind.
+#: Message types, identified by the first byte of a message.
 BEGIN: Final = ord("B")
 COMMIT: Final = ord("C")
 RELATION: Final = ord("R")
@@ -18,19 +19,19 @@ UPDATE: Final = ord("U")
 DELETE: Final = ord("D")
 TRUNCATE: Final = ord("T")
 
-#: Marks of the old row: the whole row, or only its key.
+#: Tags that precede an old row, which has either all columns or only the key.
 _OLD_ROW: Final = ord("O")
 _OLD_KEY: Final = ord("K")
 
 _TEXT: Final = ord("t")
 _NULL: Final = ord("n")
 
-#: The server's times count from the year 2000.
+#: PostgreSQL timestamps count from 2000-01-01.
 _EPOCH_US: Final = 946_684_800_000_000
 
 
 class _Unchanged:
-    """Stands for a large value that was not changed: it is not in the log."""
+    """A placeholder for an unchanged large (TOASTed) value, which the WAL omits."""
 
 
 Text: TypeAlias = bytes | None | _Unchanged
@@ -38,12 +39,12 @@ UNCHANGED: Final = _Unchanged()
 
 
 class Begin(NamedTuple):
-    """A transaction's changes follow.
+    """A BEGIN message, which precedes the changes of a transaction.
 
     Attributes:
-        lsn: of its commit.
-        time_ms: when it was committed, since 1970.
-        xid: its 32 lower bits.
+        lsn: The commit LSN.
+        time_ms: The commit time, in milliseconds since the Unix epoch.
+        xid: The lower 32 bits of the transaction ID.
     """
 
     lsn: int
@@ -52,11 +53,11 @@ class Begin(NamedTuple):
 
 
 class Relation(NamedTuple):
-    """What a table is from now on. Comes before its first change, and again when it was altered.
+    """A table definition, sent before the table's first change and again after it is altered.
 
     Attributes:
-        columns: the names.
-        types: their types' oids.
+        columns: The column names.
+        types: The OIDs of the column types.
     """
 
     oid: int
@@ -67,10 +68,10 @@ class Relation(NamedTuple):
 
 
 class RowChange(NamedTuple):
-    """The texts of a row before and after; None where there was none.
+    """The text values of a row before and after a change. A missing row is None.
 
     Attributes:
-        is_whole: what was there before is told, with all columns.
+        is_whole: Whether the old row is included with all columns. Always true for an INSERT.
     """
 
     relation: int
@@ -80,22 +81,22 @@ class RowChange(NamedTuple):
 
 
 def read_begin(message: bytes) -> Begin:
-    """A BEGIN."""
+    """Parse a BEGIN message."""
     lsn, time_us, xid = message[1:9], message[9:17], message[17:21]
     time_ms = (int.from_bytes(time_us, "big") + _EPOCH_US) // 1000
     return Begin(int.from_bytes(lsn, "big"), time_ms, int.from_bytes(xid, "big"))
 
 
 def read_commit(message: bytes) -> int:
-    """The LSN behind the transaction."""
+    """Parse a COMMIT message and return the end LSN of the transaction."""
     return int.from_bytes(message[10:18], "big")
 
 
 def read_relation(message: bytes) -> Relation:
-    """A RELATION."""
+    """Parse a RELATION message."""
     schema, at = _name(message, 5)
     name, at = _name(message, at)
-    # The replica identity before it is skipped.
+    # Skip the replica identity byte that precedes the column count.
     count = int.from_bytes(message[at + 1 : at + 3], "big")
     at += 3
     columns, types = [], []
@@ -109,13 +110,13 @@ def read_relation(message: bytes) -> Relation:
 
 
 def _name(message: bytes, at: int) -> tuple[str, int]:
-    """A text that ends with a zero, and what is behind it."""
+    """Read a null-terminated string and return it with the next offset."""
     end = message.index(0, at)
     return message[at:end].decode(), end + 1
 
 
 def read_change(message: bytes) -> RowChange:
-    """An INSERT, UPDATE or DELETE."""
+    """Parse an INSERT, UPDATE or DELETE message."""
     before, after, at = None, None, 5
     has_old_row = message[at] == _OLD_ROW
     if has_old_row or message[at] == _OLD_KEY:
@@ -129,7 +130,7 @@ def read_change(message: bytes) -> RowChange:
 
 
 def _complete(after: list[Text], before: Sequence[Text]) -> None:
-    """Put large values that were not changed where they are missing."""
+    """Fill in the unchanged large values of the new row from the old row."""
     if UNCHANGED in after:
         after[:] = [
             before[column] if text is UNCHANGED else text for column, text in enumerate(after)
@@ -137,7 +138,7 @@ def _complete(after: list[Text], before: Sequence[Text]) -> None:
 
 
 def _values(message: bytes, at: int) -> tuple[list[Text], int]:
-    """The texts of a row, and what is behind it."""
+    """Read the text values of a row and return them with the next offset."""
     count = message[at] << 8 | message[at + 1]
     at += 2
     values: list[Text] = []
@@ -155,6 +156,6 @@ def _values(message: bytes, at: int) -> tuple[list[Text], int]:
 
 
 def read_truncated(message: bytes) -> list[int]:
-    """The oids of tables that were emptied."""
+    """Parse a TRUNCATE message and return the OIDs of the truncated tables."""
     count = int.from_bytes(message[1:5], "big")
     return [int.from_bytes(message[at : at + 4], "big") for at in range(6, 6 + 4 * count, 4)]

@@ -1,4 +1,4 @@
-"""What must be so before a PostgreSQL database is read: tables, rights, publication and slot."""
+"""Validation and setup before reading PostgreSQL: tables, privileges, publication and slot."""
 
 from __future__ import annotations
 
@@ -47,7 +47,7 @@ SELECT attname, format_type(atttypid, NULL) FROM pg_attribute a
 WHERE attrelid = %s AND attnum > 0 AND NOT attisdropped
     AND coalesce(to_jsonb(a)->>'attgenerated', '') = '' ORDER BY attnum
 """
-#: The query for the columns of unique indexes without NULL; the primary key comes first.
+#: Selects the columns of each unique index and whether all are NOT NULL, primary key first.
 _KEYS_SQL: Final = """
 SELECT array_agg(a.attname::text ORDER BY k.place), bool_and(a.attnotnull)
 FROM pg_index i
@@ -57,19 +57,19 @@ WHERE i.indrelid = %s AND i.indisunique AND i.indpred IS NULL AND i.indexprs IS 
     AND k.place <= i.indnkeyatts
 GROUP BY i.indexrelid, i.indisprimary ORDER BY i.indisprimary DESC, i.indexrelid
 """
-#: The query for the server's processes that have written something and have yet to commit it.
+#: Selects the IDs of server processes that have uncommitted writes.
 _WRITERS_SQL: Final = """
 SELECT string_agg(DISTINCT pid::text, ', ') FROM pg_locks
 WHERE locktype = 'transactionid' AND mode = 'ExclusiveLock' AND granted
 """
-#: How long transactions may last without a warning, s.
+#: The time to wait for open transactions before logging a warning, in seconds.
 _OPEN_TRANSACTION_S: Final = 10.0
-#: How often the server is asked whether old transactions have ended, s.
+#: The polling interval while waiting for transactions or the slot, in seconds.
 _PAUSE_S: Final = 0.1
 
 
 class _Found(NamedTuple):
-    """A table of the server's catalog."""
+    """A table in the server's catalog."""
 
     schema: str
     name: str
@@ -101,11 +101,15 @@ class Preparation:
         self._released = released
 
     def start(self, startup: Startup) -> Start:
-        """See `Database.prepare`."""
+        """Validate the tables, set up the slot and return the start state for
+        `Database.prepare`.
+        """
         with self._server.session() as connection:
             self._check_settings(connection)
-            found = self._find(connection)
-            tables = tuple([self._table(connection, one) for one in found])
+            catalog_tables = self._find(connection)
+            tables = tuple(
+                [self._table(connection, catalog_table) for catalog_table in catalog_tables]
+            )
             while not self._slot.try_lock(connection):
                 self._pause(_PAUSE_S)
             if startup.mode is StartupMode.COMMITTED_OFFSET:
@@ -135,40 +139,46 @@ class Preparation:
     # ---------------------------------------------------------------------------------- tables
 
     def _find(self, connection: Connection[Any]) -> list[_Found]:
-        every = {
-            (one.schema, one.name): one
-            for one in map(_Found._make, connection.execute(_TABLES_SQL))
+        all_tables = {
+            (table.schema, table.name): table
+            for table in map(_Found._make, connection.execute(_TABLES_SQL))
         }
-        found = [every[names] for names in self._selection.choose(every, self._server.address)]
-        for one in found:
-            if one.relation_kind == "p":
+        selected_tables = [
+            all_tables[names] for names in self._selection.choose(all_tables, self._server.address)
+        ]
+        for table in selected_tables:
+            if table.relation_kind == "p":
                 raise ConfigurationError(
-                    f"the table {one.path} has partitions, and such are not followed yet",
+                    f"the table {table.path} has partitions, and such are not followed yet",
                     hint="'table-name' may be a pattern that the names of its partitions fit",
                 )
-            if not one.is_readable:
+            if not table.is_readable:
                 raise ConfigurationError(
-                    f"the user {self._server.user} may not read the table {one.path}",
-                    hint=f"GRANT SELECT ON {one.path} TO {self._server.user}",
+                    f"the user {self._server.user} may not read the table {table.path}",
+                    hint=f"GRANT SELECT ON {table.path} TO {self._server.user}",
                 )
-            if one.identity != "f":
+            if table.identity != "f":
                 raise ConfigurationError(
-                    f"the log does not have the old rows of the table {one.path}",
-                    hint=f"ALTER TABLE {one.path} REPLICA IDENTITY FULL",
+                    f"the log does not have the old rows of the table {table.path}",
+                    hint=f"ALTER TABLE {table.path} REPLICA IDENTITY FULL",
                 )
-            children = connection.execute(_CHILDREN_SQL, (one.oid, [t.oid for t in found]))
+            children = connection.execute(
+                _CHILDREN_SQL, (table.oid, [t.oid for t in selected_tables])
+            )
             if child := children.fetchone():
                 raise ConfigurationError(
-                    f"table {child[0]} inherits from {one.path} but is not selected",
-                    detail=f"its rows, which queries of {one.path} return, would be missing",
+                    f"table {child[0]} inherits from {table.path} but is not selected",
+                    detail=f"its rows, which queries of {table.path} return, would be missing",
                     hint="use a 'table-name' pattern that matches the child tables too",
                 )
-        return found
+        return selected_tables
 
     def _table(self, connection: Connection[Any], found: _Found) -> Table:
         types = dict(connection.execute(_COLUMNS_SQL, (found.oid,)).fetchall())
-        wanted = list(types if self._selection.columns is None else self._selection.columns)
-        missing = [name for name in wanted if name not in types]
+        selected_columns = list(
+            types if self._selection.columns is None else self._selection.columns
+        )
+        missing = [name for name in selected_columns if name not in types]
         if missing:
             raise ConfigurationError(
                 f"the log of the table {found.path} has no column {missing[0]!r}",
@@ -180,24 +190,26 @@ class Preparation:
                 f"the table {found.path} cannot be read by its key: it has the type real",
                 hint="'scan.incremental.snapshot.chunk.key-column' names another unique column",
             )
-        columns = (*wanted, *[name for name in key if name not in wanted])
+        columns = (*selected_columns, *[name for name in key if name not in selected_columns])
         return Table(found.schema, found.name, columns, tuple(map(columns.index, key)))
 
     def _key(
         self, connection: Connection[Any], found: _Found, logged: Collection[str]
     ) -> list[str]:
-        """The columns that tell rows apart."""
+        """Return the columns that uniquely identify a row."""
         keys = [
             columns
             for columns, has_values in connection.execute(_KEYS_SQL, (found.oid,))
             if has_values and all(name in logged for name in columns)
         ]
-        wanted = self._selection.key
-        if wanted is not None:
-            keys = [columns for columns in keys if columns == [wanted]]
+        key_column = self._selection.key
+        if key_column is not None:
+            keys = [columns for columns in keys if columns == [key_column]]
         if keys:
             return list(keys[0])
-        reason = "no primary key" if wanted is None else f"no unique index of {wanted!r} alone"
+        reason = (
+            "no primary key" if key_column is None else f"no unique index of {key_column!r} alone"
+        )
         raise ConfigurationError(
             f"the table {found.path} has {reason}: its rows cannot be told apart",
             hint="a unique index of columns that are NOT NULL will do",
@@ -206,7 +218,7 @@ class Preparation:
     # --------------------------------------------------------------------- publication and slot
 
     def _publish(self, connection: Connection[Any], tables: Sequence[Table]) -> None:
-        """Have changes of the tables sent."""
+        """Create or extend the publication so that it includes all changes of the tables."""
         name = self._slot.publication
         row = connection.execute(
             "SELECT puballtables, pubinsert AND pubupdate AND pubdelete FROM pg_publication "
@@ -222,23 +234,27 @@ class Preparation:
                 f"the publication {name} does not have all changes",
                 hint=f"ALTER PUBLICATION {name} SET (publish = 'insert, update, delete, truncate')",
             )
-        found = published(connection, name)
+        published_tables = published(connection, name)
         for table in tables:
-            known = found.get((table.schema, table.name))
-            if known is not None and known.condition is not None:
+            published_table = published_tables.get((table.schema, table.name))
+            if published_table is not None and published_table.condition is not None:
                 raise ConfigurationError(
                     f"the publication {name} does not have all rows of the table {table.path}",
-                    detail=f"but those with {known.condition}",
+                    detail=f"but those with {published_table.condition}",
                     hint="a WHERE belongs into the query; 'debezium.publication.name' names "
                     "another publication, which is made if it is not there",
                 )
-        missing = [one for one in tables if (one.schema, one.name) not in found]
+        missing = [
+            captured_table
+            for captured_table in tables
+            if (captured_table.schema, captured_table.name) not in published_tables
+        ]
         if missing:
             names = _table_list(connection, missing)
             self._create(connection, f"ALTER PUBLICATION {quoted(name)} ADD TABLE {names}")
 
     def _create(self, connection: Connection[Any], sql: str) -> None:
-        """Make a publication or a slot, or say what a person with more rights has to do."""
+        """Execute a publication or slot statement, and explain any missing privileges."""
         from psycopg.errors import InsufficientPrivilege
 
         try:
@@ -281,7 +297,7 @@ class Preparation:
         self._pause(0)
         slot.record_owner(connection, self._source_id)
         self._publish(connection, tables)
-        # The server would wait for them, too, but without a word.
+        # Creating the slot also waits for open transactions, but would not log a warning.
         self._await_old_transactions(connection)
         self._create(
             connection, f"SELECT pg_create_logical_replication_slot('{slot.name}', 'pgoutput')"
@@ -294,7 +310,7 @@ class Preparation:
         return None if row is None else row[0]
 
     def _await_free_slot(self, connection: Connection[Any]) -> None:
-        """Wait until the slot has no reader, and check that it is a slot of this kind."""
+        """Check the slot's plugin and database, then wait until the slot has no reader."""
         name = self._slot.name
         plugin = self._slot_column(connection, "coalesce(plugin, 'physical')")
         if plugin not in (None, "pgoutput"):
@@ -322,7 +338,7 @@ class Preparation:
             raise InputError("the job ended while its replication slot was being prepared")
 
     def _await_old_transactions(self, connection: Connection[Any]) -> None:
-        """Wait until all transactions have ended that run now."""
+        """Wait until all currently running transactions have ended."""
         newest = _value(connection, "SELECT txid_snapshot_xmax(txid_current_snapshot())")
         retry_until_s = time.monotonic() + _OPEN_TRANSACTION_S
         outage = OutageLog(logger)
@@ -337,7 +353,7 @@ class Preparation:
 
 
 def _table_list(connection: Connection[Any], tables: Sequence[Table]) -> str:
-    """Return the tables as a publication lists them, if publishing them breaks no writes."""
+    """Return the table list for a publication. Raise if publishing would break writes."""
     for table in tables:
         if column := connection.execute(_GENERATED_SQL, (table.schema, table.name)).fetchone():
             raise ConfigurationError(
@@ -351,7 +367,7 @@ def _table_list(connection: Connection[Any], tables: Sequence[Table]) -> str:
 
 
 def _value(connection: Connection[Any], sql: str) -> Any:
-    """The only value that a query gives."""
+    """Execute a query and return its single value."""
     row = connection.execute(sql.encode()).fetchone()
     assert row is not None, sql
     return row[0]

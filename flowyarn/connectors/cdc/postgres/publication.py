@@ -1,4 +1,4 @@
-"""Publications: the tables whose changes a server sends."""
+"""Queries about publications, which define the tables whose changes a server sends."""
 
 from __future__ import annotations
 
@@ -12,11 +12,11 @@ if TYPE_CHECKING:
 
 
 class Published(NamedTuple):
-    """A table of a publication.
+    """A table in a publication.
 
     Attributes:
-        oid: a table that is dropped and made anew has another one.
-        condition: which of its rows are sent; None: all.
+        oid: The table's OID, which changes if the table is dropped and recreated.
+        condition: The row filter, or None if all rows are published.
     """
 
     oid: int
@@ -24,9 +24,9 @@ class Published(NamedTuple):
 
 
 def published(connection: Connection[Any], publication: str) -> dict[tuple[str, str], Published]:
-    """The tables of a publication, by schema and name."""
+    """Return the tables of a publication, keyed by schema and name."""
     rows = connection.execute(
-        # Row filters are there since PostgreSQL 15.
+        # Row filters were added in PostgreSQL 15.
         "SELECT schemaname, tablename, to_regclass(format('%%I.%%I', schemaname, tablename))::oid, "
         "to_jsonb(p)->>'rowfilter' FROM pg_publication_tables p WHERE pubname = %s",
         (publication,),
@@ -35,7 +35,7 @@ def published(connection: Connection[Any], publication: str) -> dict[tuple[str, 
 
 
 def exists(connection: Connection[Any], table: Table) -> bool:
-    """Whether there is such a table."""
+    """Return whether the table exists."""
     name = named(table).replace("%%", "%")
     row = connection.execute("SELECT to_regclass(%s) IS NOT NULL", (name,)).fetchone()
     return row is not None and bool(row[0])

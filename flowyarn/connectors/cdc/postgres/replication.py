@@ -1,6 +1,6 @@
-"""A connection in PostgreSQL's replication protocol, over libpq.
+"""A client for PostgreSQL's streaming replication protocol.
 
-psycopg has no cursor for it, but its `pq` module is libpq itself.
+psycopg has no replication cursor, so this module calls libpq through `psycopg.pq`.
 """
 
 from __future__ import annotations
@@ -15,27 +15,27 @@ from flowyarn.system.clock import SystemClock
 if TYPE_CHECKING:
     from psycopg.pq.abc import PGconn
 
-#: Of frames that the server sends.
+#: Types of the frames that the server sends.
 _DATA: Final = ord("w")
 _KEEP_ALIVE: Final = ord("k")
 _DATA_HEADER: Final = 25
 
 _STATUS: Final = struct.Struct(">cQQQqB")
-#: The server's times count from 2000 on.
+#: PostgreSQL timestamps count from 2000-01-01.
 _EPOCH_MS: Final = 946_684_800_000
 
 
 class ReplicationStream:
-    """Messages of a slot, as they come.
+    """A stream of messages from a replication slot.
 
     Args:
-        conninfo: libpq's.
+        conninfo: The libpq connection string.
 
     Attributes:
-        reached: the server has sent all that was committed before this LSN.
+        reached: The server has sent all transactions committed before this LSN.
 
     Raises:
-        InputError: there is no connection.
+        InputError: If the connection fails.
     """
 
     def __init__(self, conninfo: str) -> None:
@@ -48,13 +48,13 @@ class ReplicationStream:
             raise InputError(f"PostgreSQL's log cannot be read: {reason}")
 
     def system_identifier(self) -> str:
-        """Tells servers apart, but not a server from its replicas."""
+        """Return the server's system identifier, which its replicas share."""
         row = self._conn.exec_(b"IDENTIFY_SYSTEM").get_value(0, 0)
         assert row is not None
         return row.decode()
 
     def start(self, slot: str, publication: str, lsn: int) -> str | None:
-        """Have the slot's messages sent; None, or why the server does not."""
+        """Start streaming from a slot. Return None on success, or the server's error message."""
         from psycopg import pq
 
         names = publication.replace('"', '""').replace("'", "''")
@@ -68,10 +68,10 @@ class ReplicationStream:
         return result.error_message.decode(errors="replace").strip()
 
     def read(self) -> bytes | None:
-        """The next message, if it is there.
+        """Return the next message without blocking, or None if none is available.
 
         Raises:
-            InputError: the server has ended the stream.
+            InputError: If the server has ended the stream.
         """
         while True:
             size, data = self._conn.get_copy_data(1)
@@ -89,7 +89,7 @@ class ReplicationStream:
                 self.reached = int.from_bytes(data[1:9], "big")
 
     def wait(self, timeout_s: float) -> bool:
-        """Wait for messages; whether something came."""
+        """Wait up to `timeout_s` seconds for data, and return whether any arrived."""
         from psycopg import OperationalError
 
         if not select.select([self._conn.socket], [], [], timeout_s)[0]:
@@ -101,11 +101,11 @@ class ReplicationStream:
         return True
 
     def confirm(self, lsn: int) -> None:
-        """Say that we are there, and need nothing before this LSN; 0: nobody knows yet."""
+        """Send a keepalive status update that confirms the WAL before `lsn` (0 if unknown)."""
         now_us = (SystemClock().now_ms() - _EPOCH_MS) * 1000
         self._conn.put_copy_data(_STATUS.pack(b"r", lsn, lsn, lsn, now_us, 0))
         self._conn.flush()
 
     def close(self) -> None:
-        """Hang up."""
+        """Close the connection."""
         self._conn.finish()

@@ -1,4 +1,4 @@
-"""Connections to a PostgreSQL server, what its errors mean, and what its values become."""
+"""PostgreSQL connections, error translation and value conversion."""
 
 from __future__ import annotations
 
@@ -21,13 +21,14 @@ if TYPE_CHECKING:
 
 logger = logging.getLogger(__name__)
 
-#: Types whose values are Python's own; all others are texts, as the server writes them.
+#: Types that are converted to native Python values. All other types remain strings in the server's
+#: text format.
 _OWN_TYPES: Final = (
     *("bool", "int2", "int4", "int8", "float4", "float8", "numeric"),
     *("text", "varchar", "bpchar", "name", "char", "bytea"),
     *("date", "time", "timestamp", "timestamptz"),
 )
-#: The server's texts do not depend on its settings then.
+#: Session options that make the text format independent of the server's configuration.
 _SESSION: Final = (
     "-c TimeZone=UTC -c DateStyle=ISO -c IntervalStyle=iso_8601 -c extra_float_digits=1 "
     "-c bytea_output=hex"
@@ -36,12 +37,13 @@ _SESSION: Final = (
 
 @dataclass(frozen=True)
 class Server:
-    """Where a database is, and who asks.
+    """Connection settings for a PostgreSQL database.
 
     Attributes:
-        timeout_s: for one try to connect.
-        retry_timeout_s: how long a server may be away before the job fails.
-        parameters: more of libpq's, `sslmode` say.
+        timeout_s: The timeout of one connection attempt, in seconds.
+        retry_timeout_s: The time in seconds that the server may be unavailable before the job
+            fails.
+        parameters: Additional libpq parameters, such as `sslmode`.
         application_name: The name of the connections in `pg_stat_activity`.
     """
 
@@ -57,12 +59,12 @@ class Server:
 
     @property
     def address(self) -> str:
-        """What the database is called in messages."""
+        """A description of the database for use in messages."""
         return f"PostgreSQL database {self.host}:{self.port}/{self.database}"
 
     @property
     def conninfo(self) -> str:
-        """For libpq."""
+        """The libpq connection string."""
         from psycopg.conninfo import make_conninfo
 
         return make_conninfo(
@@ -78,16 +80,16 @@ class Server:
         )
 
     def connect(self) -> Connection[Any]:
-        """A connection, when there is one to be had; each statement is committed.
+        """Open a connection in autocommit mode, retrying while the server is unavailable.
 
         Raises:
-            InputError: nobody has answered for too long.
-            ConfigurationError: the server does not let this user in, or has no such database.
+            InputError: If the server is unavailable for longer than `retry_timeout_s`.
+            ConfigurationError: If the server rejects the user or the database does not exist.
         """
         import psycopg
 
         outage, pauses = OutageLog(logger), exponential_backoff(self.retry_timeout_s)
-        end = time.monotonic() + self.retry_timeout_s  # a try takes time, too
+        end = time.monotonic() + self.retry_timeout_s  # attempts take time too
         while True:
             try:
                 return psycopg.connect(self.conninfo, autocommit=True, context=ValueContext())
@@ -106,7 +108,7 @@ class Server:
 
     @contextmanager
     def session(self) -> Iterator[Connection[Any]]:
-        """A connection that is closed in the end. What the server refuses is an `InputError`."""
+        """Yield a connection and close it on exit. Raise psycopg errors as `InputError`."""
         import psycopg
 
         connection = self.connect()
@@ -119,53 +121,53 @@ class Server:
 
 
 class ValueContext:
-    """Has psycopg make the values that the contract of `database.py` asks for."""
+    """A psycopg adaptation context that loads values as `cdc/database.py` specifies."""
 
     connection = None
 
     @property
     def adapters(self) -> AdaptersMap:
-        """What psycopg asks a context for."""
+        """The adapters that psycopg uses in this context."""
         return adapters()
 
 
 @cache
 def adapters() -> AdaptersMap:
-    """What makes values of the server's texts, for queries and for the log."""
+    """Return the adapters that convert text values in query results and in the WAL."""
     import psycopg
     from psycopg.adapt import AdaptersMap
     from psycopg.types.string import TextLoader
 
-    known = AdaptersMap(psycopg.adapters)
-    for info in known.types:
+    adapters_map = AdaptersMap(psycopg.adapters)
+    for info in adapters_map.types:
         if info.name not in _OWN_TYPES:
-            known.register_loader(info.oid, TextLoader)
-    known.register_loader("date", _loader(datetime.date.fromisoformat, datetime.date))
+            adapters_map.register_loader(info.oid, TextLoader)
+    adapters_map.register_loader("date", _loader(datetime.date.fromisoformat, datetime.date))
     for name, zone in (("timestamp", None), ("timestamptz", datetime.UTC)):
-        known.register_loader(
+        adapters_map.register_loader(
             name, _loader(datetime.datetime.fromisoformat, datetime.datetime, zone)
         )
-    return known
+    return adapters_map
 
 
 def _loader(parse: Callable[[str], Any], kind: Any, zone: datetime.tzinfo | None = None) -> Any:
-    """Makes dates and times. Python's first and last ones stand for `-infinity` and `infinity`."""
+    """Create a date or timestamp loader that maps -infinity and infinity to `min` and `max`."""
     from psycopg.adapt import Loader
 
     first, last = (
-        one if zone is None else one.replace(tzinfo=zone) for one in (kind.min, kind.max)
+        limit if zone is None else limit.replace(tzinfo=zone) for limit in (kind.min, kind.max)
     )
-    endless = {"-infinity": first, "infinity": last}
+    infinities = {"-infinity": first, "infinity": last}
 
     class TimeLoader(Loader):
         def load(self, data: Any) -> Any:
-            """The time that the server's text says."""
+            """Parse a date or timestamp in the server's text format."""
             text = str(data, "ascii")
             try:
                 return parse(text)
             except ValueError:
-                if text in endless:
-                    return endless[text]
+                if text in infinities:
+                    return infinities[text]
                 raise InputError(
                     f"{text} is no date that Python has: these begin in year 1 and end in 9999"
                 ) from None

@@ -25,11 +25,11 @@ if TYPE_CHECKING:
 
 logger = logging.getLogger(__name__)
 
-#: Stands for the owner when an option asks to drop a slot that the job did not create.
+#: Placeholder owner, used when an option requests dropping a slot that the job did not create.
 ON_REQUEST: Final = "on request"
-#: The start of the comment on a publication that flowyarn has created. The owner follows.
+#: Prefix of the comment on a publication that flowyarn created. The owner follows the prefix.
 _COMMENT_PREFIX: Final = "Created by flowyarn for "
-#: How long a job's end may take to release the slot, s.
+#: Maximum time to release the slot when a job ends, in seconds.
 _RELEASE_MAX_S: Final = 10
 _PAUSE_S: Final = 0.1
 _NAME_LENGTH_MAX: Final = 63
@@ -68,12 +68,15 @@ class Slot(NamedTuple):
         return connection.execute(sql, (f"flowyarn slot {self.name}",)).fetchone() == (True,)
 
     def is_owned_by(self, connection: Connection[Any], owner: str) -> bool:
-        """Return whether the record names this owner."""
+        """Return whether the ownership record names `owner`."""
         markers = self._markers(connection)
         return self._marker(owner) in markers or self._commented_owner(connection) == owner
 
     def record_owner(self, connection: Connection[Any], owner: str) -> None:
-        """Replace the record. The slot must not exist, and the caller must hold the lock."""
+        """Replace the ownership record.
+
+        The slot must not exist, and the caller must hold the lock.
+        """
         from psycopg import errors, sql
 
         name = sql.Identifier(self.own_publication)

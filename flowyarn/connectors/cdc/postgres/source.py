@@ -1,4 +1,4 @@
-"""`PostgresIncrementalSource`: changes of PostgreSQL for programs of streams."""
+"""The PostgreSQL CDC source for the DataStream API."""
 
 from __future__ import annotations
 
@@ -13,7 +13,10 @@ from flowyarn.errors import ConfigurationError
 
 
 class PostgresSourceBuilder(CdcSourceBuilder):
-    """Collects what a source needs: host, user, password, database, tables, slot, deserializer."""
+    """Builder for a PostgreSQL CDC source.
+
+    The hostname, username, password, database, tables, slot name and deserializer are required.
+    """
 
     default_port = 5432
     needed = ("database", "slot_name", *CdcSourceBuilder.needed)
@@ -25,18 +28,32 @@ class PostgresSourceBuilder(CdcSourceBuilder):
         self._confirmation_delay = CONFIRMATION_DELAY
 
     def database(self, database: str) -> PostgresSourceBuilder:
-        """Set the database that the tables are in."""
+        """Set the database that contains the tables.
+
+        Args:
+            database: The database name.
+        """
         self._called.add("database")
         self._server["database"] = database
         return self
 
     def schema_list(self, *schemas: str) -> PostgresSourceBuilder:
-        """Set the schemas, by names or regular expressions that fit whole names."""
+        """Set the schemas to capture if no table list is set.
+
+        Args:
+            *schemas: Schema names, or regular expressions that match entire names.
+        """
         self._schemas = schemas
         return self
 
     def slot_name(self, slot_name: str) -> PostgresSourceBuilder:
-        """Set the replication slot. Each job needs its own, and creates it at a fresh start."""
+        """Set the replication slot.
+
+        Each job needs its own slot, and creates the slot when it starts without restored state.
+
+        Args:
+            slot_name: The slot name, 1 to 63 lowercase letters, digits or underscores.
+        """
         self._called.add("slot_name")
         self._slot = slot_name
         return self
@@ -51,7 +68,14 @@ class PostgresSourceBuilder(CdcSourceBuilder):
         return self
 
     def decoding_plugin_name(self, name: str) -> PostgresSourceBuilder:
-        """Set how the server writes changes: "pgoutput", which it is anyway."""
+        """Set the logical decoding plugin.
+
+        Args:
+            name: The plugin name. Only `"pgoutput"`, the default, is supported.
+
+        Raises:
+            ConfigurationError: If `name` is not `"pgoutput"`.
+        """
         if name != "pgoutput":
             raise ConfigurationError(
                 f"the plugin {name!r} is not read here",
@@ -60,7 +84,12 @@ class PostgresSourceBuilder(CdcSourceBuilder):
         return self
 
     def lsn_commit_checkpoints_delay(self, checkpoints: int) -> PostgresSourceBuilder:
-        """Set how many complete checkpoints the job may be taken back behind the last; 3."""
+        """Set the number of checkpoints by which LSN commits are delayed.
+
+        Args:
+            checkpoints: The number of completed checkpoints before the latest from which the job
+                can still be restored. Defaults to 3.
+        """
         self._confirmation_delay = checkpoints
         return self
 
@@ -79,7 +108,9 @@ class PostgresSourceBuilder(CdcSourceBuilder):
 
 
 class PostgresIncrementalSource:
-    """Copies tables, then follows their changes; make one by `builder()`.
+    """A CDC source that reads a snapshot of PostgreSQL tables and then their changes.
+
+    Create the source with `builder()`:
 
         source = (
             PostgresIncrementalSource.builder()
@@ -94,11 +125,12 @@ class PostgresIncrementalSource:
         )
         changes = env.from_source(source, WatermarkStrategy.no_watermarks(), "shop")
 
-    The user needs REPLICATION and must own the tables, whose REPLICA IDENTITY is FULL; the server
-    needs `wal_level = logical`. With checkpoints each change comes exactly once.
+    The database user needs the REPLICATION privilege and must own the tables. The tables need
+    `REPLICA IDENTITY FULL`, and the server needs `wal_level = logical`. With checkpointing enabled,
+    each change is read exactly once.
     """
 
     @staticmethod
     def builder() -> PostgresSourceBuilder:
-        """Begin a source."""
+        """Return a new builder for the source."""
         return PostgresSourceBuilder()

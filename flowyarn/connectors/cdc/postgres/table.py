@@ -1,4 +1,4 @@
-"""The connector `postgres-cdc`: tables of PostgreSQL with their changes, by Flink CDC's options."""
+"""The `postgres-cdc` table connector, which accepts Flink CDC's options."""
 
 from __future__ import annotations
 
@@ -27,14 +27,14 @@ _IF_EXISTS: Final = "slot.if-exists"
 _SKIPPED: Final = "debezium.skipped.operations"
 _DROP: Final = "debezium.slot.drop.on.stop"
 _CONFIRMATION_DELAY: Final = "scan.lsn-commit.checkpoints-num-delay"
-#: Debezium's names of options for TLS -> those of libpq.
+#: Maps Debezium's TLS option names to libpq parameter names.
 _TLS: Final = {
     f"debezium.database.{name}": name for name in ("sslmode", "sslrootcert", "sslcert", "sslkey")
 }
 
 
 class PostgresCdc(CdcTable):
-    """Tables of PostgreSQL, read through a replication slot."""
+    """Table connector that reads PostgreSQL tables through a replication slot."""
 
     name = "postgres-cdc"
     side_effect_free = True

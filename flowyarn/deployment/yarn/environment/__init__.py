@@ -1,4 +1,4 @@
-"""Python environments on YARN: the client's own, packed, on the cluster's file system."""
+"""Packs the client's Python environment and uploads it to the cluster's file system."""
 
 from flowyarn.deployment.yarn.environment.shipping import ShippedEnvironment, ship_environment
 

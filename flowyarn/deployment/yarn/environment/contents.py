@@ -1,4 +1,4 @@
-"""From an installation to the members of its archives: patched, compiled, complete."""
+"""Builds the archive members of a Python installation, with patched binaries and bytecode."""
 
 from __future__ import annotations
 
@@ -16,14 +16,14 @@ from flowyarn.deployment.yarn.environment.elf import inheriting, read_dynamic, w
 from flowyarn.deployment.yarn.environment.installation import Installation
 from flowyarn.deployment.yarn.environment.shared_libraries import LibrarySearch
 
-#: The names of the unpacked archives' directories, which are side by side in a container.
+#: The sibling directories into which the archives are unpacked in a container.
 ENVIRONMENT: Final = "env"
 SOURCES: Final = "sources"
 
 #: The directory in which the interpreter looks for shared libraries, relative to itself.
 _LIBRARIES: Final = "$ORIGIN/../lib"
 
-#: The content of a .pth file that adds the sources to `sys.path`; they are beside the environment.
+#: A .pth file that adds the sources directory, a sibling of the environment, to `sys.path`.
 _SOURCES_PTH: Final = (
     "import os, sys; _d = os.path.dirname; "
     f"sys.path.append(os.path.join(_d(_d(_d(sys.executable))), {SOURCES!r}))\n"
@@ -31,20 +31,20 @@ _SOURCES_PTH: Final = (
 
 
 def environment_members(installation: Installation, cache: Path) -> list[Member]:
-    """Interpreter, standard library, packages and shared libraries.
+    """Return the members for the interpreter, standard library, packages and shared libraries.
 
     Args:
-        installation: to be packed.
-        cache: a directory that keeps what had to be compiled.
+        installation: The installation to pack.
+        cache: The cache directory for compiled bytecode.
     """
     files = {name: Path(path) for name, path in installation.environment.items()}
     _, libraries = native_files(installation)
     members = list(_interpreter(installation))
-    texts = {
+    generated_files = {
         **installation.texts,
         f"{installation.packages}/flowyarn-sources.pth": _SOURCES_PTH,
     }
-    for name, text in texts.items():
+    for name, text in generated_files.items():
         members.append(Member(name, text.encode))
     for name, path in libraries.items():
         members.append(_file(f"lib/{name}", path, libraries, executable=True))
@@ -66,10 +66,11 @@ def native_files(installation: Installation) -> tuple[list[Path], dict[str, Path
 
 
 def _standard_library(installation: Installation, files: Mapping[str, Path]) -> dict[str, Path]:
-    """What goes into the zip that Python looks for first: a third of all files.
+    """Select the files for the standard library zip, about a third of all files.
 
-    A node without Hadoop's native library starts a process for each file that it unpacks. What
-    Python tells its own place by stays outside, and so do extension modules and packages.
+    Python searches this zip first. Zipping helps because a node without Hadoop's native library
+    starts a process for each file that it unpacks. Extension modules, site packages and `os.py`,
+    which Python uses to locate its prefix, stay outside the zip.
     """
     directory = f"{installation.stdlib}/"
     below = {name.removeprefix(directory): path for name, path in files.items()}
@@ -84,7 +85,7 @@ def _standard_library(installation: Installation, files: Mapping[str, Path]) -> 
 
 
 def _zip(files: Mapping[str, Path], cache: Path) -> bytes:
-    """A zip to import from: not compressed (the archive around it is), byte code beside sources."""
+    """Build an importable zip of sources and bytecode. Only the outer archive is compressed."""
     buffer = io.BytesIO()
     with zipfile.ZipFile(buffer, "w", zipfile.ZIP_STORED) as archive:
         for name in sorted(files):
@@ -97,7 +98,7 @@ def _zip(files: Mapping[str, Path], cache: Path) -> bytes:
 
 
 def source_members(installation: Installation, cache: Path) -> list[Member]:
-    """flowyarn, and packages that are installed as editable."""
+    """Return the archive members for flowyarn and for packages installed in editable mode."""
     members = []
     for name, path in installation.sources.items():
         members.append(_file(name, Path(path), {}))

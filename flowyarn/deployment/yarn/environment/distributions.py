@@ -1,4 +1,4 @@
-"""What is installed for the client's Python: which packages are left out, which are editable."""
+"""Classifies the client's installed distributions as excluded from shipping or editable."""
 
 from __future__ import annotations
 
@@ -12,14 +12,14 @@ from importlib import metadata
 from pathlib import Path
 from typing import Final
 
-#: Development tools, which no job imports, and which are large. (Packages that only they need are
-#: left out as well, unless somebody has asked for them; packages that others need, too, are kept.)
+#: Large development tools that no job imports. Their dependencies are also excluded, unless they
+#: were installed explicitly or an included package needs them.
 _TOOLS: Final = re.compile(
     r"pip|build|mypy|ruff|black|isort|flake8|pylint|pyright|pytest(-.*)?|tox|nox|coverage|twine"
     r"|hypothesis|import-linter|grpcio-tools|pre-commit|virtualenv|uv|conda-pack|venv-pack"
     r"|sphinx|types-.*|.*-stubs"
 )
-#: Installers that create a file REQUESTED for each package that a person has asked for.
+#: Installers that create a REQUESTED file for each explicitly installed package.
 _MARKING_INSTALLERS: Final = ("pip", "uv")
 _REQUIREMENT: Final = re.compile(r"\s*([A-Za-z0-9][A-Za-z0-9._-]*)")
 _EXTRA: Final = re.compile(r"""extra == ["']([\w-]+)["']""")
@@ -30,12 +30,12 @@ _FINDER: Final = re.compile(r"import (__editable___\w+_finder)\b")
 
 @dataclass
 class Distributions:
-    """What the site directories hold, beyond plain files.
+    """The distributions in the site directories that need special handling.
 
     Attributes:
-        left_out: names of distributions that do not travel.
-        left_out_files: their files, as paths.
-        editable_info: metadata directories of editable distributions, and of flowyarn.
+        left_out: The names of the distributions that are not shipped.
+        left_out_files: The paths of their files.
+        editable_info: The metadata directories of editable distributions and of flowyarn.
     """
 
     left_out: list[str] = field(default_factory=list)
@@ -44,54 +44,57 @@ class Distributions:
 
 
 def look_at_again(site_directories: Sequence[Path], cache: Path) -> Distributions:
-    """What `look_at` says, or said when the directories were last changed.
+    """Return the result of `look_at`, cached until a site directory is modified.
 
     Args:
-        site_directories: installing and removing packages changes their times.
-        cache: a directory that keeps it.
+        site_directories: The directories to scan. Installing or removing a package changes their
+            modification times.
+        cache: The directory for the cached result.
     """
     times = [[str(directory), directory.stat().st_mtime_ns] for directory in site_directories]
-    note = cache / "distributions.json"
+    cache_file = cache / "distributions.json"
     try:
-        kept = json.loads(note.read_text())
-        if kept["times"] == times:
-            return Distributions(**kept["found"])
+        cached = json.loads(cache_file.read_text())
+        if cached["times"] == times:
+            return Distributions(**cached["found"])
     except (FileNotFoundError, ValueError, KeyError, TypeError):
         pass
     distributions = look_at(site_directories)
-    partial = note.with_name(f"{note.name}.{os.getpid()}")
+    partial = cache_file.with_name(f"{cache_file.name}.{os.getpid()}")
     partial.write_text(json.dumps({"times": times, "found": asdict(distributions)}))
-    partial.rename(note)
+    partial.rename(cache_file)
     return distributions
 
 
 def look_at(site_directories: Sequence[Path]) -> Distributions:
-    """Sort out what is installed in some directories."""
+    """Find the excluded and the editable distributions in the site directories."""
     distributions = Distributions()
     installed: dict[str, metadata.PathDistribution] = {}
-    for one in metadata.distributions(path=[str(directory) for directory in site_directories]):
-        if isinstance(one, metadata.PathDistribution):
-            installed.setdefault(_normal(one.name), one)
-    out = _left_out(installed)
-    for name, one in installed.items():
-        info = _info_directory(one)
-        if name in out:
+    for distribution in metadata.distributions(
+        path=[str(directory) for directory in site_directories]
+    ):
+        if isinstance(distribution, metadata.PathDistribution):
+            installed.setdefault(_normal(distribution.name), distribution)
+    excluded = _left_out(installed)
+    for name, distribution in installed.items():
+        info = _info_directory(distribution)
+        if name in excluded:
             distributions.left_out.append(name)
             base = info.parent
-            for file in one.files or ():
+            for file in distribution.files or ():
                 distributions.left_out_files.append(str(base / file))
-        elif name == "flowyarn" or _is_editable(one):
+        elif name == "flowyarn" or _is_editable(distribution):
             distributions.editable_info.append(str(info))
     distributions.left_out.sort()
     return distributions
 
 
 def editable_sources(pth: Path) -> tuple[dict[str, Path], list[str]]:
-    """Where a .pth file leads outside of its directory.
+    """Find the sources that a .pth file adds to the import path.
 
     Returns:
-        Import names (with dots) and the files or directories they stand for; and the lines that are
-        code of another kind, to be kept.
+        A mapping from dotted import names to files or directories, and the file's other code lines,
+        which must be preserved.
     """
     sources: dict[str, Path] = {}
     code = []
@@ -108,38 +111,47 @@ def editable_sources(pth: Path) -> tuple[dict[str, Path], list[str]]:
 
 def _left_out(installed: Mapping[str, metadata.PathDistribution]) -> set[str]:
     needed_by: dict[str, set[str]] = {name: set() for name in installed}
-    for name, one in installed.items():
-        for needed in _requirements(one):
+    for name, distribution in installed.items():
+        for needed in _requirements(distribution):
             if needed in needed_by:
                 needed_by[needed].add(name)
-    out = {name for name in installed if _TOOLS.fullmatch(name)}
-    out |= {name for name in _needed_elsewhere(installed) if not needed_by[name]}
+    excluded = {name for name in installed if _TOOLS.fullmatch(name)}
+    excluded |= {name for name in _needed_elsewhere(installed) if not needed_by[name]}
     while True:
-        # A package that something kept needs is taken back in; one that only excluded packages need
-        # is excluded, too.
-        back = {name for name in out if needed_by[name] - out}
-        more = {
+        # Restore packages that an included package needs. Exclude packages that only excluded
+        # packages need.
+        restored = {name for name in excluded if needed_by[name] - excluded}
+        orphaned = {
             name
             for name, users in needed_by.items()
-            if name not in out and users and users <= out and not _requested(installed[name])
+            if name not in excluded
+            and users
+            and users <= excluded
+            and not _requested(installed[name])
         }
-        if not back and not more:
-            return out
-        out = (out - back) if back else (out | more)
+        if not restored and not orphaned:
+            return excluded
+        excluded = (excluded - restored) if restored else (excluded | orphaned)
 
 
 def _needed_elsewhere(installed: Mapping[str, metadata.PathDistribution]) -> set[str]:
-    """What flowyarn needs elsewhere alone, and nobody asked for by itself."""
-    own = installed.get("flowyarn")
+    """Return flowyarn's dependencies that only `_EXTRAS_ELSEWHERE` need, unless installed
+    explicitly.
+    """
+    flowyarn_distribution = installed.get("flowyarn")
     extras: dict[str, set[str]] = {}
-    for text in (own.requires if own is not None else None) or ():
+    for text in (
+        flowyarn_distribution.requires if flowyarn_distribution is not None else None
+    ) or ():
         name, extra = _REQUIREMENT.match(text), _EXTRA.search(text)
         if name:
             extras.setdefault(_normal(name[1]), set()).add(extra[1] if extra else "")
     return {
         name
-        for name, wanted in extras.items()
-        if wanted <= _EXTRAS_ELSEWHERE and name in installed and not _requested(installed[name])
+        for name, extra_names in extras.items()
+        if extra_names <= _EXTRAS_ELSEWHERE
+        and name in installed
+        and not _requested(installed[name])
     }
 
 
@@ -171,7 +183,7 @@ def _normal(name: str) -> str:
 
 
 def _finder_mapping(finder: Path) -> dict[str, Path]:
-    """What setuptools' import hook maps: import names to directories and modules."""
+    """Return the mapping of import names to paths from a setuptools editable finder."""
     for node in ast.parse(finder.read_text()).body:
         if (
             isinstance(node, ast.AnnAssign)
@@ -179,8 +191,8 @@ def _finder_mapping(finder: Path) -> dict[str, Path]:
             and node.target.id == "MAPPING"
             and node.value is not None
         ):
-            said: dict[str, str] = ast.literal_eval(node.value)
-            paths = {name: Path(path) for name, path in said.items()}
+            mapping: dict[str, str] = ast.literal_eval(node.value)
+            paths = {name: Path(path) for name, path in mapping.items()}
             return {
                 name: path if path.is_dir() else path.with_suffix(".py")
                 for name, path in paths.items()
@@ -189,9 +201,7 @@ def _finder_mapping(finder: Path) -> dict[str, Path]:
 
 
 def _importable_in(directory: Path) -> dict[str, Path]:
-    """Modules and packages right in a directory; what else a project's directory holds stays
-    behind.
-    """
+    """Return the top-level modules and packages in a directory, ignoring other project files."""
     importable: dict[str, Path] = {}
     if not directory.is_dir():
         return importable

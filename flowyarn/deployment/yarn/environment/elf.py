@@ -1,10 +1,10 @@
-"""Just enough of ELF: what a binary needs, where it looks for it, and a new place to look.
+"""Minimal ELF support for reading a binary's dependencies and patching its search path.
 
-Where the loader looks for a library, in this order: the DT_RPATH of the binary that needs it, of
-what loaded that, and at last of the program itself; but none of these if the binary has a
-DT_RUNPATH, which is all that counts then. So one DT_RPATH in the interpreter serves every extension
-module and library, provided that none of them has a DT_RUNPATH: `inheriting` makes it a DT_RPATH.
-Nothing of this is seen by child processes, unlike LD_LIBRARY_PATH.
+The loader searches the DT_RPATH of the binary that needs a library, then those of the binaries that
+loaded it, and finally that of the executable. If the binary has a DT_RUNPATH, the loader ignores
+all DT_RPATH entries. One DT_RPATH in the interpreter therefore serves every extension module and
+library, provided that none has a DT_RUNPATH. `inheriting` converts such entries to DT_RPATH. Unlike
+LD_LIBRARY_PATH, this does not affect child processes.
 """
 
 from __future__ import annotations
@@ -34,11 +34,11 @@ _Data = bytes | bytearray | mmap.mmap
 
 @dataclass(frozen=True)
 class Dynamic:
-    """What a binary asks of the loader.
+    """The dependencies and search paths in a binary's dynamic section.
 
     Attributes:
-        needed: names of libraries.
-        rpath, runpath: directories to look in; `$ORIGIN` is the binary's own.
+        needed: The names of the required libraries.
+        rpath, runpath: The directories to search. `$ORIGIN` is the binary's directory.
     """
 
     needed: tuple[str, ...] = ()
@@ -57,7 +57,7 @@ class _Segment:
 
 
 def read_dynamic(path: Path) -> Dynamic | None:
-    """What the loader reads of a file; None if it is no 64-bit ELF binary, or a static one."""
+    """Return a file's dynamic section, or None unless it is a dynamic 64-bit ELF binary."""
     with open(path, "rb") as file:
         if file.read(len(_MAGIC)) != _MAGIC:
             return None
@@ -94,7 +94,10 @@ def _needed_versions(data: _Data) -> Iterator[bytes]:
 
 
 def inheriting(data: bytes) -> bytes:
-    """The same binary with its DT_RUNPATH as DT_RPATH, which does not hide the interpreter's."""
+    """Return the binary with DT_RUNPATH changed to DT_RPATH.
+
+    Unlike DT_RUNPATH, DT_RPATH does not hide the interpreter's search path.
+    """
     changed = bytearray(data)
     for position, tag, value in _entries(data):
         if tag == _DT_RUNPATH:
@@ -103,13 +106,13 @@ def inheriting(data: bytes) -> bytes:
 
 
 def with_rpath(data: bytes, rpath: str) -> bytes:
-    """The same program with this DT_RPATH, and no other.
+    """Return the executable with `rpath` as its only DT_RPATH.
 
-    The string table is copied to the end of the file, where it can grow; a segment for it takes
-    the place of a note (a build id or the like, which nothing reads at run time).
+    The string table is copied to the end of the file, where it can grow. Its new segment replaces a
+    note segment, such as the build ID, which is not read at run time.
 
     Raises:
-        ValueError: there is no room for it in the program's tables.
+        ValueError: If the executable has no string table or no room for the new entries.
     """
     segments = _segments(data)
     note = next((segment for segment in segments if segment.kind == _PT_NOTE), None)
@@ -177,7 +180,7 @@ def _segments(data: _Data) -> list[_Segment]:
 
 
 def _entries(data: _Data) -> Iterator[tuple[int, int, int]]:
-    """(position in the file, tag, value) of every dynamic entry before the end mark."""
+    """Yield (file offset, tag, value) for each dynamic entry before DT_NULL."""
     for segment in _segments(data):
         if segment.kind == _PT_DYNAMIC:
             end = segment.offset + segment.file_bytes
@@ -199,13 +202,13 @@ def _file_offset(segments: list[_Segment], address: int) -> int:
 
 
 def _free_slot(data: bytes, segments: list[_Segment], entries: list[tuple[int, int, int]]) -> int:
-    """Where one more dynamic entry can stand: linkers leave a few empty ones."""
+    """Return the file offset for a new dynamic entry. Linkers usually leave spare slots."""
     dynamic = next(segment for segment in segments if segment.kind == _PT_DYNAMIC)
     free = entries[-1][0] + _DYNAMIC_ENTRY.size
     if free + 2 * _DYNAMIC_ENTRY.size <= dynamic.offset + dynamic.file_bytes:
         return free
     for position, tag, _ in entries:
-        if tag == _DT_DEBUG:  # DT_DEBUG is only for debuggers, so its place can be used
+        if tag == _DT_DEBUG:  # only debuggers use DT_DEBUG, so it can be overwritten
             return position
     raise ValueError("no dynamic entry is free")
 
@@ -213,7 +216,7 @@ def _free_slot(data: bytes, segments: list[_Segment], entries: list[tuple[int, i
 def _replace_segment(
     data: bytearray, segments: list[_Segment], old: _Segment, offset: int, address: int, size: int
 ) -> None:
-    """Put a read-only segment in the place of another: segments to load stand in order."""
+    """Replace a segment with a read-only one, keeping the PT_LOAD headers in address order."""
     headers = [
         bytes(data[segment.position : segment.position + _PROGRAM_HEADER.size])
         for segment in segments
@@ -223,7 +226,7 @@ def _replace_segment(
         _PT_LOAD, _PF_READ, offset, address, address, size, size, _PAGE_BYTES
     )
     headers.insert(loads[-1] + 1, new)
-    # The inserted header has moved the old one by a place if that stood behind it.
+    # If the old header follows the inserted one, its index has increased by one.
     index = segments.index(old)
     del headers[index + 1 if index > loads[-1] else index]
     for segment, header in zip(segments, headers, strict=True):

@@ -1,7 +1,7 @@
-"""The glibc version that a packed environment needs, and its check on the nodes.
+"""Detection of the glibc version that a packed environment requires, and the check on the nodes.
 
-YARN does not report the glibc of a node, so each container compares the versions in its shell
-script, before Python starts.
+YARN does not report the glibc version of a node, so each container compares the versions in its
+shell script, before Python starts.
 """
 
 from __future__ import annotations
@@ -46,7 +46,7 @@ class GlibcRequirement(Struct, frozen=True):
 
 
 def glibc_requirement(binaries: Iterable[Path]) -> GlibcRequirement:
-    """Return what these files need together."""
+    """Return the combined glibc requirement of the binaries."""
     versions = {path: glibc_version(path) for path in binaries}
     highest = max(versions.values(), default=())
     names = list(dict.fromkeys(path.name for path in versions if versions[path] == highest))

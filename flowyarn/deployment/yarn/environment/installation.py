@@ -1,4 +1,4 @@
-"""What the client runs, as a list of files: interpreter, standard library, installed packages."""
+"""Discovery of the client's Python files: interpreter, standard library and packages."""
 
 from __future__ import annotations
 
@@ -22,29 +22,30 @@ _STDLIB_LEFT_OUT: Final = re.compile(
 _STDLIB_FILES_LEFT_OUT: Final = re.compile(
     r"(_tkinter|_test\w*|_ctypes_test|_?xx\w+|nis)\..*so|turtle\.py|EXTERNALLY-MANAGED"
 )
-#: Packages that are known to run without their files for building and testing.
+#: Packages that are known to work without their build and test files.
 _TRIMMED: Final = (
     "cryptography", "google", "grpc", "numpy", "pandas", "pyarrow", "scipy", "setuptools",
     "sklearn",
 )  # fmt: skip
 _TRIMMED_DIRECTORIES: Final = re.compile("tests|include")
 _TRIMMED_SUFFIXES: Final = (".a", ".h", ".pxd", ".pxi", ".pyi", ".pyx")
-#: flowyarn's own packages, which are packed apart: they change more often than their requirements.
+#: flowyarn's own packages. They are packed separately because they change more often than their
+#: dependencies.
 _OWN: Final = ("flowyarn", "flowyarn_engine")
 
 
 @dataclass
 class Installation:
-    """Files by the names that they get in the archives.
+    """The files of a Python installation, keyed by their names in the archives.
 
     Attributes:
-        interpreter: the real binary.
-        stdlib: where the standard library goes, e.g. "lib/python3.11".
-        environment: interpreter's library and installed packages.
-        sources: flowyarn, and packages that are installed as editable.
-        texts: generated files of the environment.
-        site_directories: the directories that packages come from.
-        left_out: names of distributions that do not travel.
+        interpreter: The resolved path of the interpreter binary.
+        stdlib: The standard library's directory in the archive, such as "lib/python3.11".
+        environment: The paths of the files of the standard library and the installed packages.
+        sources: The paths of the files of flowyarn and of editable packages.
+        generated_files: The contents of files that are generated for the environment.
+        site_directories: The directories that contain the installed packages.
+        left_out: The names of the distributions that are not shipped.
     """
 
     interpreter: Path
@@ -57,24 +58,24 @@ class Installation:
 
     @property
     def stdlib_zip(self) -> str:
-        """Where Python looks for its standard library first."""
+        """The path of the zip file that Python searches first for the standard library."""
         return f"{sys.platlibdir}/python{sys.version_info.major}{sys.version_info.minor}.zip"
 
     @property
     def packages(self) -> str:
-        """Where installed packages go."""
+        """The archive directory for installed packages."""
         return f"{self.stdlib}/site-packages"
 
 
 def find_installation(cache: Path) -> Installation:
-    """The installation that this process runs from, whoever has made it.
+    """Return the installation that this process runs from, whichever tool created it.
 
     Args:
-        cache: a directory that keeps what was found out about it.
+        cache: The directory that caches the results of inspecting the installed distributions.
     """
     version = f"python{sys.version_info.major}.{sys.version_info.minor}"
-    # `sys.executable` may be the link of a virtual environment, or a script that starts the real
-    # interpreter. This is the running binary.
+    # `sys.executable` may be a virtual environment's symlink or a wrapper script, so use the
+    # running binary instead.
     installation = Installation(Path("/proc/self/exe").resolve(), f"{sys.platlibdir}/{version}")
     _add_stdlib(installation, sysconfig.get_path("stdlib"))
     installation.site_directories = _site_directories()
@@ -82,17 +83,19 @@ def find_installation(cache: Path) -> Installation:
     installation.left_out = installed.left_out
     for info in installed.editable_info:
         _add_tree(installation.sources, os.path.basename(info), info)
-    apart = {*installed.editable_info, *installed.left_out_files}
+    excluded_paths = {*installed.editable_info, *installed.left_out_files}
     for directory in installation.site_directories:
         with os.scandir(directory) as entries:
             for entry in entries:
-                _add_entry(installation, entry, apart)
+                _add_entry(installation, entry, excluded_paths)
     _add_own(installation)
     return installation
 
 
 def fingerprint(files: dict[str, str], *more: str) -> str:
-    """A digest of the names, sizes and times of files: cheap, and changed when they are."""
+    """Return a digest of the files' names, sizes and modification times, to detect changes
+    cheaply.
+    """
     digest = hashlib.sha256("\n".join(more).encode())
     for name in sorted(files):
         status = os.stat(files[name])
@@ -101,11 +104,13 @@ def fingerprint(files: dict[str, str], *more: str) -> str:
 
 
 def _site_directories() -> list[Path]:
-    named = site.getsitepackages()
+    candidates = site.getsitepackages()
     if site.ENABLE_USER_SITE:
-        named.insert(0, site.getusersitepackages())
+        candidates.insert(0, site.getusersitepackages())
     searched = {os.path.abspath(directory) for directory in sys.path}
-    directories = [Path(one) for one in named if os.path.abspath(one) in searched]
+    directories = [
+        Path(directory) for directory in candidates if os.path.abspath(directory) in searched
+    ]
     return [directory for directory in directories if directory.is_dir()]
 
 
@@ -116,7 +121,7 @@ def _add_stdlib(found: Installation, directory: str) -> None:
 
 
 def _add_entry(found: Installation, entry: os.DirEntry[str], apart: set[str]) -> None:
-    """Take what stands in a site directory, unless it goes elsewhere or stays."""
+    """Add an entry of a site directory, unless it is packed separately or excluded."""
     name = entry.name
     if entry.path in apart or name == "__pycache__" or name.startswith(("__editable__", "~")):
         return
@@ -128,14 +133,14 @@ def _add_entry(found: Installation, entry: os.DirEntry[str], apart: set[str]) ->
         found.environment.setdefault(f"{found.packages}/{name}", entry.path)
     else:
         trimmed = name in _TRIMMED
-        for below, path in _walk(entry.path, _TRIMMED_DIRECTORIES if trimmed else None):
-            if path not in apart and not (trimmed and below.endswith(_TRIMMED_SUFFIXES)):
+        for relative_name, path in _walk(entry.path, _TRIMMED_DIRECTORIES if trimmed else None):
+            if path not in apart and not (trimmed and relative_name.endswith(_TRIMMED_SUFFIXES)):
                 # Two directories may contain parts of one package: the first on `sys.path` wins.
-                found.environment.setdefault(f"{found.packages}/{name}/{below}", path)
+                found.environment.setdefault(f"{found.packages}/{name}/{relative_name}", path)
 
 
 def _follow(found: Installation, pth: Path) -> None:
-    """Take what a .pth file makes importable; keep what else it does."""
+    """Add the sources that a .pth file makes importable, and preserve its other code lines."""
     sources, code = editable_sources(pth)
     for name, path in sources.items():
         if path.exists() and not any(
@@ -148,11 +153,11 @@ def _follow(found: Installation, pth: Path) -> None:
 
 
 def _add_own(found: Installation) -> None:
-    """flowyarn where it is not installed but found by PYTHONPATH or in the working directory."""
+    """Add flowyarn if it is not installed but imported from PYTHONPATH or the working directory."""
     import flowyarn.errors
     import flowyarn_engine
 
-    # `flowyarn.__file__` is None in a program that lies beside a checkout of that name.
+    # `flowyarn.__file__` is None if the program is next to a checkout directory named flowyarn.
     for module in (flowyarn.errors, flowyarn_engine):
         name = module.__name__.partition(".")[0]
         if f"{name}/__init__.py" not in found.sources:
@@ -163,14 +168,14 @@ def _add_tree(files: dict[str, str], name: str, path: str) -> None:
     if os.path.isfile(path):
         files[name] = path
         return
-    for below, one in _walk(path):
-        files[f"{name}/{below}"] = one
+    for relative_name, file_path in _walk(path):
+        files[f"{name}/{relative_name}"] = file_path
 
 
 def _walk(
     directory: str, left_out: re.Pattern[str] | None = None, below: str = ""
 ) -> Iterator[tuple[str, str]]:
-    """The files below a directory: names in it and paths; without byte code and hidden ones."""
+    """Recursively yield each file's relative name and path, skipping bytecode and hidden files."""
     with os.scandir(directory) as entries:
         for entry in entries:
             name = entry.name

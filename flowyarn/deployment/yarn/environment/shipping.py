@@ -1,4 +1,4 @@
-"""The client's own Python on the cluster: packed once, found there ever after."""
+"""Shipping of the client's Python environment, which is packed once and cached on the cluster."""
 
 from __future__ import annotations
 
@@ -39,29 +39,29 @@ if TYPE_CHECKING:
 
     from flowyarn.common.configuration import Configuration
 
-#: The cache of compiled files is cut to half when it has this many; their byte code takes about 30
-#: MB.
+#: The older half of a cache directory is deleted when it exceeds this number of files. The bytecode
+#: of this many files takes about 30 MB.
 _KEPT_MAX: Final = 3000
-#: The number of archives that are kept on this machine: environments (some 200 MB each), and
-#: sources (6 MB each).
+#: The number of archives retained on this machine. An environment takes about 200 MB, and a source
+#: archive about 6 MB.
 _ARCHIVES_MAX: Final = 4
-#: gzip's level for the sources: there are few, and they are uploaded after each change.
+#: The gzip level for the sources, which are small and are uploaded after each change.
 _SOURCES_LEVEL: Final = 6
-#: A part of every fingerprint. It must be raised when the content or the format of archives
-#: changes.
+#: Part of every fingerprint. Increment it when the content or format of the archives changes.
 _FORMAT: Final = "2"
 
 
 @dataclass(frozen=True)
 class ShippedEnvironment:
-    """What containers need to run flowyarn.
+    """The files and settings that containers need to run flowyarn.
 
     Attributes:
-        files: name in the container -> URL of an archive, to be unpacked under that name by
-            YARN, with visibility PRIVATE so that its cache keeps it for the user's next container.
-        command: shell words that start the interpreter, relative to the container's directory.
-        environ: environment variables for the container.
-        glibc: What the nodes must provide.
+        files: Archive URLs, keyed by the name under which YARN unpacks them in the container. They
+            have PRIVATE visibility, so that YARN caches them for the user's next container.
+        command: The shell command that starts the interpreter, relative to the container's
+            directory.
+        environ: Environment variables for the container.
+        glibc: The glibc version that the nodes must provide.
     """
 
     files: Mapping[str, str]
@@ -73,21 +73,22 @@ class ShippedEnvironment:
 def ship_environment(
     filesystem: AbstractFileSystem, base_url: str, configuration: Configuration, report: Report
 ) -> ShippedEnvironment:
-    """Have the Python that this process runs on the cluster's file system.
+    """Make this process's Python environment available on the cluster's file system.
 
-    Two archives, each named by the sha256 of its bytes: the interpreter with the installed
-    packages, and the sources of flowyarn and of editable packages. What is there already is not
-    packed again, nor uploaded.
+    There are two archives, each named after the SHA-256 of its content. The first contains the
+    interpreter and the installed packages. The second contains the sources of flowyarn and of
+    editable packages. An archive that is already on the cluster is not packed or uploaded again.
 
     Args:
-        filesystem: of the cluster.
-        base_url: the user's directory of flowyarn's there; archives go to `envs/` below.
-        configuration: of the client.
-        report: told what takes long, a line each.
+        filesystem: The cluster's file system.
+        base_url: The user's flowyarn directory on the cluster. Archives are stored in its `envs/`
+            subdirectory.
+        configuration: The client's configuration.
+        report: A callback that receives progress messages for slow operations, one line per call.
 
     Raises:
-        ProgramError: this Python cannot be packed.
-        ClusterError: the file system cannot be reached, or refuses.
+        ProgramError: If this Python environment cannot be packed.
+        ClusterError: If the file system is unreachable or rejects a request.
     """
     if not sys.platform.startswith("linux"):
         raise ProgramError(
@@ -101,21 +102,21 @@ def ship_environment(
             hint="submit from an x86-64 machine",
         )
     store = ArchiveStore(filesystem, base_url, report)
-    store.make_directory()  # raises an error now, not only after the packing, which takes long
-    known = _Known(cache_directory("envs"))
-    installation = find_installation(known.directory)
+    store.make_directory()  # fail early, before the slow packing
+    cache = _Known(cache_directory("envs"))
+    installation = find_installation(cache.directory)
     key = fingerprint(installation.environment, _FORMAT, sys.version, str(installation.interpreter))
-    environment = known.find_or_make(
+    environment = cache.find_or_make(
         store,
         key,
-        lambda: environment_members(installation, known.byte_code),
+        lambda: environment_members(installation, cache.byte_code),
         "the Python environment",
         report,
     )
-    sources = known.find_or_make(
+    sources = cache.find_or_make(
         store,
         fingerprint(installation.sources, _FORMAT, sys.version),
-        lambda: source_members(installation, known.byte_code),
+        lambda: source_members(installation, cache.byte_code),
         "flowyarn and editable packages",
         report,
         _SOURCES_LEVEL,
@@ -125,15 +126,15 @@ def ship_environment(
         # With -P Python does not import from the container's directory.
         command=f"{ENVIRONMENT}/bin/python -P",
         environ={"PYTHONNOUSERSITE": "1"},
-        glibc=known.glibc(key, installation),
+        glibc=cache.glibc(key, installation),
     )
 
 
 class _Known:
-    """Which archive a fingerprint stands for, kept on this machine.
+    """A local cache that maps fingerprints to archives.
 
     Args:
-        directory: exists.
+        directory: The cache directory, which must exist.
     """
 
     def __init__(self, directory: Path) -> None:
@@ -150,54 +151,56 @@ class _Known:
         report: Report,
         level: int = FASTEST,
     ) -> str:
-        """The sha256 of an archive that is in the store."""
-        note = self.directory / f"{key}.json"
+        """Pack and upload an archive unless the store already has it, and return its SHA-256."""
+        metadata_file = self.directory / f"{key}.json"
         try:
-            sha256 = str(json.loads(note.read_text())["sha256"])
+            sha256 = str(json.loads(metadata_file.read_text())["sha256"])
         except (FileNotFoundError, ValueError, KeyError):
             sha256 = ""
         if sha256 and store.has(sha256):
             return sha256
-        if sha256 and (kept := self.directory / f"{sha256}{SUFFIX}").exists():
-            # The archive was packed for another cluster, or is in another user's directory: it only
-            # has to be uploaded.
-            store.keep(sha256, SUFFIX, kept, what)
+        if sha256 and (cached_archive := self.directory / f"{sha256}{SUFFIX}").exists():
+            # The archive was already packed for another cluster or another user's directory, so it
+            # only has to be uploaded.
+            store.keep(sha256, SUFFIX, cached_archive, what)
             return sha256
         self._prune()
         with tempfile.NamedTemporaryFile(dir=self.directory, prefix="packing-") as packed:
             written = _pack(members, Path(packed.name), what, report, level)
             store.keep(written.sha256, SUFFIX, Path(packed.name), what)
             self._keep_archive(Path(packed.name), written.sha256)
-        partial = note.with_name(f"{note.name}.{os.getpid()}")
+        partial = metadata_file.with_name(f"{metadata_file.name}.{os.getpid()}")
         partial.write_text(json.dumps({"sha256": written.sha256, "bytes": written.size}))
-        partial.rename(note)
+        partial.rename(metadata_file)
         return written.sha256
 
     def glibc(self, key: str, installation: Installation) -> GlibcRequirement:
-        """Return the glibc that the installation with this fingerprint needs."""
-        note = self.directory / f"{key}.glibc.json"
+        """Return the glibc requirement of the installation with this fingerprint."""
+        metadata_file = self.directory / f"{key}.glibc.json"
         with suppress(FileNotFoundError, msgspec.DecodeError):
-            return msgspec.json.decode(note.read_bytes(), type=GlibcRequirement)
+            return msgspec.json.decode(metadata_file.read_bytes(), type=GlibcRequirement)
         binaries, libraries = native_files(installation)
         requirement = glibc_requirement([*binaries, *libraries.values()])
-        note.write_bytes(msgspec.json.encode(requirement))
+        metadata_file.write_bytes(msgspec.json.encode(requirement))
         return requirement
 
     def _keep_archive(self, packed: Path, sha256: str) -> None:
-        """Keep an archive on this machine; older ones go, but for the newest."""
-        kept = self.directory / f"{sha256}{SUFFIX}"
-        kept.unlink(missing_ok=True)
-        kept.hardlink_to(packed)
+        """Cache an archive on this machine and delete all but the newest `_ARCHIVES_MAX`
+        archives.
+        """
+        cached_archive = self.directory / f"{sha256}{SUFFIX}"
+        cached_archive.unlink(missing_ok=True)
+        cached_archive.hardlink_to(packed)
         archives = sorted(self.directory.glob(f"*{SUFFIX}"), key=lambda path: path.stat().st_mtime)
         for archive in archives[:-_ARCHIVES_MAX]:
             archive.unlink(missing_ok=True)
 
     def _prune(self) -> None:
-        """Forget old things: each change of a source leaves its byte code and a note here."""
+        """Evict old files, since each source change leaves bytecode and a metadata file behind."""
         for directory in (self.directory, self.byte_code):
             files = [path for path in directory.iterdir() if path.is_file()]
             if len(files) > _KEPT_MAX:
-                files.sort(key=lambda one: one.stat().st_mtime)
+                files.sort(key=lambda path: path.stat().st_mtime)
                 for file in files[: len(files) // 2]:
                     file.unlink(missing_ok=True)
 
@@ -207,10 +210,10 @@ def _pack(
 ) -> ArchiveResult:
     report(f"packing {what} (once)")
     started = time.monotonic()
-    tell = now_and_then(report)
+    report_progress = now_and_then(report)
     try:
         written = write_archive(
-            members(), path, lambda done: tell(f"packing {what}: {done >> 20} MB"), level
+            members(), path, lambda size: report_progress(f"packing {what}: {size >> 20} MB"), level
         )
     except ValueError as error:
         raise ProgramError(

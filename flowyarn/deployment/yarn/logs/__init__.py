@@ -1,1 +1,1 @@
-"""Logs of YARN's containers: from the NodeManagers while they run, from HDFS afterwards."""
+"""YARN container logs, read from the NodeManagers at run time and from HDFS afterward."""

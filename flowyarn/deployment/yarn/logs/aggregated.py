@@ -1,10 +1,10 @@
-"""The logs of containers that have ended, as YARN collects them on HDFS: one TFile a node.
+"""Reader for the logs of finished containers, which YARN aggregates on HDFS in one TFile per node.
 
     <root>/<user>/bucket-<suffix>-tfile/<number of the application % 10000>/<application>/<node>
     <root>/<user>/<suffix>/<application>/<node>                       before Hadoop 3.3
 
-In such a file the key of a record is a container, and its value the container's files: name, length
-and bytes of one after the other.
+The key of each record is a container ID. The value contains the name, length and content of each of
+the container's files, in sequence.
 """
 
 from __future__ import annotations
@@ -24,21 +24,21 @@ if TYPE_CHECKING:
 
 _READ_BYTES: Final = 1 << 18
 _BUCKETS: Final = 10_000
-#: The suffix of a log file that a node is still writing; it is renamed when it is complete.
+#: The suffix of a log file that a node is still writing. The file is renamed when it is complete.
 _PARTIAL: Final = ".tmp"
 
 
 class UnknownFormatError(ClusterError):
-    """The logs are there, in a format that is not known here."""
+    """The aggregated logs exist but have an unsupported format."""
 
 
 @dataclass(frozen=True)
 class AggregatedFile:
-    """A log file of a container that has ended.
+    """A log file of a finished container.
 
     Attributes:
-        node: its host, as YARN calls it.
-        modified: when it was collected, seconds since 1970.
+        node: The container's host name, as reported by YARN.
+        modified: The time of aggregation, in seconds since the epoch.
     """
 
     container: str
@@ -49,10 +49,10 @@ class AggregatedFile:
     _content: Chunks
 
     def read(self, offset: int) -> Iterator[bytes]:
-        """Its bytes from an offset on.
+        """Yield the file's bytes, starting at `offset`.
 
         Raises:
-            ClusterError: HDFS does not give them.
+            ClusterError: If the file cannot be read from HDFS.
         """
         content, left = self._content.clone(), self.size - offset
         try:
@@ -71,12 +71,12 @@ class AggregatedFile:
 
 
 class AggregatedLogs:
-    """What YARN has collected of an application.
+    """The aggregated logs of a YARN application.
 
     Args:
-        hadoop: where it is.
-        application_id: of the application.
-        user: its owner.
+        hadoop: The configuration of the cluster that stores the logs.
+        application_id: The YARN application ID.
+        user: The application's owner.
     """
 
     def __init__(self, hadoop: HadoopConfiguration, application_id: str, user: str) -> None:
@@ -87,7 +87,7 @@ class AggregatedLogs:
 
     @property
     def directories(self) -> list[str]:
-        """The URLs at which the application's directory may be, the likeliest first."""
+        """The candidate URLs of the application's log directory, most likely first."""
         get = self._hadoop.get
         common = get("yarn.nodemanager.remote-app-log-dir") or "/tmp/logs"
         suffix = get("yarn.nodemanager.remote-app-log-dir-suffix") or "logs"
@@ -103,18 +103,18 @@ class AggregatedLogs:
         return [path if "://" in path else self._hadoop.default_fs + path for path in paths]
 
     def files(self) -> list[AggregatedFile]:
-        """All files of all containers that have been collected up to now.
+        """Return the log files of all containers that have been aggregated so far.
 
         Raises:
-            UnknownFormatError: they cannot be read here.
-            HdfsPermissionError: they are not this user's to read.
-            ClusterError: HDFS cannot be reached.
+            UnknownFormatError: If the logs have an unsupported format.
+            HdfsPermissionError: If the current user may not read the logs.
+            ClusterError: If HDFS is unreachable.
         """
         files: list[AggregatedFile] = []
         for directory in self.directories:
-            on = filesystem(directory)
+            fs = filesystem(directory)
             try:
-                entries = on.ls(on._strip_protocol(directory), detail=True)
+                entries = fs.ls(fs._strip_protocol(directory), detail=True)
             except FileNotFoundError:
                 continue
             except HdfsPermissionError as error:
@@ -129,14 +129,14 @@ class AggregatedLogs:
                     continue
                 if path not in self._read:
                     modified = float(entry.get("modification_time") or 0) / 1000
-                    self._read[path] = list(self._of_node(on, path, entry["size"], modified))
+                    self._read[path] = list(self._of_node(fs, path, entry["size"], modified))
                 files += self._read[path]
         return files
 
     def _of_node(
         self, on: AbstractFileSystem, path: str, length: int, modified: float
     ) -> Iterator[AggregatedFile]:
-        """The files of the containers of one node."""
+        """Yield the log files of the containers of one node."""
         node = path.rpartition("/")[2].rpartition("_")[0]
         try:
             for key, value in TFile(_reader(on, path), length).records():

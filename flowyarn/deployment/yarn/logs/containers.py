@@ -1,8 +1,8 @@
-"""Which containers an application has, and has had.
+"""Discovery of an application's running and finished containers.
 
-The ResourceManager names those that run. Of those that ended it knows only the ApplicationMasters',
-but containers are numbered: the numbers in between are looked for on the nodes that still know the
-application, where their logs stay until it ends.
+The ResourceManager lists the running containers, but of the finished containers it lists only the
+ApplicationMasters. Containers are numbered sequentially, so the missing numbers are looked up on
+the nodes that still track the application. Those nodes retain the logs until the application ends.
 """
 
 from __future__ import annotations
@@ -18,23 +18,24 @@ from flowyarn.deployment.yarn.logs.node_manager import ContainerUnknownError, No
 from flowyarn.deployment.yarn.resource_manager import ResourceManager
 from flowyarn.errors import ClusterError
 
-#: The form of containers' ids, as container_e17_1795475686483_0001_01_000002: epoch (only after
-#: restarts of the ResourceManager), application, attempt, number.
+#: A container ID, such as container_e17_1795475686483_0001_01_000002. Its parts are the epoch (only
+#: after a ResourceManager restart), application, attempt and container number.
 _ID = re.compile(r"container_(?:e(\d+)_)?\d+_\d+_(\d+)_(\d+)")
-#: How many numbers beyond the last known container are tried first.
+#: The number of IDs after the last known container that the first refresh probes.
 _BEYOND: Final = 4
-#: The number of requests that run at the same time, and the most for one search.
+#: The number of concurrent requests, and the maximum number of requests per search.
 _ASKING: Final = 16
 _SEARCHES_MAX: Final = 4000
 
 
 @dataclass(frozen=True, order=True)
 class ContainerNumbers:
-    """What a container's id says; zeros for an id of another form.
+    """The numeric parts of a container ID. All are 0 if the ID has an unknown format.
 
     Attributes:
-        attempt: of the application.
-        epoch: how often ResourceManagers have taken over: each begins to count anew.
+        attempt: The application attempt.
+        epoch: The number of ResourceManager restarts or failovers. Container numbering restarts in
+            each epoch.
     """
 
     attempt: int = 0
@@ -43,7 +44,7 @@ class ContainerNumbers:
 
     @classmethod
     def of(cls, container_id: str) -> ContainerNumbers:
-        """Those of an id."""
+        """Parse a container ID."""
         match = _ID.fullmatch(container_id)
         return cls(int(match[2]), int(match[1] or 0), int(match[3])) if match else cls()
 
@@ -53,8 +54,8 @@ class Container:
     """A container of the application.
 
     Attributes:
-        node: the address of its NodeManager's web server.
-        running: as far as the ResourceManager knows.
+        node: The address of the web server of the container's NodeManager.
+        running: Whether the ResourceManager reports the container as running.
     """
 
     process: LogProcess
@@ -64,40 +65,41 @@ class Container:
 
 
 class ContainerNames:
-    """Tells what runs in an application's containers: the first of each attempt is the JobManager.
+    """Assigns roles and names to containers. The first container of each attempt is the JobManager.
 
-    Who has seen more of them names them better: those of later epochs are told from the first ones.
+    The names become more accurate as more IDs are registered, because containers of later epochs
+    can then be distinguished from those of the first epoch.
     """
 
     def __init__(self) -> None:
         self._first_epochs: dict[int, int] = {}
 
     def see(self, container_ids: Iterable[str]) -> None:
-        """Learn of containers that there are."""
-        for one in map(ContainerNumbers.of, container_ids):
-            known = self._first_epochs.get(one.attempt, one.epoch)
-            self._first_epochs[one.attempt] = min(known, one.epoch)
+        """Register container IDs to track the first epoch of each attempt."""
+        for numbers in map(ContainerNumbers.of, container_ids):
+            first_epoch = self._first_epochs.get(numbers.attempt, numbers.epoch)
+            self._first_epochs[numbers.attempt] = min(first_epoch, numbers.epoch)
 
     def process(self, container_id: str, host: str) -> LogProcess:
-        """What runs in a container, with a name that no other container has."""
+        """Return the process that runs in a container, with a unique name."""
         self.see([container_id])
-        one = ContainerNumbers.of(container_id)
-        first = one.epoch == self._first_epochs[one.attempt]
-        role = JOB_MANAGER if first and one.number == 1 else TASK_MANAGER
-        short = "jm" if role == JOB_MANAGER else f"tm-{one.number}"
-        epoch = "" if first else f".e{one.epoch}"
-        attempt = "" if one.attempt == 1 else f"#{one.attempt}"
+        numbers = ContainerNumbers.of(container_id)
+        first = numbers.epoch == self._first_epochs[numbers.attempt]
+        role = JOB_MANAGER if first and numbers.number == 1 else TASK_MANAGER
+        short = "jm" if role == JOB_MANAGER else f"tm-{numbers.number}"
+        epoch = "" if first else f".e{numbers.epoch}"
+        attempt = "" if numbers.attempt == 1 else f"#{numbers.attempt}"
         return LogProcess(container_id, role, host, f"{short}{epoch}{attempt}")
 
 
 class Containers:
-    """Finds the containers of an application, again and again.
+    """Tracks the containers of an application by polling.
 
     Args:
-        resource_manager: knows those that run.
-        node_manager: gives the NodeManager at an address.
-        names: says what runs in them.
-        report: is told once of each node that does not answer.
+        resource_manager: The ResourceManager, which lists the running containers.
+        node_manager: A function that returns the NodeManager at an address.
+        names: Assigns a role and a name to each container.
+        report: A callback that receives warnings, such as for a node that does not respond.
     """
 
     def __init__(
@@ -119,14 +121,14 @@ class Containers:
 
     @property
     def known(self) -> list[Container]:
-        """All that have been found up to now, in the order of their numbers."""
-        return sorted(self._known.values(), key=lambda one: one.numbers)
+        """All containers found so far, sorted by attempt, epoch and number."""
+        return sorted(self._known.values(), key=lambda container: container.numbers)
 
     def refresh(self) -> None:
-        """Look again.
+        """Update the containers from the ResourceManager and the nodes.
 
         Raises:
-            ClusterError: the ResourceManager does not answer.
+            ClusterError: If the ResourceManager does not respond.
         """
         attempts = self._resource_manager.attempts(self._application_id)
         live: set[str] = set()
@@ -134,12 +136,12 @@ class Containers:
             self._add(attempt.get("containerId"), attempt.get("nodeHttpAddress"))
         if attempts:
             path = f"/apps/{self._application_id}/appattempts/{attempts[-1]['appAttemptId']}"
-            answer = self._resource_manager.get(f"{path}/containers", missing=True) or {}
-            members = answer.get("container") or []
-            # YARN's JSON has a list with one element as the element alone.
-            for one in members if isinstance(members, list) else [members]:
-                live.add(str(one["containerId"]))
-                self._add(one["containerId"], one.get("nodeHttpAddress"))
+            response = self._resource_manager.get(f"{path}/containers", missing=True) or {}
+            members = response.get("container") or []
+            # YARN's JSON represents a single-element list as the bare element.
+            for member in members if isinstance(members, list) else [members]:
+                live.add(str(member["containerId"]))
+                self._add(member["containerId"], member.get("nodeHttpAddress"))
         for name, container in self._known.items():
             self._known[name] = replace(container, running=name in live)
         missing = self._missing()
@@ -157,14 +159,16 @@ class Containers:
             self._known[name] = Container(process, address, ContainerNumbers.of(name), True)
 
     def _missing(self) -> list[str]:
-        """Ids that may be those of containers that have ended, the oldest first."""
+        """Return the untried IDs that may belong to finished containers, oldest first."""
         missing = []
         # Containers are numbered separately for each epoch and attempt.
-        stems = {name.rpartition("_")[0]: one.numbers for name, one in self._known.items()}
+        stems = {
+            name.rpartition("_")[0]: container.numbers for name, container in self._known.items()
+        }
         for stem in sorted(stems, key=lambda stem: stems[stem]):
             members = {
-                one.numbers.number
-                for name, one in self._known.items()
+                container.numbers.number
+                for name, container in self._known.items()
                 if name.rpartition("_")[0] == stem
             }
             last = max(members) + (_BEYOND if self._first else 0)
@@ -174,15 +178,21 @@ class Containers:
         return [name for name in missing if name not in self._tried]
 
     def _search(self, missing: list[str]) -> None:
-        """Ask the nodes for these; at first also for those after the last one that was found."""
+        """Look up the IDs on the nodes. The first refresh also probes beyond the last container
+        found.
+        """
         nodes = [
-            self._node_manager(one.web_address)
-            for one in self._resource_manager.nodes()
-            if one.state == "RUNNING" and one.web_address
+            self._node_manager(node_info.web_address)
+            for node_info in self._resource_manager.nodes()
+            if node_info.state == "RUNNING" and node_info.web_address
         ]
         with ThreadPoolExecutor(_ASKING) as pool:
-            knowing = pool.map(self._knows, nodes)
-            nodes = [node for node, knows in zip(nodes, knowing, strict=True) if knows]
+            node_results = pool.map(self._knows, nodes)
+            nodes = [
+                node
+                for node, has_application in zip(nodes, node_results, strict=True)
+                if has_application
+            ]
             while missing and nodes:
                 self._tried.update(missing)
                 allowed = max(1, _SEARCHES_MAX // len(nodes))
@@ -191,8 +201,10 @@ class Containers:
                         f"containers up to {missing[-allowed - 1]} are shown only if they run"
                     )
                 pairs = [(name, node) for name in missing[-allowed:] for node in nodes]
-                for (name, node), has in zip(pairs, pool.map(self._has, pairs), strict=True):
-                    if has:
+                for (name, node), has_container in zip(
+                    pairs, pool.map(self._has, pairs), strict=True
+                ):
+                    if has_container:
                         self._add(name, node.address)
                         self._known[name] = replace(self._known[name], running=False)
                 missing = self._missing() if self._first else []

@@ -1,7 +1,8 @@
-"""The log files of one container, asked of its NodeManager over HTTP.
+"""HTTP client that reads a container's log files from its NodeManager.
 
-A NodeManager gives a file's first or last N bytes and says how long it was: so its bytes from an
-offset on are its last `length - offset`, and by what it has grown meanwhile is seen in the answer.
+A NodeManager returns only the first or last N bytes of a file, along with the file's length. To
+read from an offset, the client requests the last `length - offset` bytes. The length in the
+response shows how much the file has grown in the meantime.
 """
 
 from __future__ import annotations
@@ -19,18 +20,18 @@ from flowyarn.errors import AuthenticationError, ClusterError, ClusterUnreachabl
 from flowyarn.hadoop.security.gssapi import GssError, authorization
 from flowyarn.hadoop.security.kerberos import refused, wants_ticket
 
-#: How long to wait for an answer, or for its next part (s).
+#: The timeout for a response or its next part, in seconds.
 TIMEOUT_S: Final = 10.0
 _READ_BYTES: Final = 1 << 18
-#: A known header has at most this many lines.
+#: The maximum number of lines in a log response's header.
 _HEADER_LINES_MAX: Final = 16
-#: This many bytes more than the file's known size are requested, for lines that were written
-#: meanwhile.
+#: The number of bytes requested in addition to the file's known size, to cover lines written in the
+#: meantime.
 _SLACK_BYTES: Final = 16 * 1024
 
 
 class ContainerUnknownError(ClusterError):
-    """The NodeManager does not have that container, or not any more."""
+    """The NodeManager does not have the container, or has already removed it."""
 
 
 @dataclass(frozen=True)
@@ -38,8 +39,8 @@ class RemoteFile:
     """A file in a container's log directory.
 
     Attributes:
-        modified: seconds since 1970.
-        utc_offset: of the node's local time, in seconds.
+        modified: The modification time, in seconds since the epoch.
+        utc_offset: The UTC offset of the node's local time, in seconds.
     """
 
     name: str
@@ -49,11 +50,11 @@ class RemoteFile:
 
 
 class NodeManager:
-    """A NodeManager's web services.
+    """A client for a NodeManager's REST API.
 
     Args:
-        url: of its web server.
-        user: on whose behalf it is asked.
+        url: The URL of the NodeManager's web server.
+        user: The user on whose behalf requests are sent.
     """
 
     def __init__(self, url: str, user: str) -> None:
@@ -63,10 +64,10 @@ class NodeManager:
         self._user = user
 
     def knows(self, application_id: str) -> bool:
-        """Whether containers of the application run here, or ran and their logs are still here.
+        """Return whether this node has running containers or retained logs of the application.
 
         Raises:
-            ClusterError: it does not answer, or does not want to.
+            ClusterError: If the NodeManager does not respond or rejects the request.
         """
         try:
             with self._ask(f"apps/{application_id}", {}):
@@ -75,47 +76,48 @@ class NodeManager:
             return False
 
     def files(self, container: str) -> list[RemoteFile]:
-        """The files in the container's log directory.
+        """Return the files in the container's log directory.
 
         Raises:
-            ContainerUnknownError: it has no such container.
-            ClusterError: it does not answer, or does not want to.
+            ContainerUnknownError: If the NodeManager does not have the container.
+            ClusterError: If the NodeManager does not respond or rejects the request.
         """
-        with self._ask(f"containers/{container}/logs", {}) as answer:
+        with self._ask(f"containers/{container}/logs", {}) as response:
             try:
-                said = json.loads(answer.read())
-                return _remote_files(said)
+                payload = json.loads(response.read())
+                return _remote_files(payload)
             except (ValueError, KeyError, TypeError) as error:
                 raise ClusterError(
                     f"{self.address} does not answer as a NodeManager does", detail=str(error)
                 ) from error
 
     def read(self, container: str, name: str, offset: int, size: int) -> Iterator[bytes]:
-        """A file's bytes from an offset to its end.
+        """Yield a file's bytes from `offset` to the end.
 
         Args:
-            size: how long it was at the last look; it may have grown.
+            size: The last known size of the file in bytes. The file may have grown since.
 
         Raises:
-            ContainerUnknownError: the container, or the file, is not there.
-            ClusterError: the NodeManager does not answer; also after some of the bytes.
+            ContainerUnknownError: If the container or the file does not exist.
+            ClusterError: If the NodeManager does not respond, possibly after some bytes were
+                yielded.
         """
-        wanted = max(1, size - offset + _SLACK_BYTES) if offset else 0
+        tail_size = max(1, size - offset + _SLACK_BYTES) if offset else 0
         while True:
-            parameters = {"size": str(-wanted)} if offset else {}
-            with self._ask(f"containers/{container}/logs/{quote(name)}", parameters) as answer:
-                length = _length(answer)
-                start = max(0, length - wanted) if offset else 0
-                # The file has grown by more than that, so the beginning is missing: it is requested
-                # again.
+            parameters = {"size": str(-tail_size)} if offset else {}
+            with self._ask(f"containers/{container}/logs/{quote(name)}", parameters) as response:
+                length = _length(response)
+                start = max(0, length - tail_size) if offset else 0
+                # The file has grown by more than the slack, so the response starts after `offset`.
+                # Request a larger range.
                 if start > offset:
-                    wanted = length - offset + 4 * _SLACK_BYTES
+                    tail_size = length - offset + 4 * _SLACK_BYTES
                     continue
-                yield from self._body(answer, offset - start, length - start)
+                yield from self._body(response, offset - start, length - start)
                 return
 
     def _body(self, answer: http.client.HTTPResponse, skip: int, size: int) -> Iterator[bytes]:
-        """The file's part of an answer without its first `skip` bytes; behind it is a remark."""
+        """Yield the file content after the first `skip` bytes, without the response's trailer."""
         try:
             while size > 0:
                 data = answer.read(min(size, _READ_BYTES))
@@ -132,17 +134,17 @@ class NodeManager:
         connection = connection_class(self.address, timeout=TIMEOUT_S)
         query = urlencode({**parameters, "user.name": self._user})
         try:
-            answer = _asked(connection, f"/ws/v1/node/{path}?{query}")
+            response = _asked(connection, f"/ws/v1/node/{path}?{query}")
         except GssError as error:
             connection.close()
             raise refused(error) from error
         except (OSError, http.client.HTTPException) as error:
             connection.close()
             raise self._unreachable(error) from error
-        if answer.status == 200:
-            return _Answer(connection, answer)
+        if response.status == 200:
+            return _Answer(connection, response)
         try:
-            raise self._refused(answer.status, answer.read())
+            raise self._refused(response.status, response.read())
         finally:
             connection.close()
 
@@ -173,18 +175,18 @@ class NodeManager:
 
 
 def _asked(connection: http.client.HTTPConnection, path: str) -> http.client.HTTPResponse:
-    """The answer; where Kerberos is asked for, that to a second question with a proof."""
+    """Send a GET request, and retry with a Kerberos token if the server requires authentication."""
     connection.request("GET", path)
-    answer = connection.getresponse()
-    if answer.status == HTTPStatus.UNAUTHORIZED and wants_ticket(answer.headers):
-        answer.read()
+    response = connection.getresponse()
+    if response.status == HTTPStatus.UNAUTHORIZED and wants_ticket(response.headers):
+        response.read()
         connection.request("GET", path, headers={"Authorization": authorization(connection.host)})
-        answer = connection.getresponse()
-    return answer
+        response = connection.getresponse()
+    return response
 
 
 class _Answer:
-    """An answer, whose connection is closed after use."""
+    """A context manager for an HTTP response that closes the connection on exit."""
 
     def __init__(
         self, connection: http.client.HTTPConnection, answer: http.client.HTTPResponse
@@ -199,9 +201,9 @@ class _Answer:
 
 
 def _length(answer: http.client.HTTPResponse) -> int:
-    """How long the file is, from the header before its bytes; reads that header.
+    """Consume the header that precedes the file content, and return the file's length.
 
-    An empty file has none.
+    An empty file has no header.
     """
     length = 0
     for _ in range(_HEADER_LINES_MAX):
@@ -215,25 +217,25 @@ def _length(answer: http.client.HTTPResponse) -> int:
 
 def _remote_files(said: Any) -> list[RemoteFile]:
     info = said.get("containerLogsInfo") or {}
-    found = []
-    for one in info if isinstance(info, list) else [info]:
-        if one.get("logAggregationType", "LOCAL") != "LOCAL":
+    remote_files = []
+    for entry in info if isinstance(info, list) else [info]:
+        if entry.get("logAggregationType", "LOCAL") != "LOCAL":
             continue
-        files = one.get("containerLogInfo") or []
+        files = entry.get("containerLogInfo") or []
         for file in files if isinstance(files, list) else [files]:
             modified, utc_offset = _java_time(str(file.get("lastModifiedTime", "")))
             size = int(file["fileSize"])
-            found.append(RemoteFile(str(file["fileName"]), size, modified, utc_offset))
-    return found
+            remote_files.append(RemoteFile(str(file["fileName"]), size, modified, utc_offset))
+    return remote_files
 
 
 def _java_time(text: str) -> tuple[float, int]:
-    """`Mon Nov 23 23:30:42 +0000 2026` as seconds since 1970, and its zone in seconds."""
+    """Parse `Mon Nov 23 23:30:42 +0000 2026` into an epoch time and a UTC offset, in seconds."""
     import datetime
 
     try:
-        # Names of days and months are English here, whatever the locale is, so `strptime` cannot
-        # read them.
+        # Day and month names are always in English, so the locale-dependent `strptime` cannot parse
+        # them.
         _, month, day, clock, zone, year = text.split()
         number = "JanFebMarAprMayJunJulAugSepOctNovDec".index(month) // 3 + 1
         parsed = datetime.datetime.strptime(

@@ -1,7 +1,8 @@
-"""The log files of an application on YARN, wherever they are at the time.
+"""The log source for a YARN application, which reads from the nodes or from HDFS.
 
-While it runs they are its nodes'; when it has ended, its nodes bring them to HDFS and drop them. A
-file has the same bytes in both places, so that whoever follows it goes on at the same offset.
+While the application runs, its logs are stored on the nodes. After it ends, the nodes upload the
+logs to HDFS and delete them locally. A file has the same bytes in both places, so a reader that
+follows it can continue at the same offset.
 """
 
 from __future__ import annotations
@@ -28,30 +29,31 @@ from flowyarn.deployment.yarn.resource_manager import ENDED, ResourceManager
 from flowyarn.errors import ClusterError
 from flowyarn.system.clock import SystemClock
 
-#: How long nodes may take to collect the logs after an application's end (s).
+#: The time in seconds that nodes may take to aggregate the logs after the application ends.
 COLLECT_TIMEOUT_S: Final = 60.0
-#: How long a container may go on running after the ResourceManager has ended it (s).
+#: The time in seconds that a container may keep running after the ResourceManager has stopped it.
 STOP_TIMEOUT_S: Final = 5.0
-#: If the newest log of an application is older than this (s), its logs are assumed to be complete.
+#: An application's logs are assumed complete if the newest is older than this, in seconds.
 SETTLED_S: Final = 10.0
-#: The states of log aggregation in which no more logs will come.
+#: The final states of log aggregation, after which no more logs are uploaded.
 _COLLECTED: Final = ("SUCCEEDED", "FAILED", "TIME_OUT", "DISABLED")
 _WAITING: Final = ("NEW", "NEW_SAVING", "SUBMITTED", "ACCEPTED")
 _ASKING: Final = 8
 
-#: Tells whether the logs of a process are wanted.
+#: A predicate that selects the processes whose logs are read.
 Wanted = Callable[[LogProcess], bool]
 
 
 class YarnLogs:
-    """A LogSource (see there): an application's containers.
+    """A `LogSource` for the containers of a YARN application.
 
     Args:
-        hadoop: the cluster.
-        application_id: of the application.
-        report: is told, once each, what is missing and why.
-        wanted: which containers.
-        rest: gives the REST server of its JobManager, which is asked where YARN tells nothing.
+        hadoop: The cluster's configuration.
+        application_id: The YARN application ID.
+        report: A callback for messages that explain missing logs. Each message is reported once.
+        wanted: A predicate that selects the containers.
+        rest: A function that returns a REST client for the application's JobManager. It is used if
+            YARN hides the application's details.
     """
 
     def __init__(
@@ -76,18 +78,18 @@ class YarnLogs:
         )
         self._collected: AggregatedLogs | None = None
         self._stopped_at: dict[str, float] = {}
-        #: Container id -> its log files, for containers that have ended, whose logs do not change
-        #: any more.
+        #: The log files of finished containers, by container ID. These files no longer change.
         self._final: dict[str, list[LogFile]] = {}
         self._ended_at: float | None = None
         self._by_command: list[LogFile] | None = None
         self._told: set[str] = set()
 
     def look(self) -> LogListing:
-        """See LogSource.
+        """Return the log files that are currently available.
 
         Raises:
-            ClusterError: there is no such application, or its logs are gone or not to be read.
+            ClusterError: If the application does not exist, or its logs were deleted or cannot be
+                read.
         """
         app = self._application()
         if app is None:
@@ -112,8 +114,10 @@ class YarnLogs:
         return LogListing(self._on_nodes(), ended=False)
 
     def processes(self) -> list[LogProcess]:
-        """The containers that the last look found, wanted or not."""
-        processes = {one.process.id: one.process for one in self._containers.known}
+        """Return the containers discovered so far, including those that the filter excludes."""
+        processes = {
+            container.process.id: container.process for container in self._containers.known
+        }
         if self._collected is not None:
             for file in self._collected.files():
                 process = self._names.process(file.container, file.node)
@@ -122,13 +126,15 @@ class YarnLogs:
 
     def _application(self) -> dict[str, Any] | None:
         path = f"/apps/{self._application_id}"
-        answer: dict[str, Any] | None = self._resource_manager.get(path, missing=True)
-        return None if answer is None else answer["app"]
+        response: dict[str, Any] | None = self._resource_manager.get(path, missing=True)
+        return None if response is None else response["app"]
 
-    # ------------------------------------------------------------------------------ while it runs
+    # ------------------------------------------------------------------------- running application
 
     def _on_nodes(self) -> list[LogFile]:
-        containers = [one for one in self._containers.known if self._wanted(one.process)]
+        containers = [
+            container for container in self._containers.known if self._wanted(container.process)
+        ]
         with ThreadPoolExecutor(_ASKING) as pool:
             return [file for files in pool.map(self._of_container, containers) for file in files]
 
@@ -140,18 +146,20 @@ class YarnLogs:
         try:
             remote = node.files(container.process.id)
         except ContainerUnknownError:
-            return []  # the container has not started yet, or its node has deleted it already
+            return []  # the container has not started yet, or its node has already deleted it
         except ClusterError as error:
             self._report(f"{error.message}: {error.detail}" if error.detail else error.message)
             return []
         complete = self._is_over(container)
-        files = [self._file(container, node, one, complete) for one in remote]
+        files = [self._file(container, node, remote_file, complete) for remote_file in remote]
         if complete:
             self._final[container.process.id] = files
         return files
 
     def _is_over(self, container: Container) -> bool:
-        """Whether nobody writes to its files any more, as far as can be told."""
+        """Return whether the container stopped long enough ago to assume that its logs are
+        complete.
+        """
         if container.running:
             return False
         name = container.process.id
@@ -171,7 +179,7 @@ class YarnLogs:
             read=partial(_read, node, container.process.id, remote),
         )
 
-    # ------------------------------------------------------------------------- when it has ended
+    # ------------------------------------------------------------------------ finished application
 
     def _after_the_end(self, app: dict[str, Any]) -> LogListing:
         now = time.monotonic()
@@ -179,9 +187,12 @@ class YarnLogs:
         status = str(app.get("logAggregationStatus") or "")
         done = status in _COLLECTED or now - self._ended_at > COLLECT_TIMEOUT_S
         collected = self._from_hdfs(str(app["user"]), done)
-        there = {file.process.id for file in collected}
-        left = [] if not self._containers.known else self._on_nodes()
-        files = [*collected, *(file for file in left if file.process.id not in there)]
+        aggregated_ids = {file.process.id for file in collected}
+        node_files = [] if not self._containers.known else self._on_nodes()
+        files = [
+            *collected,
+            *(file for file in node_files if file.process.id not in aggregated_ids),
+        ]
         if not files and not self._has_run():
             raise ClusterError(
                 f"{self._application_id} ended before any of its containers ran",
@@ -192,7 +203,7 @@ class YarnLogs:
         return LogListing(files, ended=done, settling=not done)
 
     def _hidden_after_the_end(self, user: str) -> LogListing:
-        """What HDFS has; YARN does not tell whether that is all."""
+        """List the logs on HDFS when YARN does not report whether aggregation is complete."""
         now = time.monotonic()
         self._ended_at = self._ended_at or now
         files = self._from_hdfs(user, done=True)
@@ -204,7 +215,7 @@ class YarnLogs:
         return LogListing(files, ended=done, settling=not done)
 
     def _has_run(self) -> bool:
-        """Whether an ApplicationMaster has ever been given a place."""
+        """Return whether an ApplicationMaster was ever placed on a node."""
         attempts = self._resource_manager.attempts(self._application_id)
         return any(":" in str(attempt.get("nodeHttpAddress")) for attempt in attempts)
 
@@ -222,21 +233,23 @@ class YarnLogs:
             self._by_command = self._ask_command(user, error)
             return self._by_command
         self._names.see(file.container for file in files)
-        found = []
+        log_files = []
         for file in files:
             process = self._names.process(file.container, file.node)
             if self._wanted(process):
-                found.append(
+                log_files.append(
                     LogFile(process, file.name, file.size, file.modified, None, True, file.read)
                 )
-        return found
+        return log_files
 
     def _ask_command(self, user: str, error: UnknownFormatError) -> list[LogFile]:
         logs = logs_by_command(self._application_id, user, error)
         return [file for file in logs if self._wanted(file.process)]
 
     def _forgotten(self) -> LogListing:
-        """The ResourceManager knows nothing of it; its logs may be on HDFS all the same."""
+        """List the logs that may remain on HDFS for an application unknown to the
+        ResourceManager.
+        """
         files = self._from_hdfs(self._hadoop.user, done=True)
         if not files:
             raise ClusterError(
@@ -248,7 +261,7 @@ class YarnLogs:
         return LogListing(files, ended=True)
 
     def _explain(self, status: str, files: list[LogFile]) -> None:
-        """Say what is missing and why."""
+        """Report why logs are missing, and raise `ClusterError` if there are none."""
         if status == "DISABLED":
             self._report(
                 "YARN does not collect logs here (yarn.log-aggregation-enable): what stands on the "
@@ -281,10 +294,10 @@ class YarnLogs:
 
 
 def _is_hidden(app: Mapping[str, Any]) -> bool:
-    """Whether YARN tells this user next to nothing of an application.
+    """Return whether YARN hides the application's details from this user.
 
-    So it is with applications of others; and with one's own where its web pages are open to all
-    and ask for no Kerberos, but `yarn.acl.enable` is on.
+    YARN hides the applications of other users. It also hides the user's own applications if
+    `yarn.acl.enable` is on and its web UI does not require Kerberos authentication.
     """
     return not int(app.get("startedTime") or 0)
 
@@ -293,4 +306,4 @@ def _read(node: NodeManager, container: str, remote: RemoteFile, offset: int) ->
     try:
         yield from node.read(container, remote.name, offset, remote.size)
     except ContainerUnknownError:
-        return  # the node has just deleted the container: its logs are read from HDFS next
+        return  # the node has just deleted the container, so its logs are read from HDFS next

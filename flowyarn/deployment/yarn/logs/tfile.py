@@ -1,7 +1,8 @@
-"""Reads Hadoop's TFile, the format in which YARN keeps the logs of containers that have ended.
+"""Reader for Hadoop's TFile format, in which YARN stores the logs of finished containers.
 
-A file is blocks of records, and at its end an index of the blocks. A record is a key and a value,
-each a chain of chunks: a length, negative for all but the last one, and as many bytes.
+A file consists of blocks of records, followed by an index of the blocks. A record has a key and a
+value, each encoded as a sequence of chunks. A chunk is a length followed by that number of bytes.
+The length is negative for all chunks except the last.
 """
 
 from __future__ import annotations
@@ -17,7 +18,7 @@ from typing import Final
 
 MAGIC: Final = bytes.fromhex("d111d36891b5d7b639df414092bae150")
 
-#: The end of a TFile: offset of the index of meta blocks, version, magic number.
+#: The TFile footer: the offset of the meta block index, the version and the magic number.
 _TAIL: Final = struct.Struct(">qhh16s")
 _MAJOR: Final = 1
 _INDEX: Final = "data:BCFile.index"
@@ -26,13 +27,13 @@ _SPOOL_BYTES: Final = 4 << 20
 _READ_BYTES: Final = 1 << 20
 _BUFFER_BYTES: Final = 1 << 16
 
-#: Reads from an offset on: (offset, length) -> bytes, fewer only at the end of the file. It is
-#: called from several threads.
+#: A function that reads `(offset, length)` from a file. It returns fewer bytes only at the end of
+#: the file, and is called from multiple threads.
 ReadAt = Callable[[int, int], bytes]
 
 
 class TFileError(ValueError):
-    """The file is not such a file, is damaged, or is compressed in a way that is not known."""
+    """The file is not a TFile, is corrupt, or uses an unsupported compression."""
 
 
 @dataclass(frozen=True)
@@ -43,14 +44,14 @@ class _Region:
 
 
 class TFile:
-    """A TFile.
+    """A reader for a TFile.
 
     Args:
-        read_at: gives parts of the file.
-        size: its length.
+        read_at: A function that reads a byte range of the file.
+        size: The file's size in bytes.
 
     Raises:
-        TFileError: it is none, or one that cannot be read.
+        TFileError: If the file is not a TFile or cannot be read.
     """
 
     def __init__(self, read_at: ReadAt, size: int) -> None:
@@ -76,10 +77,11 @@ class TFile:
         self._blocks = [blocks.region() for _ in range(blocks.vint())]
 
     def records(self) -> Iterator[tuple[bytes, Chunks]]:
-        """Key and value of each record; the value can be read at any time later.
+        """Yield the key and value of each record. A value remains readable after iteration
+        continues.
 
         Raises:
-            TFileError: the file is damaged.
+            TFileError: If the file is corrupt.
         """
         for region in self._blocks:
             block = self._open(self.compression, region)
@@ -99,7 +101,9 @@ class TFile:
         return _Block(self._inflated(region), 0, region.size)
 
     def _inflated(self, region: _Region) -> ReadAt:
-        """A compressed block, unpacked into memory or a temporary file."""
+        """Decompress a block into memory or a temporary file, and return a function that reads
+        it.
+        """
         spool = tempfile.SpooledTemporaryFile(max_size=_SPOOL_BYTES)  # noqa: SIM115 - lives on
         lock = threading.Lock()
         inflate = zlib.decompressobj()
@@ -120,7 +124,7 @@ class TFile:
 
 
 class Chunks:
-    """A chain of chunks, read from front to back."""
+    """A sequential reader for a chunk-encoded key or value."""
 
     def __init__(self, block: _Block, position: int) -> None:
         self._block = block
@@ -129,16 +133,16 @@ class Chunks:
         self._last = False
 
     def clone(self) -> Chunks:
-        """Another reader at the same place."""
+        """Return an independent reader at the same position."""
         other = Chunks(self._block, self._cursor.position)
         other._left, other._last = self._left, self._last
         return other
 
     def read(self, size: int) -> bytes:
-        """So many bytes, fewer only at the end.
+        """Read `size` bytes, or fewer at the end of the data.
 
         Raises:
-            TFileError: the file ends before it should.
+            TFileError: If the file is truncated.
         """
         parts = []
         while size and self._more():
@@ -149,7 +153,7 @@ class Chunks:
         return b"".join(parts)
 
     def skip(self, size: int) -> None:
-        """Leave so many bytes out, fewer only at the end."""
+        """Skip `size` bytes, or fewer at the end of the data."""
         while size and self._more():
             step = min(size, self._left)
             self._cursor.position += step
@@ -157,7 +161,9 @@ class Chunks:
             size -= step
 
     def text(self) -> str | None:
-        """A string as Java's writeUTF writes it; None at the end."""
+        """Read a string in the format of Java's `writeUTF`, or return None at the end of the
+        data.
+        """
         length = self.read(2)
         if not length:
             return None
@@ -168,7 +174,7 @@ class Chunks:
         return data.decode("utf-8", "replace")
 
     def end(self) -> int:
-        """Where in the block the chain ends; goes on to there."""
+        """Skip the remaining chunks and return the end position in the block."""
         while self._more():
             self._cursor.position += self._left
             self._left = 0
@@ -182,14 +188,14 @@ class Chunks:
 
 
 class _Block:
-    """A part of a file. Small reads that follow each other are answered from one."""
+    """A byte range of a file, with a read-ahead buffer for small consecutive reads."""
 
     def __init__(self, read_at: ReadAt, start: int, size: int) -> None:
         self._read_at, self._start, self._size = read_at, start, size
         self._buffer = 0, b""
 
     def at(self, position: int, size: int) -> bytes:
-        """Exactly these bytes."""
+        """Return exactly `size` bytes, starting at `position`."""
         if position + size > self._size:
             raise TFileError("the file ends before it should")
         start, data = self._buffer
@@ -203,7 +209,7 @@ class _Block:
 
 
 class _Cursor:
-    """A place in a block that moves on as it is read."""
+    """A position in a block that advances with each read."""
 
     def __init__(self, block: _Block, position: int) -> None:
         self._block = block
@@ -215,7 +221,9 @@ class _Cursor:
         return data
 
     def vint(self) -> int:
-        """An integer of variable length: the first byte has a small one, or length and sign."""
+        """Read a variable-length integer, whose first byte holds a small value or the length and
+        sign.
+        """
         first = int.from_bytes(self.read(1), "big", signed=True)
         if first >= -32:
             return first

@@ -1,4 +1,4 @@
-"""Collected logs in a format that is not known here: the `yarn logs` command reads them for us."""
+"""Fallback to the `yarn logs` command for aggregated logs in an unsupported format."""
 
 from __future__ import annotations
 
@@ -15,53 +15,53 @@ from flowyarn.deployment.yarn.logs.aggregated import UnknownFormatError
 from flowyarn.deployment.yarn.logs.containers import ContainerNames
 from flowyarn.errors import ClusterError
 
-#: How long the `yarn logs` command may take (s).
+#: The timeout for the `yarn logs` command, in seconds.
 TIMEOUT_S: Final = 600.0
 _READ_BYTES: Final = 1 << 18
 
 
 def logs_by_command(application_id: str, user: str, why: UnknownFormatError) -> list[LogFile]:
-    """All files of all containers of an application that has ended.
+    """Run `yarn logs` and return the log files of all containers of a finished application.
 
     Args:
-        user: its owner.
-        why: the command is needed at all.
+        user: The application's owner.
+        why: The error that made this fallback necessary.
 
     Raises:
-        ClusterError: it cannot help either.
+        ClusterError: If the command also fails.
     """
     output = tempfile.TemporaryFile()  # noqa: SIM115 - lives on in the files
     command = ["yarn", "logs", "-applicationId", application_id, "-appOwner", user]
     try:
-        done = subprocess.run(
+        result = subprocess.run(
             command, stdout=output, stderr=subprocess.PIPE, timeout=TIMEOUT_S, check=False
         )
-        said = done.stderr.decode("utf-8", "replace").strip().splitlines()[-1:]
-        failed = f"`yarn logs` failed: {' '.join(said)}" if done.returncode else ""
+        last_error_line = result.stderr.decode("utf-8", "replace").strip().splitlines()[-1:]
+        failure = f"`yarn logs` failed: {' '.join(last_error_line)}" if result.returncode else ""
     except (OSError, subprocess.TimeoutExpired) as error:
-        failed = f"`yarn logs` could not be asked instead: {error}"
-    if failed:
+        failure = f"`yarn logs` could not be asked instead: {error}"
+    if failure:
         output.close()
-        raise ClusterError(why.message, detail=f"{why.detail}\n{failed}") from why
-    kept = _Output(output)
-    weakref.finalize(kept, output.close)
-    return list(_parse(kept))
+        raise ClusterError(why.message, detail=f"{why.detail}\n{failure}") from why
+    shared_output = _Output(output)
+    weakref.finalize(shared_output, output.close)
+    return list(_parse(shared_output))
 
 
 def parse(output: IO[bytes]) -> list[LogFile]:
-    """The files in what `yarn logs` has written: each behind a header that tells its length."""
+    """Parse the output of `yarn logs`, in which each file follows a header with its length."""
     return list(_parse(_Output(output)))
 
 
 class _Output:
-    """What the command wrote; of many threads one reads at a time."""
+    """The command's output, with a lock so that one thread reads at a time."""
 
     def __init__(self, file: IO[bytes]) -> None:
         self.file = file
         self._lock = threading.Lock()
 
     def read(self, start: int, length: int, offset: int) -> Iterator[bytes]:
-        """The bytes from `offset` on of a file that stands at `start`."""
+        """Yield the bytes from `offset` of the log file that begins at `start` in the output."""
         while offset < length:
             with self._lock:
                 self.file.seek(start + offset)

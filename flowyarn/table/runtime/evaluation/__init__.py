@@ -1,1 +1,1 @@
-"""Typed expressions carried out: on rows by Python that is made for them, on columns by Arrow."""
+"""Evaluation of typed expressions, per row with generated Python or vectorized with Arrow."""

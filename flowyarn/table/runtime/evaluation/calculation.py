@@ -1,4 +1,4 @@
-"""A filter and a projection: what most of a query is, on whichever face a batch has."""
+"""Evaluation of a filter and a projection on row-based or columnar batches."""
 
 from __future__ import annotations
 
@@ -21,20 +21,20 @@ if TYPE_CHECKING:
 
 
 def time_zone(name: str) -> datetime.tzinfo:
-    """A time zone by its name."""
+    """Return the time zone with the specified name."""
     return datetime.UTC if name in ("UTC", "Z", "Etc/UTC") else ZoneInfo(name)
 
 
 @dataclass(frozen=True)
 class Calculation:
-    """What a `CalcSpec` carries out.
+    """The filter and projection that a `CalcSpec` executes.
 
     Attributes:
-        condition: which rows are kept; None: all.
-        columns: of the rows that are made.
-        zone: the name of the session's time zone.
-        rows: the type of the Rows that are made; None: tuples are.
-        kinds: the last column is what a Row does to the table: INSERT, DELETE ...
+        condition: The filter condition, or None to keep all rows.
+        columns: The expressions for the output columns.
+        zone: The name of the session time zone.
+        rows: The type of the output `Row` objects, or None to produce tuples.
+        kinds: Whether the last column contains the row kind, such as INSERT or DELETE.
     """
 
     condition: Expression | None
@@ -44,7 +44,7 @@ class Calculation:
     kinds: bool = False
 
     def __getstate__(self) -> dict[str, Any]:
-        """Without what is made for a task."""
+        """Return only the dataclass fields, omitting the values that a task has cached."""
         return {field.name: getattr(self, field.name) for field in dataclasses.fields(self)}
 
     @property
@@ -53,32 +53,32 @@ class Calculation:
 
     @cached_property
     def output_type(self) -> TypeInformation:
-        """The type of the rows that are made."""
-        return self.rows or record_type([one.data_type for one in self.columns])
+        """The type of the output rows."""
+        return self.rows or record_type([column.data_type for column in self.columns])
 
     @cached_property
     def fields(self) -> frozenset[int]:
-        """The columns that it looks at."""
+        """The indices of the input columns that the expressions read."""
         return frozenset().union(*map(references, self._expressions))
 
     @cached_property
     def functions(self) -> list[Any]:
-        """The user's functions that it calls."""
-        calls = [one for part in self._expressions for one in walk(part)]
+        """The user-defined functions that the expressions call."""
+        calls = [node for part in self._expressions for node in walk(part)]
         return [call.function for call in calls if isinstance(call, UserCall)]
 
     # ----------------------------------------------------------------------------------- rows
 
     @cached_property
     def passes(self) -> RowFunction | None:
-        """Says of rows whether they are kept; None where all are."""
+        """A function that evaluates the filter for each row, or None if there is no filter."""
         if self.condition is None:
             return None
         return row_filter(self.condition, time_zone(self.zone))
 
     @cached_property
     def project(self) -> RowFunction:
-        """Makes rows of those that are kept."""
+        """A function that computes the output rows from the rows that passed the filter."""
         project = row_projection(self.columns, time_zone(self.zone))
         if self.rows is None:
             return project
@@ -86,12 +86,12 @@ class Calculation:
         make, kinds = row_maker(self.rows.get_field_names()), list(RowKind)
 
         def make_rows(records: Sequence[Any]) -> list[Any]:
-            made = project(records)
+            tuples = project(records)
             if not self.kinds:
-                return make(made)
-            rows = make([one[:-1] for one in made])
-            for row, one in zip(rows, made, strict=True):
-                row._row_kind = kinds[one[-1]]
+                return make(tuples)
+            rows = make([values[:-1] for values in tuples])
+            for row, values in zip(rows, tuples, strict=True):
+                row._row_kind = kinds[values[-1]]
             return rows
 
         return make_rows
@@ -103,24 +103,26 @@ class Calculation:
         from flowyarn.table.runtime.vectorized.expressions import NotVectorizable, column
 
         if self.kinds or not self.columns:
-            # Columns have no place for the kind of a change; and without any column the number of
-            # rows would be lost.
+            # Columnar batches cannot store row kinds, and a batch without columns would lose its
+            # row count.
             return None
         try:
             test = None if self.condition is None else column(self.condition)
-            return test, [column(one) for one in self.columns]
+            return test, [column(expression) for expression in self.columns]
         except NotVectorizable:
             return None
 
     @property
     def knows_columns(self) -> bool:
-        """Whether it can be carried out on columns."""
+        """Whether the calculation can be vectorized."""
         return self._on_columns is not None
 
     def of_columns(self, batch: pa.RecordBatch) -> tuple[pa.RecordBatch, pa.Array | None] | None:
-        """The rows that are made of a batch of columns, and which of them were kept (None: all).
+        """Evaluate the calculation on a columnar batch.
 
-        Nothing is given for what only rows can tell.
+        Returns:
+            The output batch and the filter mask, which is None if there is no filter. If Arrow
+            raises an error, the result is None and the caller must evaluate the batch row by row.
         """
         import pyarrow as pa
 
@@ -130,16 +132,16 @@ class Calculation:
         assert self._on_columns is not None, "asked before"
         test, columns = self._on_columns
         schema = arrow_schema(self.output_type)
-        kept = None
+        mask = None
         try:
             if test is not None:
-                kept = full(test(batch), batch.num_rows).fill_null(False)
-                batch = batch.filter(kept)
-            arrays = [full(one(batch), batch.num_rows) for one in columns]
+                mask = full(test(batch), batch.num_rows).fill_null(False)
+                batch = batch.filter(mask)
+            arrays = [full(evaluate(batch), batch.num_rows) for evaluate in columns]
             arrays = [
                 array if array.type == arrow_type else array.cast(arrow_type)
                 for array, arrow_type in zip(arrays, schema.types, strict=True)
             ]
         except pa.ArrowException:
             return None
-        return pa.RecordBatch.from_arrays(arrays, schema=schema), kept
+        return pa.RecordBatch.from_arrays(arrays, schema=schema), mask

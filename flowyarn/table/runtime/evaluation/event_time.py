@@ -1,4 +1,4 @@
-"""The event time of a table's rows, as its source computes it for watermarks."""
+"""Extraction of event time from a table's rows, for generating watermarks at the source."""
 
 from __future__ import annotations
 
@@ -23,18 +23,18 @@ if TYPE_CHECKING:
 
 @dataclass(frozen=True)
 class RowTimes(BatchTimestampExtractor):
-    """An expression of the type TIMESTAMP or TIMESTAMP_LTZ, over the records of a source.
+    """A timestamp extractor that evaluates a TIMESTAMP or TIMESTAMP_LTZ expression on records.
 
     Attributes:
-        time: the expression. Rows for which it is NULL have no time.
-        zone: the name of the session's time zone.
+        time: The expression. Rows for which it is NULL have no timestamp.
+        zone: The name of the session time zone.
     """
 
     time: Expression
     zone: str
 
     def __getstate__(self) -> dict[str, Any]:
-        """Without what is made for a task."""
+        """Return only the dataclass fields, omitting the values that a task has cached."""
         return {field.name: getattr(self, field.name) for field in dataclasses.fields(self)}
 
     @cached_property
@@ -43,12 +43,12 @@ class RowTimes(BatchTimestampExtractor):
 
     @cached_property
     def _places(self) -> list[int]:
-        """The columns that it reads, in order."""
+        """The indices of the columns that the expression reads, in ascending order."""
         return sorted(self._calculation.fields)
 
     @cached_property
     def _of_places(self) -> Calculation:
-        """The same for records that have only these columns."""
+        """The calculation rewritten for records that contain only the columns in `_places`."""
 
         def change(part: Expression) -> Expression | None:
             if not isinstance(part, Reference):
@@ -59,16 +59,16 @@ class RowTimes(BatchTimestampExtractor):
 
     @property
     def fields(self) -> frozenset[int]:  # type: ignore[override]
-        """The columns that it reads."""
+        """The indices of the columns that the expression reads."""
         return self._calculation.fields
 
     @property
     def functions(self) -> Sequence[Any]:  # type: ignore[override]
-        """Those of the user's that it calls."""
+        """The user-defined functions that the expression calls."""
         return self._calculation.functions
 
     def of(self, batch: RecordBatch) -> array[int]:
-        """The rows' times; records that are columns stay so."""
+        """Return the timestamps in milliseconds, leaving a columnar batch in columnar form."""
         if not batch.has_columns or batch.has_rows:
             return _milliseconds(self._calculation.project(batch.rows()))
         if self._calculation.knows_columns:
@@ -80,7 +80,7 @@ class RowTimes(BatchTimestampExtractor):
         return _milliseconds(self._of_places.project(self._chosen(batch)))
 
     def _chosen(self, batch: RecordBatch) -> Sequence[Any]:
-        """The columns that it reads, as tuples."""
+        """Return one tuple per row, containing only the columns that the expression reads."""
         from flowyarn.records.arrow import rows_from_columns
 
         if not self._places:
@@ -89,7 +89,7 @@ class RowTimes(BatchTimestampExtractor):
         assert isinstance(type_info, RowTypeInfo | TupleTypeInfo), "a source of a table has fields"
         types = type_info.get_field_types()
         columns: pa.RecordBatch = batch.columns().select(self._places)
-        return rows_from_columns(columns, Types.TUPLE([types[place] for place in self._places]))
+        return rows_from_columns(columns, Types.TUPLE([types[index] for index in self._places]))
 
 
 def _milliseconds(rows: Sequence[Any]) -> array[int]:

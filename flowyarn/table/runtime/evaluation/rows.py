@@ -1,7 +1,7 @@
-"""Expressions as Python source: what they compute of a row is one Python expression.
+"""Code generation that compiles each SQL expression into one Python expression over a row.
 
-NULL is None. A function that is strict is not called with it, and where a type says that there is
-none, nobody looks. As in Flink, AND, OR and CASE compute only what they need.
+NULL is represented as None. Strict functions are not called with None, and null checks are omitted
+for non-nullable types. As in Flink, AND, OR and CASE short-circuit.
 """
 
 from __future__ import annotations
@@ -37,13 +37,13 @@ _WRITTEN: Final = (int, str, bool, type(None))
 
 
 class RowSource:
-    """Writes expressions as Python, where `r` is a row.
+    """A generator of Python source for expressions, in which `r` is the current row.
 
     Args:
-        zone: the session's time zone.
+        zone: The session time zone.
 
     Attributes:
-        names: what the names in the source stand for.
+        names: The global namespace for the generated source.
     """
 
     def __init__(self, zone: datetime.tzinfo) -> None:
@@ -64,7 +64,7 @@ class RowSource:
 
     @singledispatchmethod
     def value(self, expression: Expression) -> str:
-        """What gives the expression's value."""
+        """Return the Python source that computes the expression's value."""
         raise AssertionError(f"{expression} is no expression")
 
     @value.register
@@ -79,11 +79,11 @@ class RowSource:
 
     @value.register
     def _(self, expression: CastTo) -> str:
-        given, wanted = expression.value.data_type, expression.data_type
-        convert = converter(given, wanted, self._zone)
+        source_type, target_type = expression.value.data_type, expression.data_type
+        convert = converter(source_type, target_type, self._zone)
         if convert is None:
             return self.value(expression.value)
-        name = self._name(_told(convert, wanted, expression.safe))
+        name = self._name(_told(convert, target_type, expression.safe))
         return self._unless_null((expression.value,), lambda values: f"{name}({values[0]})")
 
     @value.register
@@ -129,14 +129,14 @@ class RowSource:
     def _unless_null(
         self, arguments: Sequence[Expression], call: Callable[[Sequence[str]], str]
     ) -> str:
-        """A call, or None if an argument is."""
+        """Return the source for a call that evaluates to None if any argument is None."""
         tests, values = self._known(arguments, "is None")
         if not tests:
             return call(values)
         return f"(None if {' or '.join(tests)} else {call(values)})"
 
     def _known(self, arguments: Sequence[Expression], test: str) -> tuple[list[str], list[str]]:
-        """Tests of the arguments that may be None, and what the arguments are behind them."""
+        """Return the null checks for nullable arguments, and each argument's source after them."""
         tests, values = [], []
         for argument in arguments:
             value = self.value(argument)
@@ -156,7 +156,7 @@ class RowSource:
         if not expression.data_type.nullable:
             return self.truth(expression)
         first, second = self._variable(), self._variable()
-        # One operand that is true decides OR, one that is false decides AND.
+        # A true operand determines the result of OR, and a false operand that of AND.
         decided = expression.function == "OR"
         return (
             f"({decided} if ({first} := {self.value(left)}) is {decided} "
@@ -164,14 +164,14 @@ class RowSource:
             f"else None if {first} is None or {second} is None else {not decided})"
         )
 
-    # ---------------------------------------------------------------------------------- truth
+    # ---------------------------------------------------------------------------------- conditions
 
     def truth(self, expression: Expression) -> str:
-        """What is true in Python where the expression is TRUE: neither false nor NULL."""
+        """Return Python source that is truthy if the expression is TRUE, not FALSE or NULL."""
         return self._decided(expression, True)
 
     def _decided(self, expression: Expression, wanted: bool) -> str:
-        """What is true where the expression is TRUE, or where it is FALSE."""
+        """Return Python source that is truthy if the expression equals `wanted` and is not NULL."""
         if isinstance(expression, Apply):
             if expression.function == "NOT":
                 return self._decided(expression.arguments[0], not wanted)
@@ -193,7 +193,7 @@ class RowSource:
 
 
 def _told(convert: Callable[[Any], Any], wanted: DataType, safe: bool) -> Callable[[Any], Any]:
-    """A cast that gives NULL, or a readable error, for values that have no such form."""
+    """Wrap a converter to raise `SqlError` for invalid values, or to return None if `safe`."""
 
     def cast(value: Any) -> Any:
         try:
@@ -209,7 +209,7 @@ def _told(convert: Callable[[Any], Any], wanted: DataType, safe: bool) -> Callab
     return cast
 
 
-#: Computes an expression for many rows, and gives a value for each.
+#: A function that evaluates an expression for a batch of rows and returns one value per row.
 RowFunction = Callable[[Sequence[Any]], list[Any]]
 
 
@@ -223,7 +223,7 @@ def _function(source: RowSource, result: str) -> RowFunction:
 """
     try:
         code = compile(text, "<SQL>", "exec")
-    except (RecursionError, MemoryError):  # Python's parser raises the latter for its own stack
+    except (RecursionError, MemoryError):  # the parser raises MemoryError on stack overflow
         raise too_deep() from None
     except SyntaxError as error:
         assert "too many nested" in error.msg, text
@@ -238,16 +238,16 @@ def _with_columns(
     zone: datetime.tzinfo,
     make: Callable[[Sequence[Expression]], RowFunction],
 ) -> RowFunction:
-    """A function of rows, for which those of the user's that take columns are called first.
+    """Build a row function that first evaluates the calls of vectorized user-defined functions.
 
-    What they give stands in front of the rows' own columns then.
+    Their results are prepended to each row's columns.
     """
     calls: list[UserCall] = []
-    for one in [part for expression in expressions for part in walk(expression)]:
-        if _takes_columns(one) and not any(map(_takes_columns, [*walk(one)][1:])):
-            assert isinstance(one, UserCall), "others are no functions of the user's"
-            if one not in calls:
-                calls.append(one)
+    for node in [part for expression in expressions for part in walk(expression)]:
+        if _takes_columns(node) and not any(map(_takes_columns, [*walk(node)][1:])):
+            assert isinstance(node, UserCall), "others are no functions of the user's"
+            if node not in calls:
+                calls.append(node)
     if not calls:
         return make(expressions)
 
@@ -260,16 +260,16 @@ def _with_columns(
 
     arguments = [row_projection(call.arguments, zone) for call in calls]
     changed = [rewrite(expression, change) for expression in expressions]
-    then = _with_columns(changed, zone, make)
+    evaluate_rest = _with_columns(changed, zone, make)
 
     def calculate(rows: Sequence[Any]) -> list[Any]:
         if not rows:
             return []
         columns = [
-            call.function.of_columns(list(zip(*given(rows), strict=True)), len(rows))
-            for call, given in zip(calls, arguments, strict=True)
+            call.function.of_columns(list(zip(*project_arguments(rows), strict=True)), len(rows))
+            for call, project_arguments in zip(calls, arguments, strict=True)
         ]
-        return then([(*values, *row) for *values, row in zip(*columns, rows, strict=True)])
+        return evaluate_rest([(*values, *row) for *values, row in zip(*columns, rows, strict=True)])
 
     return calculate
 
@@ -279,7 +279,7 @@ def _takes_columns(expression: Expression) -> bool:
 
 
 def row_filter(condition: Expression, zone: datetime.tzinfo) -> RowFunction:
-    """What says of rows whether a condition is true."""
+    """Compile a function that returns, for each row, whether the condition is true."""
 
     def make(conditions: Sequence[Expression]) -> RowFunction:
         source = RowSource(zone)
@@ -289,7 +289,7 @@ def row_filter(condition: Expression, zone: datetime.tzinfo) -> RowFunction:
 
 
 def row_projection(columns: Sequence[Expression], zone: datetime.tzinfo) -> RowFunction:
-    """What makes rows, as tuples, of others."""
+    """Compile a function that projects each row to a tuple of the values of `columns`."""
 
     def make(values: Sequence[Expression]) -> RowFunction:
         source = RowSource(zone)
@@ -299,5 +299,5 @@ def row_projection(columns: Sequence[Expression], zone: datetime.tzinfo) -> RowF
 
 
 def constant_value(expression: Expression, zone: datetime.tzinfo) -> Any:
-    """The value of an expression without columns."""
+    """Evaluate an expression that references no columns."""
     return row_projection([expression], zone)([()])[0][0]

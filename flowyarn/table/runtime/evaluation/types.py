@@ -1,4 +1,4 @@
-"""What values of SQL's types are in records: their type information, and their Arrow types."""
+"""Mapping of SQL types to the type information and Arrow types used in records."""
 
 from __future__ import annotations
 
@@ -19,9 +19,10 @@ _LOCAL: Final = {
 
 
 def type_info(data_type: DataType) -> TypeInformation:
-    """The type information of a column inside of a query.
+    """Return the type information of a column inside a query.
 
-    A TIMESTAMP_LTZ is a time in UTC there: it becomes an `Instant` only where records leave.
+    Internally, a TIMESTAMP_LTZ is a timestamp in UTC. It is converted to an `Instant` only when
+    records leave the query.
     """
     if data_type.name == "TIMESTAMP_LTZ":
         return Types.SQL_TIMESTAMP()
@@ -39,27 +40,27 @@ def type_info(data_type: DataType) -> TypeInformation:
 
 
 def record_type(types: Iterable[DataType]) -> TypeInformation:
-    """The type information of a query's records: tuples."""
+    """Return the tuple type information of a query's internal records."""
     return Types.TUPLE([type_info(data_type) for data_type in types])
 
 
 def arrow_type(data_type: DataType) -> pa.DataType:
-    """The Arrow type of a column inside of a query."""
+    """Return the Arrow type of a column inside a query."""
     from flowyarn.records import arrow
 
     return arrow.arrow_type(type_info(data_type))
 
 
 def row_type(fields: Iterable[RowField], local_times: bool = False) -> TypeInformation:
-    """The type information of Rows that leave a query.
+    """Return the type information of the `Row` objects that a query outputs.
 
     Args:
-        fields: their names and types.
-        local_times: times are printed as Flink's SQL prints them.
+        fields: The column names and types.
+        local_times: Whether to use local time types, so that times are printed as in Flink SQL.
     """
-    given = list(fields)
-    types = [one.data_type.to_type_info() for one in given]
+    row_fields = list(fields)
+    types = [field.data_type.to_type_info() for field in row_fields]
     if local_times:
-        pairs = zip(given, types, strict=True)
-        types = [_LOCAL.get(one.data_type.name, data_type) for one, data_type in pairs]
-    return Types.ROW_NAMED([one.name for one in given], types)
+        pairs = zip(row_fields, types, strict=True)
+        types = [_LOCAL.get(field.data_type.name, data_type) for field, data_type in pairs]
+    return Types.ROW_NAMED([field.name for field in row_fields], types)

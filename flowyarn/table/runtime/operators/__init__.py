@@ -1,6 +1,6 @@
-"""What queries need state for: functions of keyed streams, by the public API of streams alone.
+"""Stateful query operators, written as keyed stream functions on the public DataStream API.
 
-Records are tuples. In a stream whose rows may change, the last field says what a record does:
-`INSERT`, `UPDATE_BEFORE`, `UPDATE_AFTER` or `DELETE`, with the numbers of `RowKind`. In BATCH mode
-there are no changes: each function gives its result when a key's records are through.
+Records are tuples. In an updating stream, the last field is the numeric `RowKind` value for
+`INSERT`, `UPDATE_BEFORE`, `UPDATE_AFTER` or `DELETE`. BATCH mode has no changelog, and each
+function emits its result after the last record of a key.
 """

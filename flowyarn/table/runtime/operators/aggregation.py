@@ -1,4 +1,4 @@
-"""Aggregates by key: GROUP BY without a window."""
+"""Group aggregation for GROUP BY without a window."""
 
 from __future__ import annotations
 
@@ -19,27 +19,27 @@ from flowyarn.table.runtime.operators.changelog import (
     key_fields,
 )
 
-#: For batches with fewer records than this, the change by each record is emitted. For larger ones
-#: (and for records that were combined before they were sent) a key's change is emitted once.
+#: Batches with fewer records than this emit the change for each record. Larger batches, and batches
+#: of pre-aggregated records, emit one net change per key.
 _TOGETHER_MIN: Final = 128
 
 
 def _argument(aggregate: Aggregate) -> Callable[[Record], Any]:
-    """What an aggregate takes of a record; None where the record does not count."""
+    """Return a function that extracts an aggregate's argument, or None for a record to skip."""
     where, arguments = aggregate.condition, aggregate.arguments
     if aggregate.function is not None or aggregate.name == "LAG" or len(arguments) > 1:
-        taken = fields(arguments)
+        get_arguments = fields(arguments)
         skips_nulls = aggregate.function is None and aggregate.name != "LAG"
 
         def take(record: Record) -> Any:
-            values = taken(record)
+            values = get_arguments(record)
             return None if skips_nulls and None in values else values
 
     elif arguments:
-        only = arguments[0]
+        index = arguments[0]
 
         def take(record: Record) -> Any:
-            return record[only]
+            return record[index]
 
     else:
 
@@ -52,30 +52,30 @@ def _argument(aggregate: Aggregate) -> Callable[[Record], Any]:
 
 
 class Partial(tuple[Any, ...]):
-    """Many records as one: the fields of their key, the end of their slice, and their group."""
+    """A partial aggregate of several records: their key fields, slice end and accumulators."""
 
     __slots__ = ()
 
     @property
     def end_ms(self) -> int:
-        """The end of the slice that they are in; 0 where there are no windows."""
+        """The end of the records' window slice, or 0 if there are no windows."""
         return int(self[-2])
 
     @property
     def group(self) -> tuple[Any, ...]:
-        """What an `Aggregator` keeps of them."""
+        """The `Aggregator` state for the records."""
         group: tuple[Any, ...] = self[-1]
         return group
 
 
 class Aggregator:
-    """Several aggregates of the rows of a group.
+    """An evaluator of several aggregates over the rows of a group.
 
-    What is kept of a group is a list: how many rows it has, and each aggregate's state.
+    A group's state is a list of the row count followed by each aggregate's accumulator.
 
     Args:
-        aggregates: over the fields of records.
-        retracts: rows may be taken back.
+        aggregates: The aggregates, whose arguments are field indices of the records.
+        retracts: Whether rows can be retracted.
     """
 
     def __init__(self, aggregates: Sequence[Aggregate], retracts: bool) -> None:
@@ -87,21 +87,21 @@ class Aggregator:
         self._parts = list(enumerate(zip(self._kernels, self._arguments, strict=True), start=1))
 
     def open(self, runtime_context: RuntimeContext) -> None:
-        """Open the user's functions."""
+        """Open the user-defined functions."""
         for function in self._functions:
             function.open(runtime_context)
 
     def close(self) -> None:
-        """Close the user's functions."""
+        """Close the user-defined functions."""
         for function in self._functions:
             function.close()
 
     def start(self) -> list[Any]:
-        """A group without rows."""
-        return [0, *[one.start for one in self._kernels]]
+        """Return the state of an empty group."""
+        return [0, *[kernel.start for kernel in self._kernels]]
 
     def add(self, group: list[Any], record: Record) -> None:
-        """A row more."""
+        """Add a record to a group in place."""
         group[0] += 1
         for index, (aggregate, argument) in self._parts:
             value = argument(record)
@@ -109,7 +109,7 @@ class Aggregator:
                 group[index] = aggregate.add(group[index], value)
 
     def retract(self, group: list[Any], record: Record) -> None:
-        """A row less."""
+        """Retract a record from a group in place."""
         group[0] -= 1
         for index, (aggregate, argument) in self._parts:
             value = argument(record)
@@ -117,7 +117,7 @@ class Aggregator:
                 group[index] = aggregate.retract(group[index], value)
 
     def merged(self, groups: Sequence[Sequence[Any]]) -> list[Any]:
-        """Several groups as one; they stay as they are."""
+        """Return the result of merging several groups, without modifying them."""
         merged = list(groups[0])
         for group in groups[1:]:
             merged[0] += group[0]
@@ -126,24 +126,31 @@ class Aggregator:
         return merged
 
     def merged_each(self, groups: Sequence[Any], others: Sequence[Any]) -> list[tuple[Any, ...]]:
-        """Each group with the other one at its place, as `merged` has them."""
-        (counts, *states), (more, *further) = zip(*groups, strict=True), zip(*others, strict=True)
+        """Merge `groups` and `others` pairwise, as `merged` does."""
+        (counts, *states), (other_counts, *other_states) = (
+            zip(*groups, strict=True),
+            zip(*others, strict=True),
+        )
         columns = [
             kernel.merge_each(*both)
-            for kernel, *both in zip(self._kernels, states, further, strict=True)
+            for kernel, *both in zip(self._kernels, states, other_states, strict=True)
         ]
-        return list(zip(map(add, counts, more), *columns, strict=True))
+        return list(zip(map(add, counts, other_counts), *columns, strict=True))
 
     def results(self, group: Sequence[Any]) -> Record:
-        """The aggregates' values."""
-        return tuple([one.result(s) for one, s in zip(self._kernels, group[1:], strict=True)])
+        """Return the aggregate values of a group."""
+        return tuple(
+            [kernel.result(state) for kernel, state in zip(self._kernels, group[1:], strict=True)]
+        )
 
     def results_of_each(self, groups: Sequence[Any]) -> Iterable[Record]:
-        """`results` for many groups."""
+        """Return the aggregate values of each group."""
         if not self._kernels or not groups:
             return [()] * len(groups)
         _, *states = zip(*groups, strict=True)
-        columns = [one.results(column) for one, column in zip(self._kernels, states, strict=True)]
+        columns = [
+            kernel.results(column) for kernel, column in zip(self._kernels, states, strict=True)
+        ]
         return zip(*columns, strict=True)
 
 
@@ -156,16 +163,16 @@ def _kernel(aggregate: Aggregate, retracts: bool) -> Kernel:
 
 
 class GroupAggregation(QueryFunction, KeyedProcessFunction):
-    """Keeps a row for each key: its fields, and aggregates of the records that it had.
+    """A function that maintains one row per key, with the key fields and the aggregates.
 
     Args:
-        keys: fields of the records.
-        aggregates: over the fields of the records.
+        keys: The indices of the key fields.
+        aggregates: The aggregates, whose arguments are field indices of the records.
 
     Attributes:
-        groups: state: a key's group, and its row as it was told last. (These are tuples, which the
-            garbage collector does not look at again, as it does at lists. Old savepoints have a
-            group as a list.)
+        groups: The keyed state, which contains a key's group and its last emitted row. Both are
+            tuples because, unlike lists, the garbage collector stops tracking them. Old savepoints
+            store the group as a list.
     """
 
     def __init__(
@@ -186,18 +193,18 @@ class GroupAggregation(QueryFunction, KeyedProcessFunction):
         self._aggregator.close()
 
     def process_element(self, value: Record, ctx: KeyedProcessFunction.Context) -> Any:
-        changes, held = self._changes, self.groups.value()
-        # In BATCH mode an empty record makes a query without GROUP BY give its one row, even if
-        # there are no others.
+        changes, state = self._changes, self.groups.value()
+        # In BATCH mode, a None record ensures that a query without GROUP BY emits its single row
+        # even if the input is empty.
         if value is None:
-            if held is None:
+            if state is None:
                 self.groups.update((tuple(self._aggregator.start()), None))
                 at_end(ctx)
             return None
-        group, before = held or (None, None)
+        group, before = state or (None, None)
         group = self._counted(group, value)
         if changes.at_end:
-            if held is None:
+            if state is None:
                 at_end(ctx)
             self.groups.update((group, None))
             return None
@@ -209,7 +216,7 @@ class GroupAggregation(QueryFunction, KeyedProcessFunction):
         return changes.update(before, row)
 
     def _counted(self, held: Sequence[Any] | None, record: Record) -> tuple[Any, ...] | None:
-        """A group with a record more or less; None: it has no rows."""
+        """Return the group after adding or retracting a record, or None if it is then empty."""
         aggregator, removes = self._aggregator, self._changes.takes_back(record)
         if held is None and removes:
             return None  # the group's state has expired
@@ -223,43 +230,46 @@ class GroupAggregation(QueryFunction, KeyedProcessFunction):
         return tuple(group) if group[0] else None
 
     def takes_together(self, records: Sequence[Record]) -> bool:
-        """Whether the changes of a batch are told together: few records are no burden."""
+        """Return whether to emit net changes per key, which is not worthwhile for small batches."""
         return len(records) >= _TOGETHER_MIN or type(records[0]) is Partial
 
     def changes_of(
         self, keys: list[Any], records: list[Record], held: dict[Any, Any]
     ) -> list[Record]:
-        """Count the records of a batch; tell how the row of each key has changed by all of them.
+        """Aggregate a batch of records and return the net change of each key's row.
 
         Args:
-            keys: the key of each record.
-            held: each of these keys once, with its `groups` or None; it is brought up to date.
+            keys: The key of each record.
+            held: A mapping from each distinct key to its `groups` value or None. It is updated in
+                place.
         """
         aggregator, before = self._aggregator, _rows(held)
         if len(held) == len(keys) and set(map(type, records)) == {Partial}:
             start = aggregator.start()
             groups = aggregator.merged_each(
-                [start if one is None else one[0] for one in held.values()],
+                [start if state is None else state[0] for state in held.values()],
                 [record[-1] for record in records],
             )
         else:
-            counted = {key: None if one is None else one[0] for key, one in held.items()}
+            updated_groups = {
+                key: None if state is None else state[0] for key, state in held.items()
+            }
             for key, record in zip(keys, records, strict=True):
-                counted[key] = self._counted(counted[key], record)
+                updated_groups[key] = self._counted(updated_groups[key], record)
             last = dict(zip(keys, records, strict=True))
             held.update(dict.fromkeys(held))
-            keys = [key for key, group in counted.items() if group is not None]
+            keys = [key for key, group in updated_groups.items() if group is not None]
             records = [last[key] for key in keys]
-            groups = [group for group in counted.values() if group is not None]
+            groups = [group for group in updated_groups.values() if group is not None]
         rows = map(add, map(self._key, records), aggregator.results_of_each(groups))
         held.update(zip(keys, zip(groups, rows, strict=True), strict=True))
         return self._changes.updates(before, _rows(held))
 
     def on_timer(self, timestamp: int, ctx: KeyedProcessFunction.OnTimerContext) -> Any:
-        """In BATCH mode: the key's row."""
-        held = self.groups.value()
-        assert held is not None, "the timer came with it"
-        group = held[0]
+        """Emit the key's final row in BATCH mode."""
+        state = self.groups.value()
+        assert state is not None, "the timer came with it"
+        group = state[0]
         if not group[0] and self._keys:
             return None
         return [
@@ -268,4 +278,4 @@ class GroupAggregation(QueryFunction, KeyedProcessFunction):
 
 
 def _rows(held: dict[Any, Any]) -> list[Record | None]:
-    return [None if one is None else one[1] for one in held.values()]
+    return [None if state is None else state[1] for state in held.values()]

@@ -1,4 +1,4 @@
-"""What functions of queries share: kinds of changes, fields of records, state."""
+"""Shared helpers for query functions: row kinds, record fields and state descriptors."""
 
 from __future__ import annotations
 
@@ -26,16 +26,16 @@ UPDATE_BEFORE: Final = 1
 UPDATE_AFTER: Final = 2
 DELETE: Final = 3
 
-#: A row of a query as it travels between operators.
+#: A query row in the form in which operators exchange it.
 Record = tuple[Any, ...]
 
 
 class QueryFunction:
-    """What functions of queries tell the engine.
+    """Base class that declares the properties of a query function to the engine.
 
     Attributes:
-        only_reads: records that it was given, and those that it gave, are never changed. So nobody
-            copies them. Functions of the user's may do anything.
+        only_reads: Whether the function never mutates its input or output records, so that the
+            engine need not copy them. User-defined functions offer no such guarantee.
     """
 
     only_reads = True
@@ -43,16 +43,16 @@ class QueryFunction:
 
 @dataclass(frozen=True)
 class ChangelogSpec:
-    """How a function's records come and go.
+    """The changelog mode of a function's input and output, and its state settings.
 
     Attributes:
-        input_has_row_kind: the records that it is given have a kind.
-        output_has_row_kind: those that it makes have one.
-        upsert_key: the fields by which whoever gets an update finds the row that it replaces: if
-            these stay the same, that row need not be told. None: it has to be.
-        at_end: results come when a key's records are through.
-        ttl_ms: how long state is kept that nobody uses; 0: for ever.
-        floats: rows may have NaN, which is not equal to itself.
+        input_has_row_kind: Whether input records end with a row kind.
+        output_has_row_kind: Whether output records end with a row kind.
+        upsert_key: The fields by which a consumer finds the row that an update replaces.
+            UPDATE_BEFORE is omitted if these fields are unchanged. With None, it is always emitted.
+        at_end: Whether results are emitted only at the end of a key's input.
+        ttl_ms: The time-to-live of idle state, or 0 to retain state indefinitely.
+        floats: Whether rows may contain NaN, which is not equal to itself.
     """
 
     input_has_row_kind: bool = False
@@ -63,49 +63,51 @@ class ChangelogSpec:
     floats: bool = True
 
     def takes_back(self, record: Record) -> bool:
-        """Whether a record takes back a row that came before."""
+        """Return whether the record retracts an earlier row."""
         return self.input_has_row_kind and record[-1] in (UPDATE_BEFORE, DELETE)
 
     def without_kind(self, record: Record) -> Record:
-        """The row that a record is about."""
+        """Return the record's row without the row kind."""
         return record[:-1] if self.input_has_row_kind else record
 
     def update(self, before: Record | None, after: Record | None) -> list[Record]:
-        """The records that tell of a row that was there, and one that is now."""
+        """Return the changelog records that replace `before` with `after` (None: no row)."""
         return self.updates((before,), (after,))
 
     def updates(
         self, befores: Iterable[Record | None], afters: Iterable[Record | None]
     ) -> list[Record]:
-        """The same for many rows, each beside what is there now in its place."""
-        made, by, floats = self.output_has_row_kind, self.upsert_key, self.floats
+        """Return the changelog records for each pair of an old row and its replacement."""
+        has_row_kind, upsert_key, floats = self.output_has_row_kind, self.upsert_key, self.floats
         records: list[Record] = []
         for before, after in zip(befores, afters, strict=True):
             if before is None:
                 if after is not None:
-                    records.append((*after, INSERT) if made else after)
+                    records.append((*after, INSERT) if has_row_kind else after)
             elif after is None:
                 records.append((*before, DELETE))
             elif before != after and not (floats and findable(before) == findable(after)):
-                if by is None or (by and any([before[field] != after[field] for field in by])):
+                if upsert_key is None or (
+                    upsert_key and any([before[field] != after[field] for field in upsert_key])
+                ):
                     records.append((*before, UPDATE_BEFORE))
                 records.append((*after, UPDATE_AFTER))
         return records
 
     def value_state(self, name: str) -> ValueStateDescriptor:
-        """A state of one value."""
+        """Return a descriptor for pickled value state with the configured TTL."""
         descriptor = ValueStateDescriptor(name, Types.PICKLED_BYTE_ARRAY())
         self._let_expire(descriptor)
         return descriptor
 
     def list_state(self, name: str) -> ListStateDescriptor:
-        """A state of values in the order in which they came."""
+        """Return a descriptor for pickled list state with the configured TTL."""
         descriptor = ListStateDescriptor(name, Types.PICKLED_BYTE_ARRAY())
         self._let_expire(descriptor)
         return descriptor
 
     def map_state(self, name: str) -> MapStateDescriptor:
-        """A state of keys and values."""
+        """Return a descriptor for pickled map state with the configured TTL."""
         pickled = Types.PICKLED_BYTE_ARRAY()
         descriptor = MapStateDescriptor(name, pickled, pickled)
         self._let_expire(descriptor)
@@ -118,7 +120,7 @@ class ChangelogSpec:
 
 
 def identity(row: Record) -> Any:
-    """What a row is found by again: itself, unless it has NaN, arrays or maps."""
+    """Return a hashable lookup key: the row itself, unless it contains NaN, arrays or maps."""
     try:
         hash(row)
     except TypeError:
@@ -127,23 +129,23 @@ def identity(row: Record) -> Any:
 
 
 def at_end(ctx: KeyedProcessFunction.Context | KeyedCoProcessFunction.Context) -> None:
-    """Ask for `on_timer` when the key's records are through."""
+    """Register a timer that fires at the end of the current key's input."""
     ctx.timer_service().register_event_time_timer(MAX_WATERMARK)
 
 
 def fields(indices: Sequence[int]) -> Callable[[Record], Record]:
-    """What takes some fields of a record, as a tuple."""
+    """Return a function that extracts the fields at `indices` from a record as a tuple."""
     if not indices:
         return lambda record: ()
     if list(indices) == list(range(len(indices))):
-        first = slice(len(indices))
-        return itemgetter(first)
+        prefix = slice(len(indices))
+        return itemgetter(prefix)
     if len(indices) == 1:
-        only = indices[0]
-        return lambda record: (record[only],)
+        index = indices[0]
+        return lambda record: (record[index],)
     return itemgetter(*indices)
 
 
 def key_fields(key: Any, count: int) -> Record:
-    """The fields that a key stands for."""
+    """Convert a key that consists of `count` fields to a tuple of these fields."""
     return () if not count else (key,) if count == 1 else tuple(key)

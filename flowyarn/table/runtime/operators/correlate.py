@@ -1,4 +1,4 @@
-"""Functions that give rows: each record beside those that are made of it."""
+"""Correlate operator: joins each record with the rows that a table function returns for it."""
 
 from __future__ import annotations
 
@@ -14,12 +14,12 @@ from flowyarn.table.runtime.operators.changelog import ChangelogSpec, QueryFunct
 
 
 class Correlation(QueryFunction, FlatMapFunction):
-    """Calls a table function with values of each record.
+    """Calls a table function with arguments that are computed from each record.
 
     Args:
-        function: gives rows as tuples.
-        width: how many fields such a row has.
-        outer: a record for which there are none comes with NULLs.
+        function: The table function, which returns rows as tuples.
+        width: The number of fields in a row of the function.
+        outer: Whether to emit a record padded with NULLs if the function returns no rows.
     """
 
     def __init__(
@@ -47,16 +47,16 @@ class Correlation(QueryFunction, FlatMapFunction):
         self._function.close()
 
     def rows(self, row: Record) -> Iterator[Record]:
-        """The row beside each one that the function gives."""
-        is_alone = True
-        for given in self._function.rows(*self._values([row])[0]):
-            is_alone = False
-            yield (*row, *given)
-        if is_alone and self._outer:
+        """Yield `row` concatenated with each row that the table function returns."""
+        is_unmatched = True
+        for function_row in self._function.rows(*self._values([row])[0]):
+            is_unmatched = False
+            yield (*row, *function_row)
+        if is_unmatched and self._outer:
             yield (*row, *[None] * self._width)
 
     def flat_map(self, value: Record) -> Iterator[Record]:
-        """The same of a record, whose kind goes along."""
+        """Yield the joined rows for a record, preserving its row kind."""
         change = value[len(value) - self._changes.input_has_row_kind :]
         for row in self.rows(self._changes.without_kind(value)):
             yield row + change

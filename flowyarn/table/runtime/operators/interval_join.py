@@ -1,4 +1,4 @@
-"""Joins of rows whose event times are near each other."""
+"""Interval joins: match rows whose event times differ by a bounded amount."""
 
 from __future__ import annotations
 
@@ -15,32 +15,32 @@ from flowyarn.table.runtime.operators.changelog import QueryFunction, Record
 from flowyarn.table.runtime.operators.join import LEFT, OUTER, RIGHT, JoinCondition
 from flowyarn.table.runtime.operators.windows import to_ms
 
-#: The shortest span, ms. Rows are kept by spans of time that are long enough for a row's partners
-#: to lie in at most three.
+#: The minimum span length in ms. Rows are stored in time spans that are long enough for all matches
+#: of a row to fall into at most three spans.
 _SPAN_MS_MIN: Final = 1000
 
 
 class IntervalPairs(QueryFunction, ProcessJoinFunction):
-    """Pairs that an interval join finds, if the rest of the condition is true."""
+    """Emits the pairs of an interval join that satisfy the remaining join condition."""
 
     def __init__(self, matching: JoinCondition) -> None:
         self._matching = matching
 
     def process_element(self, left: Record, right: Record, ctx: ProcessJoinFunction.Context) -> Any:
-        """The pair, or nothing."""
+        """Return the joined row if the pair satisfies the condition, or else an empty list."""
         matching = self._matching
         row = matching.row(LEFT, left)
-        partners = matching.partners(LEFT, row, [matching.row(RIGHT, right)])
-        return [row + partner for partner in partners]
+        matches = matching.partners(LEFT, row, [matching.row(RIGHT, right)])
+        return [row + match for match in matches]
 
 
 class OuterIntervalJoin(QueryFunction, KeyedCoProcessFunction):
-    """Joins rows of two sides; one without a partner comes with NULLs when none can come any more.
+    """Outer interval join. Pads an unmatched row with NULLs once no match can arrive.
 
     Args:
         kind: "LEFT", "RIGHT" or "FULL".
-        matching: what else must be true of a pair.
-        interval: how near the times are to each other.
+        matching: The remaining condition that a pair must satisfy.
+        interval: The time fields and the bounds on their difference.
     """
 
     def __init__(self, kind: str, matching: JoinCondition, interval: Interval) -> None:
@@ -48,16 +48,15 @@ class OuterIntervalJoin(QueryFunction, KeyedCoProcessFunction):
         self._matching = matching
         self._times = interval.left, interval.right
         lower, upper = interval.lower_ms, interval.upper_ms
-        #: For each input, how far before and after a row its partners may be (ms).
+        #: For each input, the lower and upper time offset of a row's possible matches, in ms.
         self._bounds = (lower, upper), (-upper, -lower)
         self._span_ms = max(_SPAN_MS_MIN, (upper - lower) // 2)
 
     def open(self, runtime_context: RuntimeContext) -> None:
-        kinds = Types.LONG(), Types.PICKLED_BYTE_ARRAY()
-        #: For each input, the state of its rows: number of a span -> (time, row, whether it had a
-        #: partner).
+        state_types = Types.LONG(), Types.PICKLED_BYTE_ARRAY()
+        #: Row state for each input: span number -> list of (time, row, whether it was matched).
         self._spans = [
-            runtime_context.get_map_state(MapStateDescriptor(name, *kinds))
+            runtime_context.get_map_state(MapStateDescriptor(name, *state_types))
             for name in ("left", "right")
         ]
 
@@ -72,53 +71,53 @@ class OuterIntervalJoin(QueryFunction, KeyedCoProcessFunction):
     ) -> Iterator[Record]:
         matching, row = self._matching, self._matching.row(side, record)
         time_ms = to_ms(row[self._times[side]])
-        partners = []
+        matches = []
         has_key = matching.has_key(side, record, False)
         if has_key:
-            partners = self._partners(side, row, time_ms)
-        for partner in partners:
-            yield matching.pair(side, row, partner)
+            matches = self._partners(side, row, time_ms)
+        for match in matches:
+            yield matching.pair(side, row, match)
         last_ms = time_ms + self._bounds[side][1]
         if has_key and last_ms > ctx.timer_service().current_watermark():
             span = time_ms // self._span_ms
-            kept = self._spans[side].get(span) or []
-            self._spans[side].put(span, [*kept, (time_ms, row, bool(partners))])
+            entries = self._spans[side].get(span) or []
+            self._spans[side].put(span, [*entries, (time_ms, row, bool(matches))])
             ctx.timer_service().register_event_time_timer(last_ms)
-        elif not partners and self._outer[side]:
+        elif not matches and self._outer[side]:
             yield matching.pair(side, row, None)
 
     def _partners(self, side: int, row: Record, time_ms: int) -> list[Record]:
-        """The rows of the other side that go with a row; they have a partner now."""
+        """Return the matching rows of the other input, and mark them as matched if needed."""
         lower, upper = self._bounds[side]
         first_ms, last_ms = time_ms + lower, time_ms + upper
-        spans, partners = self._spans[1 - side], []
+        spans, matches = self._spans[1 - side], []
         for span in range(first_ms // self._span_ms, last_ms // self._span_ms + 1):
-            kept = spans.get(span) or []
-            near = [one[1] for one in kept if first_ms <= one[0] <= last_ms]
-            found = self._matching.partners(side, row, near)
-            partners += found
-            if found and self._outer[1 - side]:
-                joined = set(map(id, found))
-                spans.put(span, [(t, one, j or id(one) in joined) for t, one, j in kept])
-        return partners
+            entries = spans.get(span) or []
+            candidates = [entry[1] for entry in entries if first_ms <= entry[0] <= last_ms]
+            span_matches = self._matching.partners(side, row, candidates)
+            matches += span_matches
+            if span_matches and self._outer[1 - side]:
+                joined = set(map(id, span_matches))
+                spans.put(span, [(t, entry, j or id(entry) in joined) for t, entry, j in entries])
+        return matches
 
     def on_timer(
         self, timestamp: int, ctx: KeyedCoProcessFunction.OnTimerContext
     ) -> Iterator[Record]:
-        """No partner can come any more for the rows of a time: forget them."""
+        """Remove the rows that can no longer match, and emit the unmatched outer rows."""
         for side, spans in enumerate(self._spans):
             time_ms = timestamp - self._bounds[side][1]
             span = time_ms // self._span_ms
-            kept = spans.get(span)
-            if not kept:
+            entries = spans.get(span)
+            if not entries:
                 continue
-            left = [one for one in kept if one[0] > time_ms]
-            if len(left) == len(kept):
+            remaining = [entry for entry in entries if entry[0] > time_ms]
+            if len(remaining) == len(entries):
                 continue
-            if left:
-                spans.put(span, left)
+            if remaining:
+                spans.put(span, remaining)
             else:
                 spans.remove(span)
-            for one_ms, row, joined in kept:
-                if one_ms <= time_ms and not joined and self._outer[side]:
+            for row_ms, row, joined in entries:
+                if row_ms <= time_ms and not joined and self._outer[side]:
                     yield self._matching.pair(side, row, None)

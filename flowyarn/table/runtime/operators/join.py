@@ -1,7 +1,7 @@
-"""Joins of two inputs by key.
+"""Keyed joins of two inputs.
 
-Records of both have the fields of their row first, then those of the key. A key with a NULL in it
-equals none.
+Each input record contains the row's fields followed by the key's fields. A key that contains NULL
+never matches.
 """
 
 from __future__ import annotations
@@ -30,17 +30,18 @@ from flowyarn.table.runtime.operators.windows import Timeline, WindowQueryFuncti
 LEFT: Final = 0
 RIGHT: Final = 1
 
-#: Kind of join -> for the left and the right input, whether a row without a partner is emitted with
+#: Join type -> whether unmatched rows of the left and the right input are emitted, padded with
 #: NULLs.
 OUTER: Final = {"LEFT": (True, False), "RIGHT": (False, True), "FULL": (True, True)}
 
 
 class JoinCondition:
-    """Which rows of two sides go together.
+    """Matches and combines the rows of two join inputs.
 
     Args:
-        widths: how many fields a row of each side has.
-        condition: what must be true of the fields of both, beside equal keys.
+        widths: The number of fields in a row of each input.
+        condition: A predicate on the fields of both rows that must hold in addition to key
+            equality.
     """
 
     def __init__(
@@ -52,19 +53,19 @@ class JoinCondition:
         self._passes: Any = None
 
     def __getstate__(self) -> dict[str, Any]:
-        """Without what is made for a task."""
+        """Exclude the compiled predicate, which each task builds for itself."""
         return {**self.__dict__, "_passes": None}
 
     def row(self, side: int, record: Record) -> Record:
-        """The record without its key."""
+        """Return the record's row without the key fields."""
         return record[: self.widths[side]]
 
     def has_key(self, side: int, record: Record, kinds: bool) -> bool:
-        """Whether the record can have partners."""
+        """Return whether the record's key is free of NULLs and can therefore match."""
         return None not in record[self.widths[side] : len(record) - kinds]
 
     def partners(self, side: int, row: Record, others: list[Record]) -> list[Record]:
-        """Those rows of the other side that go with a row."""
+        """Return the rows in `others`, from the opposite input, that match `row`."""
         if self._condition is None or not others:
             return others
         if self._passes is None:
@@ -73,18 +74,18 @@ class JoinCondition:
         return [other for other, passes in zip(others, self._passes(pairs), strict=True) if passes]
 
     def pair(self, side: int, row: Record | None, other: Record | None) -> Record:
-        """A row of a side, or NULLs, beside one of the other, or NULLs."""
+        """Concatenate two rows in left-to-right order, substituting NULLs for a missing row."""
         left, right = (row, other) if side == LEFT else (other, row)
         return (left or (None,) * self.widths[LEFT]) + (right or (None,) * self.widths[RIGHT])
 
 
 class RegularJoin(QueryFunction, KeyedCoProcessFunction):
-    """Joins what there is on both sides, for ever; rows come and go.
+    """Regular join of two unbounded inputs, each of which may be updating.
 
     Args:
-        kind: as in `Join`.
-        kinds: whose records have a kind of change.
-        ttls_ms: how long rows of each side are kept after their last use; 0: for ever.
+        kind: The join type, as in `Join`.
+        kinds: Whether the records of each input have a row kind.
+        ttls_ms: The time-to-live of each input's idle rows, or 0 to retain them indefinitely.
     """
 
     def __init__(
@@ -103,8 +104,7 @@ class RegularJoin(QueryFunction, KeyedCoProcessFunction):
         self._ttls_ms = ttls_ms
 
     def open(self, runtime_context: RuntimeContext) -> None:
-        #: For each input, the state of its rows: row -> (row, how often it is there, number of its
-        #: partners).
+        #: Row state for each input: row -> (row, number of occurrences, number of matches).
         self._rows = [
             runtime_context.get_map_state(replace(self._changes, ttl_ms=ttl_ms).map_state(name))
             for name, ttl_ms in zip(("left", "right"), self._ttls_ms, strict=True)
@@ -117,54 +117,54 @@ class RegularJoin(QueryFunction, KeyedCoProcessFunction):
         return list(self._change(RIGHT, value))
 
     def _change(self, side: int, record: Record) -> Iterator[Record]:
-        matching, mine, theirs = self._matching, self._rows[side], self._rows[1 - side]
+        matching, side_rows, other_rows = self._matching, self._rows[side], self._rows[1 - side]
         removes = self._kinds[side] and record[-1] % 2 == 1
         row = matching.row(side, record)
-        partners = []
+        matches = []
         if matching.has_key(side, record, self._kinds[side]):
-            partners = matching.partners(side, row, [one for one, _, _ in theirs.values()])
-        held = [theirs.get(identity(partner)) for partner in partners]
-        counts = sum(one[1] for one in held if one)
-        place = identity(row)
-        before = mine.get(place) or (row, 0, 0)
+            matches = matching.partners(side, row, [entry for entry, _, _ in other_rows.values()])
+        entries = [other_rows.get(identity(match)) for match in matches]
+        match_count = sum(entry[1] for entry in entries if entry)
+        row_key = identity(row)
+        before = side_rows.get(row_key) or (row, 0, 0)
         count = before[1] + (-1 if removes else 1)
         if count > 0:
-            mine.put(place, (row, count, counts))
+            side_rows.put(row_key, (row, count, match_count))
         else:
-            mine.remove(place)
+            side_rows.remove(row_key)
         if self._kind in ("SEMI", "ANTI"):
-            yield from self._semi(side, row, removes, held, counts)
+            yield from self._semi(side, row, removes, entries, match_count)
             return
         change = DELETE if removes else INSERT
-        if not counts and self._outer[side]:
+        if not match_count and self._outer[side]:
             yield self._made(matching.pair(side, row, None), change)
-        for one in held:
-            assert one is not None, "it was there"
-            other, times, partners_before = one
-            after = partners_before + (-1 if removes else 1)
-            theirs.put(identity(other), (other, times, after))
-            alone = self._outer[1 - side]
+        for entry in entries:
+            assert entry is not None, "it was there"
+            other, times, matches_before = entry
+            after = matches_before + (-1 if removes else 1)
+            other_rows.put(identity(other), (other, times, after))
+            is_other_outer = self._outer[1 - side]
             for _ in range(times):
-                if alone and not partners_before and not removes:
+                if is_other_outer and not matches_before and not removes:
                     yield self._made(matching.pair(side, None, other), DELETE)
                 yield self._made(matching.pair(side, row, other), change)
-                if alone and not after and removes:
+                if is_other_outer and not after and removes:
                     yield self._made(matching.pair(side, None, other), INSERT)
 
     def _semi(
         self, side: int, row: Record, removes: bool, held: list[Any], partners: int
     ) -> Iterator[Record]:
-        """Rows of the left side that have a partner, or that have none."""
-        wanted = self._kind == "SEMI"
+        """Yield the changes to the left rows that have a match (SEMI) or have none (ANTI)."""
+        is_semi = self._kind == "SEMI"
         if side == LEFT:
-            if bool(partners) == wanted:
+            if bool(partners) == is_semi:
                 yield self._made(row, DELETE if removes else INSERT)
             return
         for other, times, before in held:
             after = before + (-1 if removes else 1)
             self._rows[LEFT].put(identity(other), (other, times, after))
             if bool(before) != bool(after):
-                change = INSERT if bool(after) == wanted else DELETE
+                change = INSERT if bool(after) == is_semi else DELETE
                 yield from [self._made(other, change)] * times
 
     def _made(self, row: Record, kind: int) -> Record:
@@ -172,10 +172,10 @@ class RegularJoin(QueryFunction, KeyedCoProcessFunction):
 
 
 class BoundedJoiner:
-    """Joins rows that are all there.
+    """Joins two inputs whose rows are all available.
 
     Args:
-        kind: as in `Join`.
+        kind: The join type, as in `Join`.
     """
 
     def __init__(self, kind: str, matching: JoinCondition) -> None:
@@ -184,28 +184,32 @@ class BoundedJoiner:
         self._matching = matching
 
     def joined(self, lefts: list[Record], rights: list[Record]) -> Iterator[Record]:
-        """What the records of a key on both sides give together."""
+        """Yield the join result for the left and right records of one key."""
         matching = self._matching
-        others = [matching.row(RIGHT, one) for one in rights if matching.has_key(RIGHT, one, False)]
+        others = [
+            matching.row(RIGHT, right) for right in rights if matching.has_key(RIGHT, right, False)
+        ]
         joined: set[int] = set()
         for record in lefts:
             row = matching.row(LEFT, record)
-            partners = []
+            matches = []
             if matching.has_key(LEFT, record, False):
-                partners = matching.partners(LEFT, row, others)
+                matches = matching.partners(LEFT, row, others)
             if self._kind in ("SEMI", "ANTI"):
-                if bool(partners) == (self._kind == "SEMI"):
+                if bool(matches) == (self._kind == "SEMI"):
                     yield row
                 continue
             if self._outer[RIGHT]:
-                joined.update(map(id, partners))
-            for other in partners:
+                joined.update(map(id, matches))
+            for other in matches:
                 yield row + other
-            if not partners and self._outer[LEFT]:
+            if not matches and self._outer[LEFT]:
                 yield matching.pair(LEFT, row, None)
         if self._outer[RIGHT]:
             without_key = [
-                matching.row(RIGHT, one) for one in rights if None in one[matching.widths[RIGHT] :]
+                matching.row(RIGHT, right)
+                for right in rights
+                if None in right[matching.widths[RIGHT] :]
             ]
             for other in [*others, *without_key]:
                 if id(other) not in joined:
@@ -213,10 +217,10 @@ class BoundedJoiner:
 
 
 class WindowJoin(WindowQueryFunction):
-    """Joins the rows of a window when it is over.
+    """Joins the rows of a window when the window closes.
 
     Args:
-        window_ends: the field of each side that says when the window ends.
+        window_ends: The index of the window end field in each input.
     """
 
     def __init__(
@@ -229,8 +233,8 @@ class WindowJoin(WindowQueryFunction):
     def ends(self, records: Sequence[Record], side: int) -> list[int | None]:
         field = self._window_ends[side]
         times = [record[field] for record in records]
-        known = {time: to_ms(time) for time in set(times)}
-        return [known[time] for time in times]
+        ms_by_time = {time: to_ms(time) for time in set(times)}
+        return [ms_by_time[time] for time in times]
 
     def add(self, held: dict[Any, Any], records: list[tuple[Any, Record]], side: int) -> None:
         for key, record in records:
@@ -239,13 +243,13 @@ class WindowJoin(WindowQueryFunction):
             held[key][side].append(record)
 
     def results(self, end_ms: int, held: Iterable[tuple[Any, Any]]) -> Iterator[Record]:
-        """The rows of all keys, joined."""
+        """Yield the joined rows of all keys."""
         for _, sides in held:
             yield from self._pairing.joined(*sides)
 
 
 class BatchJoin(QueryFunction, KeyedCoProcessFunction):
-    """Joins all rows of a key when they are through: in BATCH mode."""
+    """Join for BATCH mode. Joins all rows of a key at the end of the key's input."""
 
     def __init__(self, pairing: BoundedJoiner, changes: ChangelogSpec) -> None:
         self._pairing = pairing
@@ -263,12 +267,12 @@ class BatchJoin(QueryFunction, KeyedCoProcessFunction):
         self._keep(RIGHT, value, ctx)
 
     def _keep(self, side: int, record: Record, ctx: KeyedCoProcessFunction.Context) -> None:
-        held = self._rows[side].value()
-        if held is None:
+        records = self._rows[side].value()
+        if records is None:
             at_end(ctx)
-            held = []
-        held.append(record)
-        self._rows[side].update(held)
+            records = []
+        records.append(record)
+        self._rows[side].update(records)
 
     def on_timer(
         self, timestamp: int, ctx: KeyedCoProcessFunction.OnTimerContext
@@ -280,14 +284,15 @@ class BatchJoin(QueryFunction, KeyedCoProcessFunction):
 
 
 class TemporalRowTimeJoin(QueryFunction, KeyedCoProcessFunction):
-    """Joins each row with the version that a table's row had at its time.
+    """Event-time temporal join: joins each row with the version that was valid at its time.
 
-    Rows wait until event time has come so far; then versions that nobody asks for any more go.
+    Rows are buffered until the watermark reaches their time. Versions that are no longer needed are
+    then removed.
 
     Args:
-        outer: a row without a version comes with NULLs.
-        times: the field of each side with its time.
-        kinds: whose records have a kind of change.
+        outer: Whether to emit a row padded with NULLs if no version matches.
+        times: The index of the time field in each input.
+        kinds: Whether the records of each input have a row kind.
     """
 
     def __init__(
@@ -312,7 +317,7 @@ class TemporalRowTimeJoin(QueryFunction, KeyedCoProcessFunction):
         self._versions = runtime_context.get_map_state(self._changes.map_state("versions"))
 
     def process_element1(self, value: Record, ctx: KeyedCoProcessFunction.Context) -> Any:
-        """A row waits for its time; one that comes late does not."""
+        """Buffer a row until the watermark reaches its time, or join a late row immediately."""
         time_ms = to_ms(value[self._times[LEFT]])
         if time_ms <= ctx.timer_service().current_watermark():
             return self._joined([value], time_ms)
@@ -321,7 +326,7 @@ class TemporalRowTimeJoin(QueryFunction, KeyedCoProcessFunction):
         return None
 
     def process_element2(self, value: Record, ctx: KeyedCoProcessFunction.Context) -> None:
-        """A version begins, or ends."""
+        """Store a new version of the right row, or its deletion."""
         change = value[-1] if self._kinds[RIGHT] else INSERT
         if change == UPDATE_BEFORE:
             return
@@ -331,7 +336,7 @@ class TemporalRowTimeJoin(QueryFunction, KeyedCoProcessFunction):
         ctx.timer_service().register_event_time_timer(time_ms)
 
     def on_timer(self, timestamp: int, ctx: KeyedCoProcessFunction.OnTimerContext) -> list[Record]:
-        """Time has come so far: join the rows that waited for it, and forget old versions."""
+        """Join the rows that were buffered for `timestamp`, and remove obsolete versions."""
         results = self._joined(self._waiting.get(timestamp) or [], timestamp)
         self._waiting.remove(timestamp)
         for time_ms in self._begun(timestamp)[:-1]:
@@ -339,19 +344,19 @@ class TemporalRowTimeJoin(QueryFunction, KeyedCoProcessFunction):
         return results
 
     def _begun(self, time_ms: int) -> list[int]:
-        """Since when versions hold that have begun by then."""
-        return sorted([one for one in self._versions if one <= time_ms])
+        """Return the start times of the versions up to `time_ms`, in ascending order."""
+        return sorted([start_ms for start_ms in self._versions if start_ms <= time_ms])
 
     def _joined(self, records: list[Record], time_ms: int) -> list[Record]:
-        """Rows of a time with the version of it."""
-        begun, matching = self._begun(time_ms) if records else [], self._matching
-        (version,) = (self._versions.get(begun[-1]) if begun else None) or (None,)
+        """Join the records with the version that was valid at `time_ms`."""
+        start_times, matching = self._begun(time_ms) if records else [], self._matching
+        (version,) = (self._versions.get(start_times[-1]) if start_times else None) or (None,)
         results = []
         for record in records:
             row, change = matching.row(LEFT, record), record[len(record) - self._kinds[LEFT] :]
-            partners = []
+            matches = []
             if version is not None and matching.has_key(LEFT, record, self._kinds[LEFT]):
-                partners = matching.partners(LEFT, row, [version])
-            if partners or self._outer:
-                results.append(matching.pair(LEFT, row, partners[0] if partners else None) + change)
+                matches = matching.partners(LEFT, row, [version])
+            if matches or self._outer:
+                results.append(matching.pair(LEFT, row, matches[0] if matches else None) + change)
         return results

@@ -1,4 +1,4 @@
-"""Lookup joins: rows beside those that a table outside has for them at that moment."""
+"""Lookup joins: enrich each record with the current rows of an external table."""
 
 from __future__ import annotations
 
@@ -24,13 +24,13 @@ Record = tuple[Any, ...]
 
 @dataclass(frozen=True)
 class LookupCache:
-    """What a lookup remembers.
+    """Settings of a lookup cache.
 
     Attributes:
-        max_rows: of how many keys; 0: of none.
-        written_s: for how long after it was found.
-        read_s: for how long after it was last needed.
-        missing: also that there are no rows.
+        max_rows: The maximum number of cached keys. 0 disables the cache.
+        written_s: The time after which an entry expires once it was loaded, in seconds.
+        read_s: The time after which an entry expires since its last access, in seconds.
+        missing: Whether keys without rows are cached, too.
     """
 
     max_rows: int = 0
@@ -40,24 +40,24 @@ class LookupCache:
 
 
 class TableLookup(Protocol):
-    """What asks a table for rows by their key."""
+    """Looks up the rows of an external table by key."""
 
     cache: LookupCache
 
     def rows(self, keys: Sequence[Record]) -> dict[Record, list[Record]]:
-        """The rows of each key; keys without rows may be missing. It may take its time."""
+        """Return the rows of each key. May block, and may omit keys that have no rows."""
 
 
 class LookupFunction(QueryFunction, AsyncFunction):
-    """Asks for the rows of all records that wait at a time at once, and remembers them for a while.
+    """Looks up the keys of all pending records in one batch, and caches the results.
 
     Args:
-        lookup: whom it asks.
-        keys: computed of a record.
-        outer: a record without partners comes with NULLs.
-        matching: which of the rows go with a record.
-        zone: the session's time zone.
-        retry: how often it asks again for rows that there are not, and how long before (ms).
+        lookup: The table to query.
+        keys: The expressions that compute the lookup key from a record.
+        outer: Whether to emit a record padded with NULLs if no row matches.
+        matching: The condition that selects the matching rows for a record.
+        zone: The session time zone.
+        retry: The number of retries after a lookup miss, and the delay before each retry in ms.
     """
 
     def __init__(
@@ -78,18 +78,18 @@ class LookupFunction(QueryFunction, AsyncFunction):
         self._zone = zone
 
     def open(self, runtime_context: RuntimeContext) -> None:
-        """Begin with nothing remembered."""
+        """Compile the key expressions and start with an empty cache."""
         self._key_of = row_projection(self._keys, time_zone(self._zone))
-        #: Key -> (rows, the time until which they may be used, the time when they were last used).
+        #: Key -> (rows, expiration time, time of the last access).
         self._known: dict[Record, tuple[list[Record], float, float]] = {}
         self._waiting: dict[Record, asyncio.Future[list[Record]]] = {}
 
     async def async_invoke(self, value: Record) -> list[Record]:
         (key,) = self._key_of([value])
         rows = [] if None in key else await self._rows(key)
-        partners = self._matching.partners(LEFT, value, rows)
-        if partners or not self._outer:
-            return [value + partner for partner in partners]
+        matches = self._matching.partners(LEFT, value, rows)
+        if matches or not self._outer:
+            return [value + match for match in matches]
         return [self._matching.pair(LEFT, value, None)]
 
     async def _rows(self, key: Record) -> list[Record]:
@@ -103,11 +103,11 @@ class LookupFunction(QueryFunction, AsyncFunction):
         return rows
 
     async def _known_rows(self, key: Record) -> list[Record]:
-        known = self._known.get(key)
-        if known is not None:
-            now, (rows, until, last) = time.monotonic(), known
-            if now < until and now < last + self._cache.read_s:
-                self._known[key] = rows, until, now
+        entry = self._known.get(key)
+        if entry is not None:
+            now, (rows, expires_at, last_access) = time.monotonic(), entry
+            if now < expires_at and now < last_access + self._cache.read_s:
+                self._known[key] = rows, expires_at, now
                 return rows
         if key not in self._waiting:
             loop = asyncio.get_running_loop()
@@ -117,7 +117,7 @@ class LookupFunction(QueryFunction, AsyncFunction):
         return await self._waiting[key]
 
     async def _ask(self) -> None:
-        """Ask for all keys that records wait for."""
+        """Look up all pending keys, cache the rows and resolve the futures."""
         waiting, self._waiting = self._waiting, {}
         try:
             rows_of_keys = await asyncio.to_thread(self._lookup.rows, list(waiting))

@@ -1,6 +1,6 @@
-"""Row patterns: the conditions of their variables, and what is taken of matches.
+"""MATCH_RECOGNIZE: the conditions of pattern variables and the measures of matches.
 
-`flowyarn.cep` finds the matches.
+The pattern matching itself is implemented in `flowyarn.cep`.
 """
 
 from __future__ import annotations
@@ -26,7 +26,7 @@ from flowyarn.table.runtime.operators.aggregation import Aggregator
 from flowyarn.table.runtime.operators.changelog import QueryFunction, Record, fields
 from flowyarn.table.runtime.operators.rank import sort_key
 
-#: Gives the rows that a pattern variable has matched; for "" those of all variables.
+#: Returns the rows that a pattern variable has matched, or the rows of all variables for "".
 RowsOf = Callable[[str], Sequence[Record]]
 
 _SKIPS: Final = {
@@ -36,7 +36,7 @@ _SKIPS: Final = {
 
 
 def pattern_of(match: Match, zone: str) -> Pattern:
-    """The pattern that rows, as tuples, have to follow."""
+    """Build the CEP pattern for a MATCH_RECOGNIZE clause. Its events are rows as tuples."""
     if match.skip_to:
         skip = AfterMatchSkipStrategy.skip_to_last
         if match.skip == "TO FIRST":
@@ -44,7 +44,7 @@ def pattern_of(match: Match, zone: str) -> Pattern:
         strategy = skip(match.skip_to).throw_exception_on_miss()
     else:
         strategy = _SKIPS[match.skip]()
-    names = tuple([one.name for one in match.variables])
+    names = tuple([variable.name for variable in match.variables])
     pattern = Pattern.begin(names[0], strategy)
     for index, variable in enumerate(match.variables):
         if index:
@@ -56,7 +56,7 @@ def pattern_of(match: Match, zone: str) -> Pattern:
 
 
 def _quantified(pattern: Pattern, variable: Variable) -> Pattern:
-    """How often a variable occurs: its rows come directly one after the other."""
+    """Apply a variable's quantifier to the pattern, with strict contiguity."""
     least, most = variable.least, variable.most
     if (least, most) == (1, 1):
         return pattern
@@ -72,11 +72,11 @@ def _quantified(pattern: Pattern, variable: Variable) -> Pattern:
 
 
 class _Picks:
-    """Takes values of rows.
+    """Computes values from the rows of a match.
 
     Args:
-        picks: what is taken.
-        zone: the name of the session's time zone.
+        picks: The values to compute.
+        zone: The name of the session time zone.
     """
 
     def __init__(self, picks: Sequence[MatchValue], zone: str) -> None:
@@ -90,42 +90,42 @@ class _Picks:
         return None if pick.aggregate is None else Aggregator([pick.aggregate], retracts=False)
 
     def open(self, runtime_context: RuntimeContext) -> None:
-        """Open the user's functions."""
+        """Open the user-defined aggregate functions."""
         for _, _, aggregator in self._takes:
             if aggregator is not None:
                 aggregator.open(runtime_context)
 
     def close(self) -> None:
-        """Close the user's functions."""
+        """Close the user-defined aggregate functions."""
         for _, _, aggregator in self._takes:
             if aggregator is not None:
                 aggregator.close()
 
     def of(self, rows_of: RowsOf) -> Record:
-        """The values."""
-        made: list[Any] = []
+        """Return the values computed from the matched rows."""
+        results: list[Any] = []
         for pick, values, aggregator in self._takes:
             rows = rows_of(pick.variable)
             if aggregator is not None:
                 group = aggregator.start()
                 for row in values(rows):
                     aggregator.add(group, row)
-                made.append(aggregator.results(group)[0])
+                results.append(aggregator.results(group)[0])
             elif len(rows) <= pick.offset:
-                made.append(None)
+                results.append(None)
             else:
                 row = rows[-1 - pick.offset if pick.from_end else pick.offset]
-                made.append(values([row])[0][0])
-        return tuple(made)
+                results.append(values([row])[0][0])
+        return tuple(results)
 
 
 class Definition(RichIterativeCondition):
-    """The condition of a variable: of a row, and of those that the match has already.
+    """The DEFINE condition of a variable, evaluated on a row and the rows matched so far.
 
     Args:
-        variable: whose it is.
-        names: of all variables, in their order.
-        zone: the name of the session's time zone.
+        variable: The pattern variable that the condition defines.
+        names: The names of all variables, in pattern order.
+        zone: The name of the session time zone.
     """
 
     def __init__(self, variable: Variable, names: tuple[str, ...], zone: str) -> None:
@@ -146,17 +146,24 @@ class Definition(RichIterativeCondition):
             if name:
                 before = ctx.get_events_for_pattern(name)
                 return [*before, value] if name == self._variable.name else before
-            return [*(row for one in self._names for row in ctx.get_events_for_pattern(one)), value]
+            return [
+                *(
+                    row
+                    for variable_name in self._names
+                    for row in ctx.get_events_for_pattern(variable_name)
+                ),
+                value,
+            ]
 
         return bool(self._passes([self._picks.of(rows_of)])[0])
 
 
 class Matches(QueryFunction, PatternProcessFunction):
-    """Makes a record of each match.
+    """Converts each match to a record of its partition keys and measures.
 
     Args:
-        match: says of what.
-        zone: the name of the session's time zone.
+        match: The MATCH_RECOGNIZE clause that specifies the keys and measures.
+        zone: The name of the session time zone.
     """
 
     def __init__(self, match: Match, zone: str) -> None:
@@ -174,16 +181,16 @@ class Matches(QueryFunction, PatternProcessFunction):
         self._picks.close()
 
     def process_match(self, match: Found, ctx: PatternProcessFunction.Context) -> list[Record]:
-        every = [row for name in self._names for row in match.get(name, ())]
-        picked = self._picks.of(lambda name: match.get(name, ()) if name else every)
-        return [self._key(every[0]) + picked]
+        all_rows = [row for name in self._names for row in match.get(name, ())]
+        measures = self._picks.of(lambda name: match.get(name, ()) if name else all_rows)
+        return [self._key(all_rows[0]) + measures]
 
 
 class RowComparator:
-    """Compares rows of the same time.
+    """Compares rows that have the same timestamp.
 
     Args:
-        order: columns, the time before all.
+        order: The sort columns, starting with the time attribute.
     """
 
     def __init__(self, order: tuple[Order, ...]) -> None:
@@ -194,6 +201,6 @@ class RowComparator:
         return sort_key(self._order)
 
     def compare(self, one: Record, other: Record) -> int:
-        """Below 0 where the first one comes first."""
+        """Return -1, 0 or 1 if the first row sorts before, with or after the second row."""
         first, second = self._key(one), self._key(other)
         return (second < first) - (first < second)

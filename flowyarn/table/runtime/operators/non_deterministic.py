@@ -1,4 +1,4 @@
-"""What is computed of a row once, where it would be something else the next time."""
+"""Materialization of non-deterministic results, so that they are computed once per row."""
 
 from __future__ import annotations
 
@@ -17,44 +17,45 @@ from flowyarn.table.runtime.operators.changelog import (
 
 
 class RowExpander(Protocol):
-    """Makes any number of rows of one."""
+    """Maps one row to any number of rows."""
 
     def open(self, runtime_context: RuntimeContext) -> None:
-        """Open the user's functions."""
+        """Open the user-defined functions."""
 
     def close(self) -> None:
-        """Close them."""
+        """Close the user-defined functions."""
 
     def rows(self, row: Record) -> Iterable[Record]:
-        """The rows that are made of a row."""
+        """Return the output rows for an input row."""
 
 
 class ComputedRows:
-    """A filter and a projection of single rows."""
+    """Applies a filter and a projection to one row at a time."""
 
     def __init__(self, calculation: Calculation) -> None:
         self._calculation = calculation
 
     def open(self, runtime_context: RuntimeContext) -> None:
-        """Open the user's functions."""
+        """Open the user-defined functions."""
         for function in self._calculation.functions:
             function.open(runtime_context)
 
     def close(self) -> None:
-        """Close them."""
+        """Close the user-defined functions."""
         for function in self._calculation.functions:
             function.close()
 
     def rows(self, row: Record) -> Iterable[Record]:
-        """The row that is made, if the filter keeps it."""
+        """Return the projected row, or no rows if the filter rejects it."""
         passes = self._calculation.passes
         return self._calculation.project([row]) if passes is None or passes([row])[0] else ()
 
 
 class NonDeterministicMaterializer(QueryFunction, KeyedProcessFunction):
-    """Gives the end of a row the values that its beginning was given, as of UUID() or RAND().
+    """Retracts a row with the same non-deterministic values that it was emitted with.
 
-    So whoever finds rows again by their values finds them.
+    This lets downstream operators find the row by its values, even if they include results of
+    UUID() or RAND().
     """
 
     def __init__(self, rows_of: RowExpander, changes: ChangelogSpec) -> None:
@@ -62,7 +63,7 @@ class NonDeterministicMaterializer(QueryFunction, KeyedProcessFunction):
         self._changes = changes
 
     def open(self, runtime_context: RuntimeContext) -> None:
-        #: State: row -> the results for it, once for each time that the row is there.
+        #: State: input row -> its output rows, once for each occurrence of the input row.
         self._made = runtime_context.get_map_state(self._changes.map_state("made"))
         self._rows_of.open(runtime_context)
 
@@ -70,20 +71,20 @@ class NonDeterministicMaterializer(QueryFunction, KeyedProcessFunction):
         self._rows_of.close()
 
     def process_element(self, value: Record, ctx: KeyedProcessFunction.Context) -> list[Record]:
-        """Make rows of one that comes; those of one that goes are known."""
+        """Compute and store the output for an added row, or reuse it for a retracted row."""
         row, change = value[:-1], value[-1]
-        place = identity(row)
-        before: list[list[Record]] = self._made.get(place) or []
+        row_key = identity(row)
+        before: list[list[Record]] = self._made.get(row_key) or []
         if not self._changes.takes_back(value):
             rows = list(self._rows_of.rows(row))
-            self._made.put(place, [*before, rows])
+            self._made.put(row_key, [*before, rows])
         elif before:
-            *left, rows = before
-            if left:
-                self._made.put(place, left)
+            *remaining, rows = before
+            if remaining:
+                self._made.put(row_key, remaining)
             else:
-                self._made.remove(place)
+                self._made.remove(row_key)
         else:
             # The results have expired (`table.exec.state.ttl`), so they are computed again.
             rows = list(self._rows_of.rows(row))
-        return [(*one, change) for one in rows]
+        return [(*output_row, change) for output_row in rows]

@@ -1,4 +1,4 @@
-"""Functions over the rows around each row."""
+"""OVER windows: functions that are evaluated on a frame of rows around each row."""
 
 from __future__ import annotations
 
@@ -22,13 +22,16 @@ from flowyarn.table.runtime.operators.windows import to_ms
 
 
 class OverAggregation(QueryFunction, KeyedProcessFunction):
-    """Gives each record with aggregates of those before it, in the order of time.
+    """Emits each record with aggregates over the records up to it, in time order.
 
-    By event time records wait until it has come so far, and are then taken in its order.
+    In event time, records are buffered until the watermark reaches them and are then processed in
+    timestamp order.
 
     Args:
-        time: the field with the time.
-        unit, limit: how many ROWS, or for how many ms (RANGE), before a record count; None: all.
+        time: The index of the time field.
+        unit: "ROWS" or "RANGE".
+        limit: The number of preceding rows (ROWS) or milliseconds (RANGE) in the frame, or None for
+            UNBOUNDED PRECEDING.
     """
 
     def __init__(
@@ -62,7 +65,7 @@ class OverAggregation(QueryFunction, KeyedProcessFunction):
         self._aggregator.close()
 
     def process_element(self, value: Record, ctx: KeyedProcessFunction.Context) -> Any:
-        """Take the record, or let it wait for its time."""
+        """Aggregate the record immediately in processing time, or buffer it in event time."""
         if not self._in_event_time:
             return self._with_aggregates([value], ctx.timer_service().current_processing_time())
         time_ms = to_ms(value[self._time])
@@ -80,26 +83,26 @@ class OverAggregation(QueryFunction, KeyedProcessFunction):
         return self._with_aggregates(records, timestamp)
 
     def _with_aggregates(self, records: list[Record], time_ms: int) -> list[Record]:
-        """Records of one time, each with its aggregates."""
+        """Append the aggregates to records that have the same timestamp."""
         aggregator = self._aggregator
         start: tuple[list[Any], list[tuple[int, Record]]] = (aggregator.start(), [])
         group, frame = self._frame.value() or start
-        made = []
+        output = []
         for record in records:
             aggregator.add(group, record)
             if self._limit is not None:
                 frame.append((time_ms, record))
             self._leave(group, frame, time_ms)
             if self._unit == "ROWS":
-                made.append(record + aggregator.results(group))
+                output.append(record + aggregator.results(group))
         self._frame.update((group, frame))
         if self._unit == "ROWS":
-            return made
+            return output
         results = aggregator.results(group)
         return [record + results for record in records]
 
     def _leave(self, group: list[Any], frame: list[tuple[int, Record]], now_ms: int) -> None:
-        """Take records out of the frame that are no longer in it."""
+        """Remove and retract the records that have fallen out of the frame."""
         if self._limit is None:
             return
         while frame and (
@@ -111,7 +114,7 @@ class OverAggregation(QueryFunction, KeyedProcessFunction):
 
 
 class OverFrames(BatchSort):
-    """Gives the rows of a key, each with what functions say of the rows around it."""
+    """Emits all rows of a key, each with the values of its OVER window functions."""
 
     def __init__(
         self,
@@ -140,9 +143,9 @@ class OverFrames(BatchSort):
         self._aggregator.close()
 
     def results(self, rows: list[Record]) -> list[Record]:
-        """The rows in order, with the functions' values behind them."""
+        """Return the sorted rows with the values of the window functions appended."""
         rows = in_order(rows, self._order)
-        peers = _peers(rows, [one.column for one in self._order])
+        peers = _peers(rows, [sort_column.column for sort_column in self._order])
         aggregated = iter(zip(*self._aggregated(rows, peers), strict=True))
         columns = [
             next(aggregated)
@@ -153,7 +156,7 @@ class OverFrames(BatchSort):
         return [row + values for row, values in zip(rows, zip(*columns, strict=True), strict=True)]
 
     def _aggregated(self, rows: list[Record], peers: list[tuple[int, int]]) -> Iterator[Record]:
-        """The aggregates of each row's frame. Frames only move on: rows come in, and leave."""
+        """Yield the aggregates of each row's frame, incrementally, as frames only advance."""
         aggregator = self._aggregator
         group, first, last = aggregator.start(), 0, 0
         for start, end in _frames(self._frame, rows, peers, self._order):
@@ -167,7 +170,7 @@ class OverFrames(BatchSort):
 
 
 def _peers(rows: list[Record], columns: list[int]) -> list[tuple[int, int]]:
-    """Where the rows begin and end that are equal to each row in some columns."""
+    """Return the index range of each row's peers, the rows that equal it in `columns`."""
     bounds: list[tuple[int, int]] = []
     values = fields(columns)
     for _, group in groupby(rows, lambda row: findable(values(row))):
@@ -179,15 +182,15 @@ def _peers(rows: list[Record], columns: list[int]) -> list[tuple[int, int]]:
 def _frames(
     frame: Frame, rows: list[Record], peers: list[tuple[int, int]], order: tuple[Order, ...]
 ) -> Iterator[tuple[int, int]]:
-    """Where each row's frame begins and ends."""
+    """Yield the start index and the exclusive end index of each row's frame."""
     count, first, last = len(rows), frame.first, frame.last
     if frame.unit == "ROWS":
         for number in range(count):
             start = 0 if first is None else max(number + first, 0)
             yield start, count if last is None else min(max(number + last + 1, 0), count)
         return
-    starts = _distant(first, rows, order) if first else [one for one, _ in peers]
-    ends = _distant(last, rows, order, behind=True) if last else [one for _, one in peers]
+    starts = _distant(first, rows, order) if first else [bound for bound, _ in peers]
+    ends = _distant(last, rows, order, behind=True) if last else [bound for _, bound in peers]
     for start, end in zip(starts, ends, strict=True):
         yield 0 if first is None else start, count if last is None else end
 
@@ -195,29 +198,31 @@ def _frames(
 def _distant(
     by: Any, rows: list[Record], order: tuple[Order, ...], behind: bool = False
 ) -> list[int]:
-    """For each row the first one whose value is at least so much greater; `behind`: still greater.
+    """Return, for each row, the index of the RANGE frame bound at offset `by`.
 
-    In a descending order it is less instead. Rows without a value are by themselves.
+    The bound is the first row whose sort value is at least the row's value plus `by`. With
+    `behind`, the value must be strictly greater. A descending order reverses the offset and the
+    comparison. Rows whose value is NULL form a separate range.
     """
-    (one,) = order
-    values = [row[one.column] for row in rows]
-    known = [number for number, value in enumerate(values) if value is not None]
-    begin, end = (known[0], known[-1] + 1) if known else (0, 0)
-    by = -by if one.descending else by
-    stays_before = {
+    (sort_column,) = order
+    values = [row[sort_column.column] for row in rows]
+    non_null = [number for number, value in enumerate(values) if value is not None]
+    begin, end = (non_null[0], non_null[-1] + 1) if non_null else (0, 0)
+    by = -by if sort_column.descending else by
+    precedes = {
         (False, False): operator.lt,
         (False, True): operator.le,
         (True, False): operator.gt,
         (True, True): operator.ge,
-    }[one.descending, behind]
-    places, place = [], begin
+    }[sort_column.descending, behind]
+    bounds, bound = [], begin
     for number, value in enumerate(values):
         if value is None:
             edges = (0, begin) if number < begin else (end, len(rows))
-            places.append(edges[behind])
+            bounds.append(edges[behind])
             continue
         limit = value + by
-        while place < end and stays_before(values[place], limit):
-            place += 1
-        places.append(place)
-    return places
+        while bound < end and precedes(values[bound], limit):
+            bound += 1
+        bounds.append(bound)
+    return bounds

@@ -1,4 +1,4 @@
-"""Rows in an order: the first ones of each key, latest rows, and sorting."""
+"""Top-N, sorting and changelog normalization."""
 
 from __future__ import annotations
 
@@ -27,7 +27,7 @@ from flowyarn.table.runtime.operators.windows import Timeline, to_ms
 
 
 class _Reversed:
-    """A value that is less where others are greater."""
+    """A wrapper that reverses the sort order of a value."""
 
     __slots__ = ("value",)
 
@@ -44,25 +44,25 @@ class _Reversed:
 
 
 def sort_key(order: tuple[Order, ...]) -> Callable[[Record], tuple[Any, ...]]:
-    """What rows are compared by."""
+    """Return a sort key function that orders rows by `order`."""
 
     def key(row: Record) -> tuple[Any, ...]:
         parts: list[Any] = []
-        for one in order:
-            value = row[one.column]
+        for sort_column in order:
+            value = row[sort_column.column]
             if value is None:
-                parts.append((0 if one.nulls_first else 4, None))
-            elif value != value:  # SQL sorts NaN behind all other numbers
-                parts.append((1 if one.descending else 3, None))
+                parts.append((0 if sort_column.nulls_first else 4, None))
+            elif value != value:  # SQL sorts NaN after all other numbers
+                parts.append((1 if sort_column.descending else 3, None))
             else:
-                parts.append((2, _Reversed(value) if one.descending else value))
+                parts.append((2, _Reversed(value) if sort_column.descending else value))
         return tuple(parts)
 
     return key
 
 
 def _float_of(column: int) -> Callable[[Record], tuple[bool, float]]:
-    """What rows are compared by in a column that may have NaN, the greatest of all values."""
+    """Return a sort key function for a float column that treats NaN as the greatest value."""
 
     def key(row: Record) -> tuple[bool, float]:
         value = row[column]
@@ -72,22 +72,23 @@ def _float_of(column: int) -> Callable[[Record], tuple[bool, float]]:
 
 
 def in_order(rows: list[Record], order: tuple[Order, ...]) -> list[Record]:
-    """Rows sorted; those that are equal in the order stay as they are."""
-    for one in reversed(order):
-        value = itemgetter(one.column)
-        known = [row for row in rows if value(row) is not None]
-        unknown = [row for row in rows if value(row) is None] if len(known) < len(rows) else []
-        is_float = float in map(type, map(value, known))
-        known.sort(key=_float_of(one.column) if is_float else value, reverse=one.descending)
-        rows = unknown + known if one.nulls_first else known + unknown
+    """Return the rows sorted by `order`. The sort is stable."""
+    for sort_column in reversed(order):
+        value = itemgetter(sort_column.column)
+        non_null = [row for row in rows if value(row) is not None]
+        nulls = [row for row in rows if value(row) is None] if len(non_null) < len(rows) else []
+        is_float = float in map(type, map(value, non_null))
+        non_null.sort(
+            key=_float_of(sort_column.column) if is_float else value, reverse=sort_column.descending
+        )
+        rows = nulls + non_null if sort_column.nulls_first else non_null + nulls
     return rows
 
 
 class BatchSort(QueryFunction, KeyedProcessFunction):
-    """Keeps the rows of a key until the input has ended, then gives them in order.
+    """Buffers the rows of a key until the end of the input, then emits them sorted.
 
-    Args:
-        first, last, numbered, latest_first: as in `TopNFunction`.
+    The parameters `first`, `last`, `numbered` and `latest_first` are the same as in `TopNFunction`.
     """
 
     def __init__(
@@ -118,23 +119,24 @@ class BatchSort(QueryFunction, KeyedProcessFunction):
         return self.results(rows)
 
     def results(self, rows: list[Record]) -> list[Record]:
-        """What becomes of a key's rows."""
+        """Return the output for all rows of a key: sorted, sliced and optionally numbered."""
         rows = in_order(rows[::-1] if self._latest_first else rows, self._order)[self._places]
         if not self._numbered:
             return rows
-        return [(*row, place) for place, row in enumerate(rows, start=self._places.start + 1)]
+        return [(*row, rank) for rank, row in enumerate(rows, start=self._places.start + 1)]
 
 
 class TopNFunction(QueryFunction, KeyedProcessFunction):
-    """Keeps the rows of a key from one place to another in an order.
+    """Maintains the rows of a key whose rank is within a range.
 
     Args:
-        first, last: places from 1 on; `last` None: all behind the first.
-        numbered: rows are given with their place.
-        latest_first: of equal rows the later one stands first.
-        window_end: the field that says when the key's window ends: then its rows come, and not
-            before. None: there is no window.
-        zone: by whose clocks it does; see `Timeline`.
+        first: The first rank to emit, starting at 1.
+        last: The last rank to emit, or None for no upper bound.
+        numbered: Whether to append the rank to each row.
+        latest_first: Whether the later of two tied rows ranks first.
+        window_end: The index of the window end field, or None if there is no window. With a window,
+            rows are emitted only when it closes.
+        zone: The time zone of the window bounds. See `Timeline`.
     """
 
     def __init__(
@@ -162,7 +164,7 @@ class TopNFunction(QueryFunction, KeyedProcessFunction):
         self._rows = runtime_context.get_state(self._changes.value_state("rows"))
 
     def process_element(self, value: Record, ctx: KeyedProcessFunction.Context) -> Any:
-        """Put the row into its place, or take it out."""
+        """Insert or retract the row, and return the resulting changes to the ranking."""
         changes = self._changes
         row = changes.without_kind(value)
         rows = self._rows.value() or []
@@ -176,31 +178,31 @@ class TopNFunction(QueryFunction, KeyedProcessFunction):
         before = len(rows)
         removes = changes.takes_back(value)
         if removes:
-            place = place_of(row, rows)
-            if place < 0:
+            position = place_of(row, rows)
+            if position < 0:
                 return None  # the row's state has expired, so its change is dropped
-            after = rows[:place] + rows[place + 1 :]
+            after = rows[:position] + rows[position + 1 :]
         else:
             bisect = bisect_left if self._latest_first else bisect_right
-            place = bisect(rows, self._sort_key(row), key=self._sort_key)
-            if place == self._last and not changes.input_has_row_kind:
-                return None  # the row is behind all places that count
-            after = [*rows[:place], row, *rows[place:]]
-        kept = after if changes.input_has_row_kind else after[: self._last]
-        if kept:
-            self._rows.update(kept)
+            position = bisect(rows, self._sort_key(row), key=self._sort_key)
+            if position == self._last and not changes.input_has_row_kind:
+                return None  # the row ranks after the end of the rank range
+            after = [*rows[:position], row, *rows[position:]]
+        retained = after if changes.input_has_row_kind else after[: self._last]
+        if retained:
+            self._rows.update(retained)
         else:
             self._rows.clear()
         if changes.at_end or self._window_end is not None:
             return None
-        if not changes.output_has_row_kind:  # without updates rows are only added, never replaced
-            return [row] if place >= self._first - 1 and len(after) > before else None
+        if not changes.output_has_row_kind:  # insert-only output: rows are never replaced
+            return [row] if position >= self._first - 1 and len(after) > before else None
         if self._numbered:
-            return self._moved(rows, after, place)
+            return self._moved(rows, after, position)
         return self._exchanged(rows, after)
 
     def _exchanged(self, before: list[Record], after: list[Record]) -> list[Record]:
-        """The row that is no longer among those that count, and the one that is now."""
+        """Return the changes for the row that left the rank range and the row that entered."""
         first, last = self._first - 1, self._last
         old, new = before[first:last], after[first:last]
         start = 0
@@ -209,22 +211,22 @@ class TopNFunction(QueryFunction, KeyedProcessFunction):
         end = 0
         while end < min(len(old), len(new)) - start and old[-1 - end] is new[-1 - end]:
             end += 1
-        gone, come = old[start : len(old) - end], new[start : len(new) - end]
-        # If the lists differ by more than one row, the rows between have moved by one place: only
-        # the first and the last have changed.
-        if len(gone) > 1 or len(come) > 1:
-            if gone[1:] == come[:-1]:
-                gone, come = gone[:1], come[-1:]
+        removed, added = old[start : len(old) - end], new[start : len(new) - end]
+        # If the lists differ in more than one row, the rows in between have only shifted by one
+        # rank. Only the first and the last row have changed.
+        if len(removed) > 1 or len(added) > 1:
+            if removed[1:] == added[:-1]:
+                removed, added = removed[:1], added[-1:]
             else:
-                gone, come = gone[-1:], come[:1]
-        if gone == come:
+                removed, added = removed[-1:], added[:1]
+        if removed == added:
             return []
-        if last == self._first and gone and come:
-            return self._changes.update(gone[0], come[0])
-        return [(*row, DELETE) for row in gone] + [(*row, INSERT) for row in come]
+        if last == self._first and removed and added:
+            return self._changes.update(removed[0], added[0])
+        return [(*row, DELETE) for row in removed] + [(*row, INSERT) for row in added]
 
     def _moved(self, before: list[Record], after: list[Record], place: int) -> list[Record]:
-        """The rows whose place is another one now."""
+        """Return the changes for the ranks from index `place` on that have a different row."""
         last = max(len(before), len(after)) if self._last is None else self._last
         changes: list[Record] = []
         for index in range(max(place, self._first - 1), last):
@@ -239,16 +241,16 @@ class TopNFunction(QueryFunction, KeyedProcessFunction):
         return changes
 
     def on_timer(self, timestamp: int, ctx: KeyedProcessFunction.OnTimerContext) -> Any:
-        """The window is over, or the input: give the rows that count."""
+        """Emit the rows in the rank range at the end of the window or the input."""
         rows = (self._rows.value() or [])[self._first - 1 : self._last]
         self._rows.clear()
         if not self._numbered:
             return rows
-        return [(*row, place) for place, row in enumerate(rows, start=self._first)]
+        return [(*row, rank) for rank, row in enumerate(rows, start=self._first)]
 
 
 class TimeSort(QueryFunction, KeyedProcessFunction):
-    """Gives rows in an order that begins with event time, as soon as that has come so far."""
+    """Sorts rows primarily by event time, and emits them when the watermark reaches them."""
 
     def __init__(self, order: tuple[Order, ...], changes: ChangelogSpec) -> None:
         self._order = order
@@ -261,7 +263,7 @@ class TimeSort(QueryFunction, KeyedProcessFunction):
         self._late = runtime_context.get_metrics_group().counter(LATE_RECORDS)
 
     def process_element(self, value: Record, ctx: KeyedProcessFunction.Context) -> None:
-        """Keep the row until its time."""
+        """Buffer the row until the watermark reaches its time, or drop it if it is late."""
         time_ms = to_ms(value[self._order[0].column])
         if time_ms <= (self._given_ms.value() or NO_TIMESTAMP):
             self._late.inc()
@@ -277,7 +279,7 @@ class TimeSort(QueryFunction, KeyedProcessFunction):
 
 
 class ChangelogNormalizeFunction(QueryFunction, KeyedProcessFunction):
-    """Completes the changes of a source that only tells the latest row of each key."""
+    """Converts an upsert stream to a full changelog by storing the latest row of each key."""
 
     def __init__(self, changes: ChangelogSpec) -> None:
         self._changes = changes

@@ -1,4 +1,4 @@
-"""Aggregates of so many rows of a key."""
+"""Aggregation over row-count windows."""
 
 from __future__ import annotations
 
@@ -20,13 +20,13 @@ from flowyarn.table.runtime.operators.changelog import (
 
 
 class RowWindowAggregation(QueryFunction, KeyedProcessFunction):
-    """Counts rows by key, and gives a result for each window that has all of its rows.
+    """Counts rows by key and emits a result for each full window.
 
     Args:
-        keys: fields of the records.
-        aggregates: over the fields of the records.
-        time: the field in whose order rows are counted, when a key's are through; a row without it
-            does not count. None: they are counted as they come.
+        keys: The indices of the key fields.
+        aggregates: The aggregates over the fields of the records.
+        time: The index of the field by which rows are sorted at the end of a key's input. Rows in
+            which it is NULL are ignored. With None, rows are counted in arrival order.
     """
 
     def __init__(
@@ -56,7 +56,7 @@ class RowWindowAggregation(QueryFunction, KeyedProcessFunction):
         self._aggregator.close()
 
     def process_element(self, value: Record, ctx: KeyedProcessFunction.Context) -> Iterator[Record]:
-        """Count the row, or keep it until its place is known."""
+        """Add the row to its windows, or buffer it for sorting at the end of the input."""
         if self._time is None:
             yield from self._counted(ctx.get_current_key(), value)
         elif value[self._time] is not None:
@@ -67,12 +67,12 @@ class RowWindowAggregation(QueryFunction, KeyedProcessFunction):
         self, timestamp: int, ctx: KeyedProcessFunction.OnTimerContext
     ) -> Iterator[Record]:
         time: Any = self._time
-        for row in sorted(self._rows.get() or (), key=lambda one: one[time]):
+        for row in sorted(self._rows.get() or (), key=lambda record: record[time]):
             yield from self._counted(ctx.get_current_key(), row)
         self._rows.clear()
 
     def _counted(self, key: Any, row: Record) -> Iterator[Record]:
-        """The result of the window that has all of its rows now, if one has."""
+        """Add the row to the open windows, and yield the result of a window that it fills."""
         since, groups = self._open.value() or (0, [])
         if since == 0:
             groups = [*groups, self._aggregator.start()]

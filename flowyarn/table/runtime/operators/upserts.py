@@ -1,4 +1,4 @@
-"""What a table has for each key, when several subtasks tell what becomes of its row."""
+"""Upsert materialization for sinks whose changes to a key arrive from several subtasks."""
 
 from __future__ import annotations
 
@@ -11,9 +11,10 @@ from flowyarn.table.runtime.operators.changelog import DELETE, ChangelogSpec, Qu
 
 
 class SinkUpsertMaterializer(QueryFunction, KeyedProcessFunction):
-    """Keeps the rows of a key that have not gone yet: the table has the one that came last.
+    """Stores a key's rows until they are retracted, and emits the latest remaining row.
 
-    So it does not matter whether the end of a row is told before or after the next one.
+    The result is therefore the same whether a row is retracted before or after its replacement
+    arrives.
     """
 
     def __init__(self, changes: ChangelogSpec) -> None:
@@ -23,19 +24,21 @@ class SinkUpsertMaterializer(QueryFunction, KeyedProcessFunction):
         self._rows = runtime_context.get_state(self._changes.value_state("rows"))
 
     def process_element(self, value: Record, ctx: KeyedProcessFunction.Context) -> Any:
-        """Tell what the table has now, if that is another row."""
+        """Apply the change, and emit an update if the key's latest row is now different."""
         before: list[Record] = self._rows.value() or []
         row = self._changes.without_kind(value)
         if self._changes.takes_back(value):
-            wanted = findable(row)
-            places = [place for place, one in enumerate(before) if findable(one) == wanted]
+            row_key = findable(row)
+            indices = [
+                index for index, stored_row in enumerate(before) if findable(stored_row) == row_key
+            ]
             if not before:
                 # The state of the key has expired, or an old savepoint had none. The table still
                 # has the row, so it is deleted there.
                 return [(*row, DELETE)]
-            if not places:
+            if not indices:
                 return None
-            after = [*before[: places[-1]], *before[places[-1] + 1 :]]
+            after = [*before[: indices[-1]], *before[indices[-1] + 1 :]]
         else:
             after = [*before, row]
         if after:

@@ -1,10 +1,10 @@
-"""Windows of queries: which there are, and aggregates by key and window.
+"""Window assignment and aggregation by key and window for queries.
 
-Times are in ms. Where a column is a TIMESTAMP_LTZ, windows begin and end by local time.
+Times are in ms. For a TIMESTAMP_LTZ column, window bounds are in local time.
 
-A window that moves by less than its length is made of *slices*, which do not overlap: a record
-counts in one slice, and a window's result is that of its slices together. (Li et al., "No pane, no
-gain", SIGMOD Record 34(1), 2005; Flink calls them so, too.)
+Overlapping windows are divided into non-overlapping *slices*, as in Flink. Each record is added to
+one slice, and a window's result is computed by merging its slices. See Li et al., "No pane, no
+gain", SIGMOD Record 34(1), 2005.
 """
 
 from __future__ import annotations
@@ -37,26 +37,26 @@ if TYPE_CHECKING:
 
 _LAST: Final = datetime.timedelta(milliseconds=1)
 
-#: The size of the cache of windows' columns. All keys have the same windows, so the columns are
-#: made once.
+#: The size of the cache of window columns. All keys share the same windows, so the columns are
+#: computed only once.
 _WINDOWS_KNOWN: Final = 4_096
 
 
 def to_ms(time: datetime.datetime) -> int:
-    """Milliseconds since 1970."""
+    """Convert a datetime to milliseconds since the epoch."""
     return (time - EPOCH) // MILLISECOND
 
 
 def to_time(time_ms: int) -> datetime.datetime:
-    """The time so many milliseconds after 1970."""
+    """Convert milliseconds since the epoch to a datetime."""
     return EPOCH + datetime.timedelta(milliseconds=time_ms)
 
 
 class Timeline:
-    """The times by which windows go.
+    """Converts between epoch time and the local time in which windows are defined.
 
     Args:
-        zone: by whose clocks windows begin and end; None: the times are local ones already.
+        zone: The time zone of the window bounds, or None if the times are already local.
     """
 
     def __init__(self, zone: str | None) -> None:
@@ -65,28 +65,30 @@ class Timeline:
 
     @property
     def is_utc(self) -> bool:
-        """Whether clocks show the times as they are."""
+        """Whether local time equals epoch time, so that no conversion is needed."""
         return self._zone is None
 
     def local_ms(self, time: datetime.datetime) -> int:
-        """A column's time, as clocks show it."""
+        """Convert the value of a time column to local time in ms."""
         return to_ms(time if self._zone is None else to_local(time, self._zone))
 
     def timer_ms(self, local_ms: int) -> int:
-        """The point in time at which clocks show this."""
+        """Convert a local time to the epoch time that timers use."""
         if self._zone is None:
             return local_ms
         return to_ms(from_local(to_time(local_ms), self._zone))
 
     def shown_ms(self, time_ms: int) -> tuple[int, int]:
-        """What clocks show at a point in time: the first and the last, for they may jump then."""
+        """Return the first and last local time at an instant. They differ at a DST change."""
         if self._zone is None:
             return time_ms, time_ms
-        before, after = [to_local(to_time(one), self._zone) for one in (time_ms - 1, time_ms)]
+        before, after = [
+            to_local(to_time(instant_ms), self._zone) for instant_ms in (time_ms - 1, time_ms)
+        ]
         return to_ms(before) + 1, to_ms(after)
 
     def columns(self, start_ms: int, end_ms: int) -> Record:
-        """`window_start`, `window_end` and `window_time` of a window."""
+        """Return `window_start`, `window_end` and `window_time` for a window."""
         return _window_columns(self, start_ms, end_ms)
 
 
@@ -96,9 +98,9 @@ def _window_columns(timeline: Timeline, start_ms: int, end_ms: int) -> Record:
 
 
 def _first_and_last_end(windows: Windows, slice_end_ms: Any) -> tuple[Any, Any]:
-    """When the first and the last window end that a slice is in, or that many slices are in.
+    """Return the ends of the first and the last window that contain a slice.
 
-    The others are between them, a step from one to the next.
+    The other windows end in between, one step apart. `slice_end_ms` may also be an array.
     """
     size, step, offset = windows.size_ms, windows.step_ms, windows.offset_ms
     if windows.kind == "HOP":
@@ -109,33 +111,33 @@ def _first_and_last_end(windows: Windows, slice_end_ms: Any) -> tuple[Any, Any]:
 
 
 def window_ends(windows: Windows, slice_end_ms: int) -> range:
-    """The ends of all windows that a slice is in."""
+    """Return the ends of all windows that contain a slice."""
     first, last = _first_and_last_end(windows, slice_end_ms)
     return range(first, last + 1, windows.step_ms)
 
 
 def window_start(windows: Windows, end_ms: Any) -> Any:
-    """The beginning of the window that ends then, or of many."""
+    """Return the start of the window that ends at `end_ms`, which may also be an array."""
     if windows.kind == "CUMULATE":
         return end_ms - 1 - (end_ms - 1 - windows.offset_ms) % windows.size_ms
     return end_ms - windows.size_ms
 
 
 def slice_end(windows: Windows, time_ms: Any) -> Any:
-    """The end of the slice that a time is in, or of many."""
+    """Return the end of the slice that contains `time_ms`, which may also be an array."""
     length = windows.slice_ms
     return time_ms - (time_ms - windows.offset_ms) % length + length
 
 
 class WindowAssignment:
-    """Gives each row once for each window that it is in: a calculation as `Calculation` is one.
+    """Emits each row once per window that contains it. Has the interface of `Calculation`.
 
     Args:
-        time: the column that windows go by; a row without it is in none.
-        zone: see `Timeline`.
-        width: how many columns a row has. Those of its window come behind them, and then its kind,
-            if it has one.
-        output_type: the type of the records that are made.
+        time: The index of the time column. A row in which it is NULL belongs to no window.
+        zone: The time zone of the window bounds. See `Timeline`.
+        width: The number of columns in a row. The window columns are inserted after them and before
+            the row kind, if any.
+        output_type: The type of the output records.
     """
 
     passes = None
@@ -159,11 +161,11 @@ class WindowAssignment:
 
     @property
     def knows_columns(self) -> bool:
-        """Whether it can be carried out on columns: what clocks show only Python knows."""
+        """Whether vectorized execution is possible. Time zone conversion requires Python."""
         return self._timeline.is_utc
 
     def project(self, records: Sequence[Record]) -> list[Record]:
-        """The records with their windows' columns."""
+        """Return each record once per window, with the window columns added."""
         windows, timeline, time, width = self._windows, self._timeline, self._time, self._width
         rows = []
         for record in records:
@@ -175,7 +177,7 @@ class WindowAssignment:
         return rows
 
     def of_columns(self, batch: pa.RecordBatch) -> tuple[pa.RecordBatch, None]:
-        """The same for a batch of columns."""
+        """Assign windows to an Arrow batch. This is the vectorized form of `project`."""
         import numpy as np
         import pyarrow as pa
 
@@ -183,9 +185,9 @@ class WindowAssignment:
 
         if batch.column(self._time).null_count:
             batch = batch.filter(batch.column(self._time).is_valid())
-        moments = batch.column(self._time).cast(pa.timestamp("us")).cast(pa.int64()).to_numpy()
+        times_us = batch.column(self._time).cast(pa.timestamp("us")).cast(pa.int64()).to_numpy()
         windows = self._windows
-        first, last = _first_and_last_end(windows, slice_end(windows, moments // 1000))
+        first, last = _first_and_last_end(windows, slice_end(windows, times_us // 1000))
         counts = (last - first) // windows.step_ms + 1
         ends = first
         if (counts != 1).any():
@@ -194,43 +196,43 @@ class WindowAssignment:
             ends = first[rows] + (np.arange(len(rows)) - before) * windows.step_ms
             batch = batch.take(pa.array(rows))
         columns = [
-            pa.array(one * 1000).cast(pa.timestamp("us"))
-            for one in (window_start(windows, ends), ends, ends - 1)
+            pa.array(bound_ms * 1000).cast(pa.timestamp("us"))
+            for bound_ms in (window_start(windows, ends), ends, ends - 1)
         ]
-        given = batch.columns
-        arrays = [*given[: self._width], *columns, *given[self._width :]]
+        input_columns = batch.columns
+        arrays = [*input_columns[: self._width], *columns, *input_columns[self._width :]]
         return pa.RecordBatch.from_arrays(arrays, schema=arrow_schema(self.output_type)), None
 
 
 class WindowQueryFunction(QueryFunction, ABC):
-    """What a query has of each event-time window, by key: for a `WindowTablesSpec`."""
+    """Accumulates the contents of event-time windows by key, for a `WindowTablesSpec`."""
 
     _timeline: Timeline
 
     def last_ms(self, end_ms: int) -> int:
-        """The last moment of a window: when the watermark has come so far, it is over."""
+        """Return a window's last timestamp. The window closes when the watermark reaches it."""
         return self._timeline.timer_ms(end_ms) - 1
 
     @abstractmethod
     def ends(self, records: Sequence[Record], side: int) -> Sequence[int | None]:
-        """The end of the window that each record of an input is in; None: it is in none."""
+        """Return the window end for each record of an input, or None if it has no window."""
 
     @abstractmethod
     def add(self, held: dict[Any, Any], records: list[tuple[Any, Record]], side: int) -> None:
-        """Add records of an input, each behind its key, to what keys have of a window."""
+        """Add (key, record) pairs from an input to a window's per-key contents."""
 
     @abstractmethod
     def results(self, end_ms: int, held: Iterable[tuple[Any, Any]]) -> Iterator[Record]:
-        """The results of a window that is over, from what each key has of it."""
+        """Yield the results of a closed window from its per-key contents."""
 
 
 class _Aggregation(QueryFunction):
-    """Base of aggregations by key and window.
+    """Base class for aggregations by key and window.
 
     Args:
-        keys: fields of the records, without those of the window.
-        time: the field that windows go by.
-        zone: see `Timeline`.
+        keys: The indices of the key fields, excluding the window fields.
+        time: The index of the time field.
+        zone: The time zone of the window bounds. See `Timeline`.
     """
 
     def __init__(
@@ -249,18 +251,18 @@ class _Aggregation(QueryFunction):
         self.only_reads = all(aggregate.function is None for aggregate in aggregates)
 
     def open(self, runtime_context: RuntimeContext) -> None:
-        """Open the user's functions."""
+        """Open the user-defined aggregate functions."""
         self._aggregator = Aggregator(self._aggregates, self._changes.input_has_row_kind)
         self._aggregator.open(runtime_context)
 
     def close(self) -> None:
-        """Close the user's functions."""
+        """Close the user-defined aggregate functions."""
         self._aggregator.close()
 
     def _results(
         self, start_ms: int, end_ms: int, held: Iterable[tuple[Any, Any]]
     ) -> Iterator[Record]:
-        """What a window gives, from the group of each key; one without rows gives none."""
+        """Yield a window's result row for each key, skipping empty groups."""
         window, count = self._timeline.columns(start_ms, end_ms), len(self._keys)
         for key, group in held:
             if group[0]:
@@ -268,7 +270,7 @@ class _Aggregation(QueryFunction):
 
 
 class TumblingAggregation(_Aggregation, WindowQueryFunction):
-    """Windows of event time that do not overlap; see `_Aggregation`."""
+    """Aggregation over tumbling event-time windows. See `_Aggregation` for the arguments."""
 
     def __init__(self, windows: Windows, *arguments: Any) -> None:
         super().__init__(*arguments)
@@ -286,7 +288,7 @@ class TumblingAggregation(_Aggregation, WindowQueryFunction):
         ]
 
     def add(self, held: dict[Any, Any], records: list[tuple[Any, Record]], side: int) -> None:
-        aggregator, takes_back = self._aggregator, self._changes.takes_back
+        aggregator, is_retraction = self._aggregator, self._changes.takes_back
         for key, record in records:
             group = held.get(key)
             if type(record) is Partial:
@@ -296,7 +298,7 @@ class TumblingAggregation(_Aggregation, WindowQueryFunction):
                 continue
             if group is None:
                 group = held[key] = aggregator.start()
-            if takes_back(record):
+            if is_retraction(record):
                 aggregator.retract(group, record)
             else:
                 aggregator.add(group, record)
@@ -306,11 +308,11 @@ class TumblingAggregation(_Aggregation, WindowQueryFunction):
 
 
 class _Windowed(_Aggregation, KeyedProcessFunction):
-    """Base of aggregations whose windows have timers.
+    """Base class for aggregations that close their windows with timers.
 
     Args:
-        in_event_time: windows end by event time, or by the clock.
-        arguments: see `_Aggregation`.
+        in_event_time: Whether windows use event time rather than processing time.
+        arguments: The arguments of `_Aggregation`.
     """
 
     def __init__(self, in_event_time: bool, *arguments: Any) -> None:
@@ -328,7 +330,7 @@ class _Windowed(_Aggregation, KeyedProcessFunction):
         return timers.current_processing_time()
 
     def _ask(self, ctx: KeyedProcessFunction.Context, end_ms: int) -> None:
-        """Ask for `on_timer` when the window is over."""
+        """Register a timer for the end of the window."""
         timers, due_ms = ctx.timer_service(), self._timeline.timer_ms(end_ms) - 1
         if self._in_event_time:
             timers.register_event_time_timer(due_ms)
@@ -343,7 +345,7 @@ class _Windowed(_Aggregation, KeyedProcessFunction):
 
 
 class SlicedAggregation(_Windowed):
-    """Tumbling, sliding and cumulative windows."""
+    """Slice-based aggregation over tumbling, sliding and cumulative windows."""
 
     def __init__(self, windows: Windows, *arguments: Any) -> None:
         super().__init__(*arguments)
@@ -368,8 +370,12 @@ class SlicedAggregation(_Windowed):
             else:
                 now = self._now(ctx)
                 ends = window_ends(self._windows, end)
-                left = (one for one in ends if self._timeline.timer_ms(one) - 1 > now)
-                open_end = next(left, None)
+                open_ends = (
+                    window_end
+                    for window_end in ends
+                    if self._timeline.timer_ms(window_end) - 1 > now
+                )
+                open_end = next(open_ends, None)
                 if open_end is None:
                     self._late.inc()  # the row is late for all of its windows
                     return
@@ -382,40 +388,50 @@ class SlicedAggregation(_Windowed):
         self._slices.put(end, group)
 
     def on_timer(self, timestamp: int, ctx: KeyedProcessFunction.OnTimerContext) -> list[Record]:
-        """Give the result of a window that is over, in a batch those of all; forget old slices."""
+        """Emit the closed windows (all windows in batch mode) and remove expired slices."""
         windows, key, slices = self._windows, ctx.get_current_key(), sorted(self._slices.keys())
         if self._changes.at_end:
-            groups = {one: self._slices.get(one) for one in slices}
+            groups = {slice_end_ms: self._slices.get(slice_end_ms) for slice_end_ms in slices}
             self._slices.clear()
-            all_ends = sorted({end for one in slices for end in window_ends(windows, one)})
+            all_ends = sorted(
+                {end for slice_end_ms in slices for end in window_ends(windows, slice_end_ms)}
+            )
             return [row for end in all_ends for row in self._result(key, end, groups)]
         first, last = self._timeline.shown_ms(timestamp + 1)
-        groups = {one: self._slices.get(one) for one in slices if one <= last}
-        left = [one for one in slices if window_ends(windows, one)[-1] > last]
-        for one in slices[: len(slices) - len(left)]:
-            self._slices.remove(one)
-        if left:
+        groups = {
+            slice_end_ms: self._slices.get(slice_end_ms)
+            for slice_end_ms in slices
+            if slice_end_ms <= last
+        }
+        remaining = [
+            slice_end_ms for slice_end_ms in slices if window_ends(windows, slice_end_ms)[-1] > last
+        ]
+        for slice_end_ms in slices[: len(slices) - len(remaining)]:
+            self._slices.remove(slice_end_ms)
+        if remaining:
             self._ask(
                 ctx,
                 next(
-                    window_end for window_end in window_ends(windows, left[0]) if window_end > last
+                    window_end
+                    for window_end in window_ends(windows, remaining[0])
+                    if window_end > last
                 ),
             )
-        over = {last}
+        closed_ends = {last}
         if first < last:
-            ends = {end for one in groups for end in window_ends(windows, one)}
-            over = {end for end in ends if first <= end <= last}
-        return [row for end in sorted(over) for row in self._result(key, end, groups)]
+            ends = {end for slice_end_ms in groups for end in window_ends(windows, slice_end_ms)}
+            closed_ends = {end for end in ends if first <= end <= last}
+        return [row for end in sorted(closed_ends) for row in self._result(key, end, groups)]
 
     def _result(self, key: Any, end: int, groups: dict[int, Any]) -> Iterable[Record]:
-        """The result of the window that ends then, from its slices."""
+        """Return the result of the window that ends at `end` by merging its slices."""
         start = window_start(self._windows, end)
-        inside = [group for one, group in groups.items() if start < one <= end]
+        inside = [group for slice_end_ms, group in groups.items() if start < slice_end_ms <= end]
         return self._results(start, end, [(key, self._aggregator.merged(inside))]) if inside else ()
 
 
 class SessionAggregation(_Windowed):
-    """Sessions: windows that end when nothing came for some time."""
+    """Aggregation over session windows, which close after a gap of inactivity."""
 
     def __init__(self, gap_ms: int, *arguments: Any) -> None:
         super().__init__(*arguments)
@@ -427,7 +443,7 @@ class SessionAggregation(_Windowed):
         self._sessions = runtime_context.get_state(self._changes.value_state("sessions"))
 
     def process_element(self, value: Record, ctx: KeyedProcessFunction.Context) -> None:
-        """Count the record in its session, which may join others."""
+        """Add the record to its session, merging the sessions that it connects."""
         if value[self._time] is None:
             return
         start = self._timeline.local_ms(value[self._time])
@@ -437,17 +453,17 @@ class SessionAggregation(_Windowed):
         if not joined and self._timeline.timer_ms(end) - 1 <= self._now(ctx):
             self._late.inc()  # the row is too late to begin a session
             return
-        group = self._joined([one[2] for one in joined], value)
+        group = self._joined([session[2] for session in joined], value)
         start, end = (
-            min([start, *[one[0] for one in joined]]),
-            max([end, *[one[1] for one in joined]]),
+            min([start, *[session[0] for session in joined]]),
+            max([end, *[session[1] for session in joined]]),
         )
         sessions = [session for session in sessions if session not in joined]
         self._sessions.update([*sessions, (start, end, group)])
         self._ask(ctx, end)
 
     def _joined(self, groups: list[Any], value: Record) -> Any:
-        """The groups of sessions that a record joins as one, with the record."""
+        """Merge the groups of the sessions that a record connects, and add the record."""
         group = self._aggregator.merged(groups or [self._aggregator.start()])
         self._count(group, value)
         return group
@@ -458,25 +474,25 @@ class SessionAggregation(_Windowed):
         now = self._timeline.local_ms(to_time(timestamp + 1))
         sessions = self._sessions.value() or []
         ended = sorted(
-            [session for session in sessions if session[1] <= now], key=lambda one: one[1]
+            [session for session in sessions if session[1] <= now], key=lambda session: session[1]
         )
-        left = [session for session in sessions if session[1] > now]
+        remaining = [session for session in sessions if session[1] > now]
         if not ended:
             return
-        if left:
-            self._sessions.update(left)
+        if remaining:
+            self._sessions.update(remaining)
         else:
             self._sessions.clear()
         for start, end, group in ended:
             yield from self._ended(ctx.get_current_key(), start, end, group)
 
     def _ended(self, key: Any, start: int, end: int, group: Any) -> Iterable[Record]:
-        """The result of a session."""
+        """Return the result of a closed session."""
         return self._results(start, end, [(key, group)])
 
 
 class SessionRows(SessionAggregation):
-    """Gives each record with its session, when that is over: nobody knows it before."""
+    """Emits each record with its session's bounds, which are known only when it closes."""
 
     def open(self, runtime_context: RuntimeContext) -> None:
         super().open(runtime_context)
@@ -489,14 +505,17 @@ class SessionRows(SessionAggregation):
 
     def _ended(self, key: Any, start: int, end: int, group: Any) -> Iterator[Record]:
         window = self._timeline.columns(start, end)
-        for time in sorted([one for one in self._rows if start <= one < end]):
+        for time in sorted([time_ms for time_ms in self._rows if start <= time_ms < end]):
             for record in self._rows.get(time) or []:
                 yield record + window
             self._rows.remove(time)
 
 
 class WindowGroupAggregation(_Windowed):
-    """Windows that rows have already: their end is in the field `time`, their start before it."""
+    """Aggregation over windows that are already assigned to the rows.
+
+    The window end is in the field at index `time`, and the window start is in the preceding field.
+    """
 
     def open(self, runtime_context: RuntimeContext) -> None:
         super().open(runtime_context)
@@ -504,10 +523,10 @@ class WindowGroupAggregation(_Windowed):
         self._groups = runtime_context.get_map_state(self._changes.map_state("windows"))
 
     def _ending(self, end: int) -> dict[int, list[Any]]:
-        """The groups of the windows that end then, by their start."""
-        held = self._groups.get(end) or {}
-        # Version 0.1.0 of flowyarn kept a single (start, group) pair.
-        return dict([held]) if isinstance(held, tuple) else held
+        """Return the groups of the windows that end at `end`, keyed by window start."""
+        stored = self._groups.get(end) or {}
+        # Version 0.1.0 of flowyarn stored a single (start, group) pair.
+        return dict([stored]) if isinstance(stored, tuple) else stored
 
     def process_element(self, value: Record, ctx: KeyedProcessFunction.Context) -> None:
         start, end = to_ms(value[self._time - 1]), to_ms(value[self._time])
@@ -524,9 +543,11 @@ class WindowGroupAggregation(_Windowed):
     def on_timer(
         self, timestamp: int, ctx: KeyedProcessFunction.OnTimerContext
     ) -> Iterator[Record]:
-        """Windows are over: those of an end, or of several where clocks jump."""
+        """Emit the closed windows. At a DST change, one timer may cover several window ends."""
         first, last = self._timeline.shown_ms(timestamp + 1)
-        for end in sorted([one for one in self._groups if first <= one <= last]):
+        for end in sorted(
+            [window_end for window_end in self._groups if first <= window_end <= last]
+        ):
             groups = self._ending(end)
             self._groups.remove(end)
             for start, group in sorted(groups.items()):
@@ -534,7 +555,11 @@ class WindowGroupAggregation(_Windowed):
 
 
 def aggregation(windows: Windows | None, *arguments: Any) -> KeyedProcessFunction:
-    """What aggregates by windows; None: by those that rows have. For the others see `_Windowed`."""
+    """Create the aggregation function for `windows`.
+
+    If `windows` is None, the rows already contain their windows. See `_Windowed` for the other
+    arguments.
+    """
     if windows is None:
         return WindowGroupAggregation(*arguments)
     if windows.kind == "SESSION":

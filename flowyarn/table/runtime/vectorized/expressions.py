@@ -1,7 +1,8 @@
-"""Expressions on Arrow's columns: as far as Arrow gives the very values that Python gives.
+"""Vectorized evaluation of expressions for which Arrow's results equal Python's exactly.
 
-What has no such form is left to rows (`row_projection`), and so is a batch for which Arrow raises
-an error: only the rows tell whether the value was asked for at all.
+Other expressions fall back to row-by-row evaluation (`row_projection`). So does a batch for which
+Arrow raises an error, because only row-by-row evaluation can determine whether the failing value is
+needed at all.
 """
 
 from __future__ import annotations
@@ -26,7 +27,7 @@ from flowyarn.table.plan.expressions import (
 )
 from flowyarn.table.runtime.evaluation.types import arrow_type
 
-#: Computes an expression for a batch: an array, or a scalar.
+#: Evaluates an expression on a batch and returns an array or a scalar.
 Column = Callable[[pa.RecordBatch], Any]
 
 #: Data types whose values Arrow holds unchanged.
@@ -54,11 +55,11 @@ _COMPARISONS: Final = {
 
 
 class NotVectorizable(Exception):
-    """An expression has to be carried out on rows."""
+    """Raised if an expression must be evaluated row by row."""
 
 
 def _ascii_only(function: Callable[[Any], Any]) -> Callable[[Any], Any]:
-    """Python and Arrow agree on letters of ASCII; of others they do not always."""
+    """Restrict a string function to ASCII input, on which Python and Arrow always agree."""
 
     def apply(texts: Any) -> Any:
         if not pc.all(pc.string_is_ascii(texts), skip_nulls=True, min_count=0).as_py():
@@ -82,10 +83,10 @@ _FUNCTIONS: Final[dict[str, Callable[..., Any]]] = {
 
 @singledispatch
 def column(expression: Expression) -> Column:
-    """What computes an expression for a batch.
+    """Compile an expression to a function that evaluates it on a batch.
 
     Raises:
-        NotVectorizable: it has no form on columns.
+        NotVectorizable: If the expression has no vectorized implementation.
     """
     raise NotVectorizable
 
@@ -103,13 +104,14 @@ def _(expression: Constant) -> Column:
 
 @column.register
 def _(expression: CastTo) -> Column:
-    given, wanted = expression.value.data_type, expression.data_type
-    widens = given.name in INTEGERS and (
-        wanted.name == "DOUBLE" or INTEGERS.get(wanted.name, 0) >= INTEGERS[given.name]
+    source_type, target_type = expression.value.data_type, expression.data_type
+    widens = source_type.name in INTEGERS and (
+        target_type.name == "DOUBLE"
+        or INTEGERS.get(target_type.name, 0) >= INTEGERS[source_type.name]
     )
-    if not widens and not (given.name in TEXTS and wanted.name == "VARCHAR"):
+    if not widens and not (source_type.name in TEXTS and target_type.name == "VARCHAR"):
         raise NotVectorizable
-    return _operand(expression.value, wanted)
+    return _operand(expression.value, target_type)
 
 
 @column.register
@@ -153,12 +155,12 @@ def _(expression: Apply) -> Column:
 def _like(text: Expression, pattern: str | None) -> Column:
     if pattern is None or "\\" in pattern:
         raise NotVectorizable
-    texts = _operand(text, text.data_type)
-    return lambda batch: pc.match_like(texts(batch), pattern)
+    strings = _operand(text, text.data_type)
+    return lambda batch: pc.match_like(strings(batch), pattern)
 
 
 def _moment(number: Expression, precision: Expression | None = None) -> Column:
-    """Points in time of whole numbers."""
+    """Compile TO_TIMESTAMP_LTZ for integer seconds or milliseconds since the epoch."""
     digits = 3 if precision is None else None
     if isinstance(precision, Constant):
         digits = precision.value
@@ -178,7 +180,7 @@ def _moment(number: Expression, precision: Expression | None = None) -> Column:
 
 
 def _fitted(texts: Column, precision: int, scale: int) -> Column:
-    """Numbers, which are texts in columns, with as many digits as a DECIMAL has."""
+    """Compile the conversion of a column of numeric strings to a rounded DECIMAL."""
 
     def fit(batch: pa.RecordBatch) -> Any:
         exact = texts(batch).cast(_EXACT)
@@ -193,9 +195,9 @@ def _applied(
     arguments: tuple[Expression, ...],
     data_type: DataType | None = None,
 ) -> Column:
-    """A function of arguments that are all cast to one type, or are of their own."""
+    """Compile a function call, casting all arguments to `data_type` if it is specified."""
     columns = [_operand(argument, data_type or argument.data_type) for argument in arguments]
-    return lambda batch: function(*[one(batch) for one in columns])
+    return lambda batch: function(*[operand(batch) for operand in columns])
 
 
 def _plain(data_type: DataType) -> pa.DataType:
@@ -205,7 +207,7 @@ def _plain(data_type: DataType) -> pa.DataType:
 
 
 def _operand(expression: Expression, wanted: DataType) -> Column:
-    """An expression to be computed with, as values of a type."""
+    """Compile an operand and cast its values to the type `wanted`."""
     if expression.data_type.name in FLOATS and expression.data_type.name != "DOUBLE":
         raise NotVectorizable
     _plain(expression.data_type) if expression.data_type.name != "NULL" else None
@@ -225,7 +227,7 @@ def _operand(expression: Expression, wanted: DataType) -> Column:
 
 
 def full(values: Any, count: int) -> pa.Array:
-    """An array; one value becomes as many as there are rows."""
+    """Return `values` as an array, repeating a scalar `count` times."""
     if isinstance(values, pa.Scalar):
         return pa.repeat(values, count)
     return values

@@ -1,7 +1,7 @@
-"""Records of the same key as one, before they travel: aggregates of whole columns, by Arrow.
+"""Vectorized pre-aggregation with Arrow, which combines records by key before the shuffle.
 
-Flink calls it the local phase of an aggregation. Sums of floats are added in another order than one
-by one, as they are there.
+Flink calls this the local phase of an aggregation. As in Flink, floats are summed in a different
+order than in row-by-row processing.
 """
 
 from __future__ import annotations
@@ -33,22 +33,25 @@ def may_combine(
     aggregates: tuple[Aggregate, ...],
     windows: Windows | None,
 ) -> bool:
-    """Whether Arrow's aggregates are those of SQL, and their states those of `Aggregator`."""
+    """Return whether Arrow can compute the aggregates with SQL semantics.
+
+    The resulting accumulators must also match those of `Aggregator`.
+    """
     if keys != tuple(range(len(keys))) or (windows is not None and windows.kind == "SESSION"):
         return False
     if any(types[key].name not in _KEYS for key in keys):
         return False
     for aggregate in aggregates:
-        kinds = [types[index].name for index in aggregate.arguments]
-        fits = {
-            "COUNT": len(kinds) <= 1,
-            "SUM": kinds and kinds[0] in _SUMMED,
-            "AVG": kinds and kinds[0] in _SUMMED,
-            "MIN": kinds and kinds[0] in _COMPARED,
-            "MAX": kinds and kinds[0] in _COMPARED,
+        type_names = [types[index].name for index in aggregate.arguments]
+        supported = {
+            "COUNT": len(type_names) <= 1,
+            "SUM": type_names and type_names[0] in _SUMMED,
+            "AVG": type_names and type_names[0] in _SUMMED,
+            "MIN": type_names and type_names[0] in _COMPARED,
+            "MAX": type_names and type_names[0] in _COMPARED,
         }.get(aggregate.name)
         if (
-            not fits
+            not supported
             or aggregate.distinct
             or aggregate.condition is not None
             or aggregate.function is not None
@@ -58,12 +61,12 @@ def may_combine(
 
 
 class LocalAggregate:
-    """Makes `Partial`s of columns.
+    """Computes partial aggregates (`Partial`) from Arrow record batches.
 
     Args:
-        keys: how many columns are the key; they stand first.
-        windows: by the column `time`; None: there are none.
-        type_info: the records' type.
+        type_info: The type of the records.
+        keys: The number of leading columns that form the key.
+        windows: The windows over the column `time`, or None for a non-windowed aggregation.
     """
 
     def __init__(
@@ -81,22 +84,25 @@ class LocalAggregate:
         self._time = time
 
     def of_columns(self, batches: list[pa.RecordBatch]) -> list[Partial] | None:
-        """One for each key and slice; None where only rows give the very result."""
+        """Return one `Partial` per key and slice.
+
+        Returns None if only row-by-row processing produces the exact result.
+        """
         import pyarrow as pa
 
-        given = pa.Table.from_batches(batches)
-        columns = {f"k{index}": given.column(index) for index in range(self._keys)}
+        input_table = pa.Table.from_batches(batches)
+        columns = {f"k{index}": input_table.column(index) for index in range(self._keys)}
         if self._windows is not None:
-            ends = self._slice_ends(given)
+            ends = self._slice_ends(input_table)
             if ends is None:
                 return None
             columns["end"] = ends
         names = list(columns)
-        wanted: list[tuple[Any, str]] = [([], "count_all")]
+        aggregations: list[tuple[Any, str]] = [([], "count_all")]
         for number, aggregate in enumerate(self._aggregates):
             if not aggregate.arguments:
                 continue
-            column = given.column(aggregate.arguments[0])
+            column = input_table.column(aggregate.arguments[0])
             if aggregate.name in ("SUM", "AVG") and not _sums_fit(column):
                 return None
             if aggregate.name in ("MIN", "MAX") and _has_nan(column):
@@ -104,9 +110,9 @@ class LocalAggregate:
             columns[f"a{number}"] = column
             functions = {"COUNT": ("count",), "MIN": ("min",), "MAX": ("max",)}
             for function in functions.get(aggregate.name, ("sum", "count")):
-                wanted.append((f"a{number}", function))
+                aggregations.append((f"a{number}", function))
         table = pa.table(columns)
-        combined = table.group_by(names, use_threads=False).aggregate(wanted)
+        combined = table.group_by(names, use_threads=False).aggregate(aggregations)
         lists = {name: combined.column(name).to_pylist() for name in combined.column_names}
         counts = lists["count_all"]
         states = [
@@ -114,12 +120,12 @@ class LocalAggregate:
             for number, aggregate in enumerate(self._aggregates)
         ]
         groups = zip(counts, *states, strict=True)
-        ends_of = lists["end"] if self._windows is not None else [0] * len(counts)
+        group_ends = lists["end"] if self._windows is not None else [0] * len(counts)
         keys = [lists[f"k{index}"] for index in range(self._keys)]
-        return list(map(Partial, zip(*keys, ends_of, groups, strict=True)))
+        return list(map(Partial, zip(*keys, group_ends, groups, strict=True)))
 
     def _states(self, number: int, aggregate: Aggregate, lists: dict[str, list[Any]]) -> list[Any]:
-        """The aggregate's state of each group, as its `Kernel` has it."""
+        """Return the aggregate's accumulator for each group, in the format of its `Kernel`."""
         if not aggregate.arguments:
             return lists["count_all"]
         if aggregate.name in ("COUNT", "MIN", "MAX"):
@@ -128,7 +134,7 @@ class LocalAggregate:
         return [(total or 0, count) for total, count in zip(sums, counts, strict=True)]
 
     def _slice_ends(self, given: pa.Table) -> pa.Array | None:
-        """The end of each record's slice, in ms; None where a time is missing or before 1970."""
+        """Return the end of each record's slice in milliseconds, or None if any time is NULL."""
         import numpy as np
         import pyarrow as pa
 
@@ -142,7 +148,7 @@ class LocalAggregate:
 
 
 def _has_nan(column: pa.ChunkedArray) -> bool:
-    """Whether there is a NaN, which Arrow leaves out where it looks for extremes."""
+    """Return whether the column contains NaN, which Arrow's min and max ignore."""
     import pyarrow as pa
     import pyarrow.compute as pc
 
@@ -150,7 +156,7 @@ def _has_nan(column: pa.ChunkedArray) -> bool:
 
 
 def _sums_fit(column: pa.ChunkedArray) -> bool:
-    """Whether no sum of some of these numbers needs more than 64 bits."""
+    """Return whether every partial sum of the column is guaranteed to fit in 64 bits."""
     import pyarrow as pa
     import pyarrow.compute as pc
 

@@ -1,5 +1,6 @@
-"""The SQL gateway: sessions of SQL for others' tools, by Flink's REST API.
+"""The SQL gateway, which serves SQL sessions to external tools through Flink's REST API.
 
-`sessions` holds them, `operations` runs a statement and keeps its rows until they are fetched,
-`values` writes types and rows as Flink does, and `server` is the process.
+`sessions` manages the sessions. `operations` runs a statement and buffers its rows until they are
+fetched. `values` serializes types and rows in Flink's format. `server` is the entry point of the
+process.
 """

@@ -1,4 +1,4 @@
-"""A statement that runs, and its rows until they are fetched."""
+"""Gateway operations, which run a statement and buffer its rows until they are fetched."""
 
 from __future__ import annotations
 
@@ -21,23 +21,25 @@ from flowyarn.tools.sql.gateway.values import TEXT
 
 logger = logging.getLogger(__name__)
 
-#: Rows of a page, and those that wait beside it: a client that pauses holds the job up.
+#: Maximum rows per page, and in the buffer for the next page. A client that stops fetching
+#: backpressures the job.
 PAGE_ROWS: Final = 5_000
-#: A page is waited for so long (s), so that clients which ask at once again do not do so in vain.
+#: Time in seconds to wait for rows, so that clients that poll in a tight loop get fewer empty
+#: pages.
 PAGE_WAIT_S: Final = 0.5
 
 RUNNING, FINISHED, ERROR, CANCELED, CLOSED = "RUNNING", "FINISHED", "ERROR", "CANCELED", "CLOSED"
 
 
 class Page(Struct, frozen=True):
-    """Some rows of a result.
+    """One page of a statement's result.
 
     Attributes:
-        fields: the columns; None: the statement has not begun to give anything.
-        rows: in their order.
-        is_last: there are no rows any more, nor in it.
-        is_query: they are those of a query.
-        job_id: of the job behind the statement; None: there is none.
+        fields: The columns, or None if the result is not available yet.
+        rows: The rows, in order.
+        is_last: Whether this page marks the end of the result. The last page has no rows.
+        is_query: Whether the statement is a query.
+        job_id: The ID of the statement's job, or None if there is no job.
     """
 
     fields: tuple[RowField, ...] | None
@@ -48,16 +50,17 @@ class Page(Struct, frozen=True):
 
 
 class Operation:
-    """One statement, on a thread of its own.
+    """A statement that runs on its own thread.
 
     Args:
-        execute: carries it out.
-        is_query: it gives the rows of a table.
-        after: the statement before it in its session, which has to be carried out first: clients do
-            not wait for a SET.
+        execute: The function that executes the statement.
+        is_query: Whether the statement is a query that returns the rows of a table.
+        after: The event of the session's previous statement, which must be executed first. Clients
+            do not wait for a SET to complete.
 
     Attributes:
-        carried_out: set when it was, or has failed; its rows may still come.
+        carried_out: Set when the statement has been executed or has failed. Rows may still arrive
+            afterward.
     """
 
     def __init__(
@@ -78,29 +81,33 @@ class Operation:
         self._client: JobClient | None = None
         self._rows: deque[Row] = deque()
         self._complete = False
-        #: The last page, and its number: a client may ask for it again.
+        #: The most recent page and its number, cached because a client may request it again.
         self._page = Page(None)
         self._number = -1
         threading.Thread(target=self._run, name="sql-operation", daemon=True).start()
 
     @property
     def status(self) -> str:
-        """As Flink calls it: FINISHED as soon as there is a result, however long its rows take."""
+        """The status as in Flink: FINISHED once a result exists, even if rows are still
+        arriving.
+        """
         return self._status
 
     def page(self, number: int) -> Page:
-        """A page of the result: the next one, or the last one again.
+        """Return the next page of the result, or the most recent page again.
 
-        Waits a moment for its rows. What it tells before the statement gives anything is no page.
+        Waits briefly for rows. If the result is not available yet, returns a placeholder that does
+        not advance the page number.
 
         Raises:
-            SqlError: there is no such page, or not any more; or the statement was cancelled.
-            FlowyarnError: the statement has failed.
+            SqlError: If the page does not exist or is no longer available, or the statement was
+                canceled.
+            FlowyarnError: If the statement failed.
         """
         with self._changed:
             if number == self._number + 1:
                 self._changed.wait_for(lambda: self._rows or self._complete, PAGE_WAIT_S)
-            # Another request may have taken the page meanwhile: a client that asks twice.
+            # A duplicate request from the client may have fetched the page in the meantime.
             if number == self._number:
                 return self._page
             if number != self._number + 1 or self._page.is_last:
@@ -111,8 +118,8 @@ class Operation:
             if self._fields is None:
                 return Page(None)
             is_last = self._complete and not self._rows
-            taken = min(len(self._rows), PAGE_ROWS)
-            rows = tuple(self._rows.popleft() for _ in range(taken))
+            row_count = min(len(self._rows), PAGE_ROWS)
+            rows = tuple(self._rows.popleft() for _ in range(row_count))
             job_id = str(self._client.get_job_id()) if self._client else None
             self._page = Page(self._fields, rows, is_last, self._is_query, job_id)
             self._number = number
@@ -120,10 +127,10 @@ class Operation:
             return self._page
 
     def wait(self) -> None:
-        """Wait until the statement is through.
+        """Wait for the statement to complete.
 
         Raises:
-            FlowyarnError: it has failed, or was cancelled.
+            FlowyarnError: If the statement failed or was canceled.
         """
         with self._changed:
             self._changed.wait_for(lambda: self._complete or self._is_ended)
@@ -132,17 +139,17 @@ class Operation:
                 raise self._error
 
     def end(self, status: str) -> None:
-        """Cancel it, or close it: a query's job ends with it, one that writes tables goes on."""
+        """Cancel or close the operation. A query's job is canceled, but an INSERT job continues."""
         with self._changed:
             if not self._complete or status == CLOSED:
                 self._status = status
             client = None if self._complete else self._client
             self._changed.notify_all()
         if client is not None and self._is_query:
-            with suppress(FlowyarnError):  # the job may be over by itself
+            with suppress(FlowyarnError):  # the job may have terminated already
                 client.cancel().result()
 
-    # ------------------------------------------------------------------------------- its thread
+    # ---------------------------------------------------------------------------- operation thread
 
     def _run(self) -> None:
         error: FlowyarnError | None = None
@@ -150,7 +157,7 @@ class Operation:
             try:
                 if self._after is not None:
                     self._after.wait()
-                # Who has cancelled it meanwhile does not want it to begin.
+                # Do not start a statement that was canceled in the meantime.
                 result = None if self._is_ended else self._execute()
             finally:
                 self.carried_out.set()
@@ -158,10 +165,10 @@ class Operation:
                 self._take(result)
         except FlowyarnError as raised:
             error = raised
-        except Exception as raised:  # user's code may raise anything; the client gets the error
+        except Exception as raised:  # user code may raise anything; report it to the client
             logger.exception("a statement failed")
             error = SqlError(f"the statement failed: {type(raised).__name__}: {raised}")
-        if error is not None:  # it may quote a URL or a line of the statement
+        if error is not None:  # the error may quote a URL or a line of the statement
             error.message = without_secrets(error.message)
             error.detail = error.detail and without_secrets(error.detail)
         with self._changed:
@@ -172,16 +179,18 @@ class Operation:
 
     @property
     def _is_ended(self) -> bool:
-        """Whether nobody wants it any more."""
+        """Whether the operation was canceled or closed."""
         return self._status in (CANCELED, CLOSED)
 
     def _refuse_ended(self) -> None:
-        """Rows of a cancelled statement must not be taken for all of them."""
+        """Raise if canceled or closed, so that a partial result is not mistaken for a complete
+        result.
+        """
         if self._is_ended:
             raise SqlError(f"the statement was {self._status.lower()} before its end")
 
     def _take(self, result: TableResult) -> None:
-        """Take over what a statement gives: rows, a job's id, or that it is done."""
+        """Buffer the statement's result, which is its rows, its job ID or "OK"."""
         client, fields, rows = result.get_job_client(), result.fields, result.collect()
         with self._changed:
             self._client = client

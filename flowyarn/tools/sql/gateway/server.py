@@ -1,4 +1,4 @@
-"""The SQL gateway's process: python -m flowyarn.tools.sql.gateway.server [-D key=value]"""
+"""The SQL gateway process: python -m flowyarn.tools.sql.gateway.server [-D key=value]"""
 
 from __future__ import annotations
 
@@ -19,10 +19,10 @@ from flowyarn_engine.entrypoint.sql_gateway import serve_gateway
 
 
 async def serve(configuration: Configuration, stop: asyncio.Event) -> None:
-    """Serve sessions whose jobs go to the cluster of the configuration, until `stop` is set.
+    """Serve SQL sessions that submit jobs to the configured cluster, until `stop` is set.
 
     Raises:
-        ClusterError: the port is in use.
+        ClusterError: If the port is in use.
     """
     values = configuration.to_dict()
     target = values.get("execution.target", "remote")
@@ -40,12 +40,12 @@ async def serve(configuration: Configuration, stop: asyncio.Event) -> None:
         closing.cancel()
         with contextlib.suppress(asyncio.CancelledError):
             await closing
-        # Nobody could read their rows any more, and jobs of queries would wait for that for ever.
+        # Query jobs would otherwise wait indefinitely for a client to fetch their rows.
         await asyncio.to_thread(sessions.close_all)
 
 
 def _cluster(values: Mapping[str, str]) -> RestClient:
-    """What reaches the cluster's JobManager, wherever it is now."""
+    """Return a REST client for the cluster's current JobManager."""
     if values.get("execution.target") == "yarn-session":
         from flowyarn.deployment.yarn.yarn_cluster import YarnCluster
 
@@ -60,7 +60,7 @@ async def _close_idle(sessions: SqlSessions) -> None:
 
 
 def main(arguments: Sequence[str] | None = None) -> int:
-    """Run the process, with these arguments or its own."""
+    """Run the gateway with `arguments`, or with the command-line arguments by default."""
     return run_process("sqlgateway", serve, arguments)
 
 

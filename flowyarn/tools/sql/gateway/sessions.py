@@ -1,4 +1,4 @@
-"""Sessions of SQL, and what is asked of them."""
+"""SQL gateway sessions and the handling of their requests."""
 
 from __future__ import annotations
 
@@ -26,17 +26,17 @@ from flowyarn.tools.sql.gateway.values import columns, rows_as
 from flowyarn.tools.sql.job_statements import show_jobs, stop_job
 from flowyarn_engine.entrypoint.sql_gateway import Gateway
 
-#: The types of results: a page that is not ready, one with rows, and the last one.
+#: The result types: not ready, a page of rows, and end of stream.
 _NOT_READY, _PAYLOAD, _LAST = "NOT_READY", "PAYLOAD", "EOS"
 
 
 class SqlSession:
-    """One session: its tables, its options, and the statements that it executes.
+    """A gateway session with its own tables, configuration and operations.
 
     Args:
-        properties: options that are set at its beginning; what is no option of ours is left out,
-            since clients send all that they are configured with.
-        cluster: gives what reaches the cluster.
+        properties: The initial options. Unknown options are ignored, because clients send their
+            entire configuration.
+        cluster: A function that returns the cluster's REST client.
     """
 
     def __init__(self, properties: Mapping[str, str], cluster: Callable[[], RestClient]) -> None:
@@ -45,7 +45,8 @@ class SqlSession:
         self._configuration = self._environment.get_config().get_configuration()
         self._cluster = cluster
         self._lock = threading.Lock()
-        #: Held while a statement takes its place behind the last one, or the session is closed.
+        #: Held while queuing a statement after the previous statement, and while closing the
+        #: session.
         self._order = threading.Lock()
         self._is_closed = False
         self.operations: dict[str, Operation] = {}
@@ -54,7 +55,7 @@ class SqlSession:
         self._set({key: value for key, value in properties.items() if find(key) is not None})
 
     def _set(self, properties: Mapping[str, str]) -> dict[str, str]:
-        """Set options; gives them by the names that they have now."""
+        """Set options and return them under their current, non-deprecated keys."""
         checked, _ = check(properties)
         for key, value in checked.items():
             self._configuration.set_string(key, value)
@@ -66,15 +67,16 @@ class SqlSession:
         return self._configuration.to_dict()
 
     def begin(self, handle: str, statement: str, properties: Mapping[str, str]) -> Operation:
-        """Execute a statement.
+        """Start executing a statement and return its operation.
 
         Args:
-            handle: by which its operation is known.
-            statement: one, with or without its semicolon.
-            properties: options that hold for it alone.
+            handle: The identifier of the new operation.
+            statement: A single statement, with or without a trailing semicolon.
+            properties: Options that apply only to this statement.
 
         Raises:
-            SqlError: there is none, or there are several; or the session is closed.
+            SqlError: If `statement` does not contain exactly one statement, or the session is
+                closed.
         """
         nodes = list(parse_statements(statement))
         if len(nodes) != 1:
@@ -109,7 +111,7 @@ class SqlSession:
                     self._set(before)
 
     def write(self, page: Page, *, text: bool) -> dict[str, Any]:
-        """The rows of a page as `results` of an answer."""
+        """Serialize a page as the `results` field of a response."""
         zone = time_zone(self._environment.get_config().get_local_timezone())
         write = rows_as(page.fields or (), text=text, zone=zone)
         return {
@@ -119,7 +121,7 @@ class SqlSession:
         }
 
     def completions(self, begun: str) -> list[str]:
-        """Names and words that begin like the last word of a text."""
+        """Return the names and keywords that complete the last word of `begun`."""
         word = begun.split(" ")[-1]
         with self._lock:
             names: Iterable[str] = [
@@ -127,11 +129,11 @@ class SqlSession:
                 *self._environment.list_user_defined_functions(),
             ]
         words = sorted({*RESERVED, *function_names()})
-        found = [name for name in names if name.startswith(word)]
-        return found + [one for one in words if word and one.startswith(word.upper())]
+        matches = [name for name in names if name.startswith(word)]
+        return matches + [keyword for keyword in words if word and keyword.startswith(word.upper())]
 
     def close(self) -> None:
-        """End its queries; jobs that write tables go on."""
+        """Close the session and cancel its queries. Jobs that write to tables keep running."""
         with self._order:
             self._is_closed = True
         for operation in self.operations.values():
@@ -139,12 +141,12 @@ class SqlSession:
 
 
 class SqlSessions(Gateway):
-    """All sessions of a gateway.
+    """The session manager of a gateway.
 
     Args:
-        cluster: gives what reaches the cluster.
-        idle_s: who is not heard of for so long is closed; 0: never.
-        most: how many there may be; 0: any number.
+        cluster: A function that returns the cluster's REST client.
+        idle_s: The idle time in seconds after which a session is closed. 0 disables the timeout.
+        most: The maximum number of sessions. 0 means unlimited.
     """
 
     def __init__(self, cluster: Callable[[], RestClient], idle_s: float, most: int) -> None:
@@ -170,12 +172,12 @@ class SqlSessions(Gateway):
         session.close()
 
     def close_all(self) -> None:
-        """Close every session: the gateway ends."""
+        """Close all sessions when the gateway shuts down."""
         for handle in list(self._sessions):
             self.close(handle)
 
     def close_idle(self) -> None:
-        """Close the sessions whose clients are gone."""
+        """Close the sessions that have exceeded the idle timeout."""
         for handle, session in list(self._sessions.items()):
             if self._idle_s and time.monotonic() - session.used_s > self._idle_s:
                 self._sessions.pop(handle, None)
@@ -203,9 +205,9 @@ class SqlSessions(Gateway):
         return self._operation(handle, operation).status
 
     def cancel(self, handle: str, operation: str) -> str:
-        found = self._operation(handle, operation)
-        found.end(CANCELED)
-        return found.status
+        target = self._operation(handle, operation)
+        target.end(CANCELED)
+        return target.status
 
     def close_operation(self, handle: str, operation: str) -> str:
         self._operation(handle, operation).end(CLOSED)
@@ -216,24 +218,24 @@ class SqlSessions(Gateway):
         session = self._session(handle)
         page = self._operation(handle, operation).page(number)
         row_format = "PLAIN_TEXT" if text else "JSON"
-        told: dict[str, Any]
+        response: dict[str, Any]
         if page.fields is None:
             uri = f"{path}/{number}?rowFormat={row_format}"
-            # Some clients look at `results` before they look whether there are any.
-            nothing = {"columns": [], "rowFormat": row_format, "data": []}
-            told = {"resultType": _NOT_READY, "results": nothing, "nextResultUri": uri}
-            return encode(told)
-        told = {
+            # Some clients read `results` before checking the result type.
+            empty_results = {"columns": [], "rowFormat": row_format, "data": []}
+            response = {"resultType": _NOT_READY, "results": empty_results, "nextResultUri": uri}
+            return encode(response)
+        response = {
             "resultType": _LAST if page.is_last else _PAYLOAD,
             "isQueryResult": page.is_query,
             "resultKind": "SUCCESS_WITH_CONTENT",
             "results": session.write(page, text=text),
         }
         if page.job_id is not None:
-            told["jobID"] = page.job_id
+            response["jobID"] = page.job_id
         if not page.is_last:
-            told["nextResultUri"] = f"{path}/{number + 1}?rowFormat={row_format}"
-        return encode(told)
+            response["nextResultUri"] = f"{path}/{number + 1}?rowFormat={row_format}"
+        return encode(response)
 
     def completions(self, handle: str, begun: str) -> list[str]:
         return self._session(handle).completions(begun)
@@ -250,11 +252,11 @@ class SqlSessions(Gateway):
         return session
 
     def _operation(self, handle: str, operation: str) -> Operation:
-        found = self._session(handle).operations.get(operation)
-        if found is None:
+        target = self._session(handle).operations.get(operation)
+        if target is None:
             raise SqlError(f"there is no operation {operation} in this session")
-        return found
+        return target
 
 
-#: How often sessions are checked for having expired (s).
+#: Interval in seconds between checks for idle sessions.
 LOOK_S: Final = 10.0

@@ -1,4 +1,4 @@
-"""Types and rows of SQL as JSON, as Flink's clients read them."""
+"""JSON serialization of SQL types and rows in the format that Flink's clients expect."""
 
 from __future__ import annotations
 
@@ -16,14 +16,14 @@ from flowyarn.table.functions.temporal import UTC
 Json = dict[str, Any]
 Convert = Callable[[Any], Any]
 
-#: SQL type -> the name of Flink's class for it, if that is another.
+#: Flink's type root for each SQL type whose name differs from it.
 _ROOTS: Final = {
     "INT": "INTEGER",
     "TIME": "TIME_WITHOUT_TIME_ZONE",
     "TIMESTAMP": "TIMESTAMP_WITHOUT_TIME_ZONE",
     "TIMESTAMP_LTZ": "TIMESTAMP_WITH_LOCAL_TIME_ZONE",
 }
-#: The names of a type's parameters, in their order.
+#: The names of each type's parameters, in order.
 _PARAMETERS: Final = {
     "DECIMAL": ("precision", "scale"),
     **dict.fromkeys(("TIME", "TIMESTAMP", "TIMESTAMP_LTZ"), ("precision",)),
@@ -37,51 +37,59 @@ _MS: Final = datetime.timedelta(milliseconds=1)
 
 
 def columns(fields: Sequence[RowField]) -> list[Json]:
-    """The columns of a result."""
+    """Return the JSON descriptions of a result's columns."""
     return [
-        {"name": one.name, "logicalType": logical_type(one.data_type), "comment": one.description}
-        for one in fields
+        {
+            "name": field.name,
+            "logicalType": logical_type(field.data_type),
+            "comment": field.description,
+        }
+        for field in fields
     ]
 
 
 def logical_type(data_type: DataType) -> Json:
-    """A type as Flink's LogicalTypeJsonSerializer writes it."""
+    """Serialize a type in the format of Flink's LogicalTypeJsonSerializer."""
     name = data_type.name
     if name == "NULL":
         return {"type": "NULL"}
-    told: Json = {"type": _ROOTS.get(name, name), "nullable": data_type.nullable}
+    type_json: Json = {"type": _ROOTS.get(name, name), "nullable": data_type.nullable}
     if isinstance(data_type, RowType):
-        told["fields"] = [_field(one) for one in data_type.fields]
+        type_json["fields"] = [_field(field) for field in data_type.fields]
     elif name == "MAP":
-        told["keyType"], told["valueType"] = map(logical_type, data_type.parameters)
+        type_json["keyType"], type_json["valueType"] = map(logical_type, data_type.parameters)
     elif name in ("ARRAY", "MULTISET"):
-        told["elementType"] = logical_type(data_type.parameters[0])
+        type_json["elementType"] = logical_type(data_type.parameters[0])
     elif name in _INTERVALS:
-        told |= _INTERVALS[name]
+        type_json |= _INTERVALS[name]
     else:
-        told |= zip(_PARAMETERS.get(name, ()), data_type.parameters, strict=True)
-    return told
+        type_json |= zip(_PARAMETERS.get(name, ()), data_type.parameters, strict=True)
+    return type_json
 
 
 def _field(field: RowField) -> Json:
-    told = {"name": field.name, "fieldType": logical_type(field.data_type)}
-    return told if field.description is None else {**told, "description": field.description}
+    field_json = {"name": field.name, "fieldType": logical_type(field.data_type)}
+    return (
+        field_json
+        if field.description is None
+        else {**field_json, "description": field.description}
+    )
 
 
 def rows_as(
     fields: Sequence[RowField], *, text: bool, zone: datetime.tzinfo
 ) -> Callable[[Row], Json]:
-    """What writes the rows of a result.
+    """Return a function that converts a result row to JSON.
 
     Args:
-        fields: its columns.
-        text: each value becomes a text, as it is printed; else what Flink's JSON has.
-        zone: the session's time zone, by which points in time were made.
+        fields: The columns of the result.
+        text: Whether to format each value as a display string instead of using Flink's JSON format.
+        zone: The session time zone, in which TIMESTAMP_LTZ values were created.
     """
     if text:
-        convert: list[Convert] = [text_of(one.data_type, UTC) for one in fields]
+        convert: list[Convert] = [text_of(field.data_type, UTC) for field in fields]
     else:
-        convert = [_value_as_json(one.data_type, zone) for one in fields]
+        convert = [_value_as_json(field.data_type, zone) for field in fields]
 
     def write(row: Row) -> Json:
         values = [
@@ -93,19 +101,19 @@ def rows_as(
 
 
 def _value_as_json(data_type: DataType, zone: datetime.tzinfo) -> Convert:
-    """How a value that is not None becomes JSON."""
+    """Return a function that converts a non-null value of `data_type` to JSON."""
     name = data_type.name
     if isinstance(data_type, RowType):
-        parts = [(one.name, _nullable(one.data_type, zone)) for one in data_type.fields]
+        parts = [(item.name, _nullable(item.data_type, zone)) for item in data_type.fields]
         return lambda row: {
             name: make(value) for (name, make), value in zip(parts, row, strict=True)
         }
     if name == "ARRAY":
         element = _nullable(data_type.parameters[0], zone)
-        return lambda values: [element(one) for one in values]
+        return lambda values: [element(item) for item in values]
     if name == "MAP":
         value_of = _nullable(data_type.parameters[1], zone)
-        return lambda values: {str(key): value_of(one) for key, one in values.items()}
+        return lambda values: {str(key): value_of(item) for key, item in values.items()}
     if name == "MULTISET":
         return lambda counts: {str(key): count for key, count in counts.items()}
     if name in ("BINARY", "VARBINARY"):
@@ -127,7 +135,7 @@ def _nullable(data_type: DataType, zone: datetime.tzinfo) -> Convert:
 
 
 def _number(value: float) -> float | str:
-    """JSON has no words for what is no finite number; Jackson reads these."""
+    """Convert non-finite numbers, which JSON lacks, to the strings that Jackson accepts."""
     if math.isfinite(value):
         return value
     return "NaN" if math.isnan(value) else "Infinity" if value > 0 else "-Infinity"
@@ -138,5 +146,5 @@ def _at_utc(value: datetime.datetime, zone: datetime.tzinfo) -> datetime.datetim
     return aware.astimezone(datetime.UTC).replace(tzinfo=None)
 
 
-#: The type of texts that the gateway itself gives.
+#: The type of the string columns that the gateway itself produces.
 TEXT: Final = DataType("VARCHAR", (LENGTH_MAX,))

@@ -1,4 +1,4 @@
-"""The DAG of test_airflow.py, run as `python shop.py`: prints the state of each task."""
+"""The DAG for test_airflow.py. `python shop.py` runs it and prints the state of each task."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ with DAG("shop", schedule=None, start_date=datetime.datetime(2026, 1, 1)) as dag
         program=program,
         arguments=["{{ 1 + 1 }}"],
         poll_interval=0.5,
-        flow=f"{directory}/flow",  # wants the variable, whatever it is asked
+        flow=f"{directory}/flow",  # a wrapper that requires $SHOP for every subcommand
         options=cluster,
         env={"SHOP": "open"},
     )

@@ -1,4 +1,4 @@
-"""Transcripts of the core that decides when a task cuts; see conftest.py."""
+"""Transcript tests of checkpoint barrier alignment; see conftest.py."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ def test_transcript(path: Path, check_transcript: Callable[..., None]) -> None:
 
 
 class AlignerDriver:
-    """A task with so many `channels`; the first line says that, and whether it blocks."""
+    """A driver for `Aligner`. The first command sets the checkpointing mode and channel count."""
 
     def run(self, line: str) -> str:
         word, *numbers = line.split()

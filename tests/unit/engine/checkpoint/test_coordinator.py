@@ -1,4 +1,4 @@
-"""Transcripts of the core that takes checkpoints; see conftest.py."""
+"""Transcript tests of the checkpoint coordinator; see conftest.py."""
 
 from __future__ import annotations
 
@@ -20,10 +20,11 @@ def test_transcript(path: Path, check_transcript: Callable[..., None]) -> None:
 
 
 class CoordinatorDriver:
-    """A job of a source `s` and a sink `t`, whose source has a coordinator `c`.
+    """A driver for a job with a source `s`, its operator coordinator `c`, and a sink `t`.
 
-    Every 1,000 ms there is a checkpoint, 100 ms at least after the one before; it may take 500 ms,
-    and one may fail. `at MS` sets the time. After `on demand` it is a job without an interval.
+    The checkpoint interval is 1,000 ms, the minimum pause is 100 ms and the timeout is 500 ms. One
+    failure is tolerated. `at MS` sets the time, and `on demand` switches to a job without an
+    interval.
     """
 
     def __init__(self) -> None:

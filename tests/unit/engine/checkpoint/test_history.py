@@ -1,4 +1,4 @@
-"""What people are told of checkpoints."""
+"""Tests of the checkpoint history that is reported to users."""
 
 from __future__ import annotations
 
@@ -60,7 +60,7 @@ def test_failures_have_a_reason() -> None:
 
 @pytest.mark.parametrize("restored", [True, False])
 def test_one_that_is_complete_after_all_has_not_failed(restored: bool) -> None:
-    """The job stopped while the store wrote it; the answer comes late, or with the restore."""
+    """The job stops during the metadata write. A late reply or a restore reveals the success."""
     job = WatchedJob()
     job.begin(1, at_ms=1000)
     job.acknowledge(1, *TASKS, at_ms=1100)

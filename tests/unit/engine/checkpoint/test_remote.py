@@ -22,7 +22,7 @@ def test_a_call_that_takes_too_long_is_given_up_and_goes_on() -> None:
 
 
 class Full(io.BytesIO):
-    """Takes nothing, and counts what it is asked."""
+    """A file that fails every write and counts the attempts."""
 
     asked = 0
 

@@ -1,4 +1,4 @@
-"""What the tasks of a job begin with, and when it may not begin."""
+"""Tests of the state that tasks are restored with, and of rejected restores."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ from tests.unit.engine.jobmanager.graphs import graph, vertex_id
 def checkpoint(
     *names: str, parallelism: int = 2, max_parallelism: int = 128
 ) -> pb.CheckpointMetadata:
-    """A checkpoint with a keyed state in each operator."""
+    """Return checkpoint metadata with one keyed state per operator."""
     parallelism = 2
     content = pb.CheckpointMetadata(checkpoint_id=7)
     for name in names:

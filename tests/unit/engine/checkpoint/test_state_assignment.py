@@ -14,7 +14,7 @@ MAX_PARALLELISM = 12
 
 
 def operator(*sections: Iterable[pb.StateSection]) -> pb.OperatorMetadata:
-    """An operator whose subtasks wrote these sections."""
+    """Return metadata of an operator whose subtasks wrote these sections."""
     subtasks = [pb.SubtaskMetadata(sections=one) for one in sections]
     return pb.OperatorMetadata(
         parallelism=len(subtasks), max_parallelism=MAX_PARALLELISM, subtasks=subtasks
@@ -65,7 +65,7 @@ def test_each_key_group_goes_to_its_owner_once(old: int, new: int) -> None:
 
 
 def dealt(operator: pb.OperatorMetadata, parallelism: int) -> list[list[tuple[str, int]]]:
-    """The entries that each subtask gets: of which subtask, and which of its own."""
+    """Return each subtask's list entries as (previous subtask, entry index) pairs."""
     return [
         [(share.section.file, item) for share in one.shares for item in share.items or ()]
         for one in place(operator, parallelism)

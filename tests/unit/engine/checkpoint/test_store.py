@@ -1,4 +1,4 @@
-"""Files and store on a real disk, and on what has no directories; see checkpoint_cases."""
+"""Runs `checkpoint_cases` on a real disk and on a file system without directories."""
 
 from __future__ import annotations
 

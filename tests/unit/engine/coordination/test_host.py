@@ -1,4 +1,4 @@
-"""The hosts of all jobs: what each says counts for its job, and only while it is the job's own."""
+"""Tests of `CoordinatorHosts`, which accepts messages only from each job's current host."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ START = pb.StartSlot(job=pb.JobInformation(job_id="job"))
 
 
 class Host:
-    """A host that says what the test makes it say."""
+    """A fake host whose outgoing messages are controlled by the test."""
 
     def __init__(
         self,
@@ -32,11 +32,11 @@ class Host:
         self.told: list[pb.ToSlot] = []
 
     def send(self, message: pb.ToSlot) -> None:
-        """Take note."""
+        """Record the message."""
         self.told.append(message)
 
     def stop(self, drain: bool) -> None:
-        """Take note."""
+        """Record that the host was stopped."""
         self.stopped = True
 
 
@@ -61,7 +61,7 @@ def test_a_restarted_job_does_not_hear_of_its_earlier_host() -> None:
     drain = hosts.draining("job", cancelled=True)
     hosts.stop("job")
     hosts.start(START, pb.StartCoordinators())
-    drain()  # too late: the job restarts
+    drain()  # too late, because the job is restarting
     old, new = started
     said = pb.FromSlot(operator_event=pb.OperatorEvent(job_id="job"))
     ready = pb.FromSlot(coordinators_ready=pb.CoordinatorsReady())

@@ -1,4 +1,4 @@
-"""Which jobs share a coordinator process, and what a JobManager is told when it cannot have one."""
+"""Tests of coordinator process sharing between jobs, and of startup failures."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ from flowyarn_engine.taskmanager.process.slot_launcher import OutputSinks, Proce
 
 
 class Launcher:
-    """Has no descriptors left."""
+    """A fake launcher that has run out of file descriptors."""
 
     def __init__(self, directory: Path) -> None:
         self.tmp_dir = str(directory)
@@ -56,7 +56,7 @@ def test_without_descriptors_the_job_hears_of_it(tmp_path: Path) -> None:
 
 
 class Process:
-    """A coordinator process that only listens."""
+    """A fake coordinator process that records the messages it receives."""
 
     def __init__(self, on_message: Any, on_end: Any) -> None:
         self.on_message, self.on_end = on_message, on_end
@@ -71,7 +71,7 @@ class Process:
 
 
 class Forking(Launcher):
-    """Makes such processes."""
+    """A fake launcher that creates `Process` objects."""
 
     def __init__(self, directory: Path) -> None:
         super().__init__(directory)
@@ -100,7 +100,7 @@ def test_jobs_of_an_environment_share_a_process_unless_they_commit(tmp_path: Pat
         await asyncio.sleep(0)
         shared, _, alone = launcher.processes
         committing.stop(drain=False)
-        assert alone.killed  # whatever it was at
+        assert alone.killed  # regardless of any work in progress
         first.stop(drain=False)
         assert not shared.killed
         done = pb.FromSlot(from_host=pb.FromHost(host=second.number))

@@ -17,7 +17,7 @@ from flowyarn_engine.rpc import control_pb2 as pb
 
 
 class Echo(OperatorCoordinator):
-    """Sends back what it gets; `calls` tells what happened. It settles when it is told to."""
+    """A coordinator that echoes events, records its calls in `calls`, and settles on demand."""
 
     calls: list[Any]
 
@@ -72,7 +72,7 @@ class Echo(OperatorCoordinator):
 
 
 class Host:
-    """A runner on its thread, and what it said."""
+    """A `CoordinatorRunner` on its own thread, with the messages that it has sent."""
 
     def __init__(self, *others: str, **options: Any) -> None:
         Echo.calls = []
@@ -113,7 +113,7 @@ class Host:
         self.runner.deliver(pb.ToSlot(commit=commit))
 
     def end(self, drain: bool = True) -> bool:
-        """End it; then `said` is complete, without what it says of every start."""
+        """Stop the runner and remove its `coordinators_ready` messages from `said`."""
         self.runner.stop(drain)
         self.thread.join(DEADLINE_S)
         self.said = [one for one in self.said if not one.HasField("coordinators_ready")]
@@ -179,7 +179,7 @@ def test_a_subtask_that_begins_again_gets_again_what_it_had_got_since_its_checkp
     assert [(one.attempt_number, one.payload, one.after_checkpoint) for one in events] == [
         (0, b"in the checkpoint!", 0),
         (0, b"lost!", 7),
-        (1, b"lost!", 0),  # it has never been cut for 7, and need not wait for that
+        (1, b"lost!", 0),  # this attempt need not wait for a snapshot for checkpoint 7
         (1, b"meanwhile!", 0),
     ]
 

@@ -1,4 +1,4 @@
-"""The coordinator of a sink, on its thread: what it commits when, and what is left to do."""
+"""Tests of the sink coordinator: commit timing, ordering and pending committables."""
 
 import pickle
 import queue
@@ -16,7 +16,7 @@ from flowyarn_engine.rpc.attempts import run_of
 
 
 class World(Committer):
-    """What is committed; refuses, or waits, when the test wants it."""
+    """A committer that records commits, and can block or request retries on demand."""
 
     def __init__(self):
         self.done = []
@@ -65,7 +65,7 @@ class Into(Sink):
 
 
 class Context:
-    """Runs what is to run on the coordinator's thread when the test says so."""
+    """A fake context that queues actions for the coordinator thread until the test runs them."""
 
     job_id = "job"
     operator_id = "0123456789"
@@ -86,7 +86,7 @@ class Context:
 
 
 class Job:
-    """A coordinator, whose work is waited for."""
+    """A sink coordinator with a helper that waits for its pending work."""
 
     def __init__(self, restored=None, sink=Into, **options):
         self.world = World()
@@ -157,7 +157,7 @@ def test_checkpoints_that_wait_are_committed_together():
     job.coordinator.commit(encoded("a", "a"))
     assert job.world.asked.wait(DEADLINE_S)
     job.coordinator.commit(encoded("b"))
-    job.coordinator.commit(encoded("b", "c"))  # a task that has not heard of the last one repeats
+    job.coordinator.commit(encoded("b", "c"))  # a task that missed a notification resends
     assert len(pickle.loads(job.coordinator.snapshot(4))) == 5
     job.world.gate.set()
     assert job.settle() == ["a", "a", "b", "c"]

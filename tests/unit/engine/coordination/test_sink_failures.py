@@ -1,4 +1,4 @@
-"""File sinks with checkpoints, killed at every moment: each record is in the files once."""
+"""Exactly-once tests of checkpointed file sinks that are killed at arbitrary points."""
 
 from __future__ import annotations
 
@@ -42,14 +42,14 @@ def test_each_record_once(make: Any, bounded: bool, seed: int, tmp_path: Path) -
         job.run()
         files = [path for path in tmp_path.rglob("*") if path.is_file()]
         hidden = [path.name for path in files if path.name.startswith(".")]
-        if make is to_text:  # earlier jobs' checkpoints can be started from again, and need theirs
+        if make is to_text:  # earlier jobs need their hidden files to remain restorable
             hidden = [name for name in hidden if f".job{job.jobs}-" in name]
         assert not hidden
         seen = [path for path in files if not path.name.startswith(".")]
         written: dict[str, Counter[str]] = {}
         for path in seen:
-            # A job leaves the growing file of the one before it as it is, with what came behind the
-            # checkpoint that it goes on from.
+            # A job does not modify the previous job's in-progress file, which may contain records
+            # written after the restored checkpoint.
             of_job = re.search(r"/out\.\d+-(job\d+)", str(path)) if make is to_text else None
             lines = written.setdefault(of_job[1] if of_job else "job0", Counter())
             lines.update(path.read_text().split())

@@ -1,4 +1,4 @@
-"""A leader whose ZooKeeper does not answer, or knows another one."""
+"""Tests of leadership when ZooKeeper is unresponsive or has a different leader."""
 
 from __future__ import annotations
 
@@ -19,11 +19,11 @@ ADDRESS = LeaderAddress("http://here:1", "here:2")
 
 
 class Client:
-    """A session, number 7.
+    """A fake ZooKeeper client with session ID 7.
 
     Args:
-        owner: whose the leader's node is.
-        hangs: no question is answered.
+        owner: The ID of the session that owns the leader node.
+        hangs: Whether `exists` blocks indefinitely.
     """
 
     client_id = (7, b"")
@@ -70,7 +70,7 @@ def test_who_leads_no_more_leaves_the_next_ones_address_alone() -> None:
 
 
 def test_nobody_waits_for_a_lost_question(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Not even the end of the loop, which waits for threads of its own."""
+    """The request must not block event loop shutdown, which joins the loop's executor threads."""
     monkeypatch.setattr(leader_election, "ANSWER_S", 0.01)
 
     async def test(leadership: ZooKeeperLeadership) -> None:

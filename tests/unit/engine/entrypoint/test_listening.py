@@ -38,7 +38,7 @@ def test_the_first_free_port_is_taken() -> None:
 
 @pytest.mark.parametrize("name", ["localhost", "127.0.0.1", "::1"])
 def test_nobody_else_is_localhost(name: str) -> None:
-    """To a browser that tries ::1 first, whoever listens there would be this cluster."""
+    """Otherwise, a listener on ::1 could impersonate the cluster to a browser that prefers IPv6."""
     if not Path("/proc/net/if_inet6").exists():
         pytest.skip("needs IPv6")
     with contextlib.ExitStack() as stack:

@@ -1,4 +1,4 @@
-"""When somebody hears that a JobManager's memory gets scarce."""
+"""Tests of the JobManager's low-memory warning."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ def test_it_is_said_once_until_there_is_room_again() -> None:
     assert not watch.warning(800 * MIB)
     assert "use 900 of 1000 MiB" in watch.warning(900 * MIB)
     assert not watch.warning(950 * MIB)
-    assert not watch.warning(800 * MIB)  # it comes and goes
+    assert not watch.warning(800 * MIB)  # a small dip does not reset the warning
     assert not watch.warning(900 * MIB)
     assert not watch.warning(700 * MIB)
     assert watch.warning(900 * MIB)

@@ -35,7 +35,7 @@ def job_zip(directory: Path, collects: bool = False) -> Path:
 
 
 class Run:
-    """A JobManager without TaskManagers that lives for one job."""
+    """A per-job JobManager without TaskManagers."""
 
     def __init__(
         self, directory: Path, attached: bool, slot_timeout: str, collects: bool = False
@@ -188,7 +188,7 @@ def test_a_later_attempt_ends_as_the_earlier_programs_did(status: str) -> None:
 
 
 async def attempt(directory: Path, store: Path, ends: bool) -> Outcome | None:
-    """An attempt of an application of one job, which is killed unless the job is to end."""
+    """Run one attempt of a per-job application, and kill it unless `ends` is true."""
     kept = await take_over(str(store))
     timeout = {"slot.request.timeout": "10 ms" if ends else "1 h"}
     job_manager = JobManager(Configuration(timeout), SystemClock(), epoch="x", kept=kept)
@@ -216,6 +216,6 @@ def test_the_next_attempt_goes_on_with_the_job(tmp_path: Path) -> None:
     assert asyncio.run(attempt(tmp_path, tmp_path / "kept", ends=False)) is None
     outcome = asyncio.run(attempt(tmp_path, tmp_path / "kept", ends=True))
     assert outcome is not None and outcome.status == "FAILED"
-    # Its end is known to a fourth one, which YARN begins.
+    # The final status is stored in case YARN starts a fourth attempt.
     end = JobStore(LocalFiles(), str(tmp_path / "kept")).read(JOB).end
     assert end is not None and end.status.name == "FAILED"

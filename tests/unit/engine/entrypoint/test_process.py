@@ -22,7 +22,7 @@ from flowyarn_engine.taskmanager.diagnostics import log_handlers
 
 @pytest.fixture(autouse=True)
 def alone(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> Iterator[None]:
-    """No environment of whoever runs the tests; logging as it was before."""
+    """Isolate the test from the user's environment variables and restore logging afterward."""
     for name in ("FLOW_LOG_FILE", "FLOW_READY_FILE", "FLOW_PID_DIR"):
         monkeypatch.delenv(name, raising=False)
     (tmp_path / "flow-conf.yaml").write_text("heartbeat.interval: 7 s\n")
@@ -32,7 +32,7 @@ def alone(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> Iterator[None]:
     for handler in set(root.handlers) - set(before[0]):
         handler.close()
     root.handlers[:], root.level = before
-    process.go_on()  # this one is to stay
+    process.go_on()  # cancel the exit watchdog, which would kill pytest
 
 
 def test_main_gets_file_and_command_line(tmp_path: Path) -> None:
@@ -125,7 +125,7 @@ def test_full_log_files_are_kept_up_to_a_number(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, with_settings: bool
 ) -> None:
     monkeypatch.setenv("FLOW_LOG_FILE", str(tmp_path / "x.log"))
-    logging.getLogger().handlers.clear()  # pytest's; a process has none
+    logging.getLogger().handlers.clear()  # remove pytest's handlers; a new process has none
     directory = Path(__file__).parents[4] / "conf" if with_settings else tmp_path
     process.configure_logging(Configuration({"env.log.max": "2"}), "jobmanager", str(directory))
     (handler,) = logging.getLogger().handlers
@@ -148,7 +148,7 @@ def test_a_record_is_one_record(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, with_settings: bool
 ) -> None:
     monkeypatch.setenv("FLOW_LOG_FILE", str(tmp_path / "x.log"))
-    logging.getLogger().handlers.clear()  # pytest's; a process has none
+    logging.getLogger().handlers.clear()  # remove pytest's handlers; a new process has none
     directory = Path(__file__).parents[4] / "conf" if with_settings else tmp_path
     process.configure_logging(Configuration(), "jobmanager", str(directory))
     logging.getLogger("x").warning("a\x1b[2J\nb")

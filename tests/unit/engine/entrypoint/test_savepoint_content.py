@@ -1,4 +1,4 @@
-"""A program hears that it lacks classes of the state that it begins with."""
+"""Tests of the check that a program has the classes used in its savepoint's state."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ from tests.unit.engine.jobmanager.graphs import graph
 
 
 def begins_with(directory: Path, state: bytes) -> JobGraph:
-    """A job that starts from a savepoint with that pickle in the state of its operator."""
+    """Return a job that starts from a savepoint whose operator state is the pickle `state`."""
     job = graph("source")
     [operator] = job.vertices[0].operators
     piece = items_piece("visits", [0])._replace(data=state)

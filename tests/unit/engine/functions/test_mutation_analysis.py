@@ -1,4 +1,4 @@
-"""Which functions are known to change and keep nothing: a table of such, and one of others."""
+"""Tests of the analysis that detects functions that neither mutate nor retain their input."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ from flowyarn_engine.functions.mutation_analysis import fields_read, only_reads
 
 HOT, LIMIT = OutputTag("hot"), 80
 KEPT: list[Any] = []
-title = KEPT  # also the name of a method that only reads
+title = KEPT  # also the name of a read-only method
 
 
 def parsed(line: str) -> dict[str, Any]:
@@ -80,7 +80,8 @@ def test_a_function_that_was_looked_at_is_as_quick_as_before() -> None:
     function = Sorting()
     function.limit = 90
     assert only_reads(function)
-    # With a dict of its own, which `__dict__` makes, Python before 3.13 finds attributes slowly.
+    # Accessing `__dict__` creates an instance dict, which slows attribute access before Python
+    # 3.13.
     assert not any(type(one) is dict for one in gc.get_referents(function))
 
 

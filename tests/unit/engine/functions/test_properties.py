@@ -1,4 +1,4 @@
-"""What is found out about the functions of a step, and reaches the operator with it."""
+"""Tests of the `FunctionFacts` that are inferred from an operator's functions."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""A short way to write graphs down."""
+"""Helpers for building stream graphs concisely."""
 
 from types import SimpleNamespace
 
@@ -65,7 +65,7 @@ def graph(*sinks, **configuration):
 
 @pytest.fixture
 def g():
-    """The functions above."""
+    """Provide the graph helpers of this module as a namespace."""
     return SimpleNamespace(
         source=source,
         step=step,

@@ -1,4 +1,4 @@
-"""What is done with records whose type was declared, by who takes them."""
+"""Tests of the conversion of records to their declared type, which depends on the consumer."""
 
 import pytest
 
@@ -24,7 +24,7 @@ COUNT = FieldAggregate(kind="count", field=None)
 
 
 def outputs(graph):
-    """Of every operator with declared records: conversions by tag, and who declared the type."""
+    """Map each operator with a declared type to its conversions by tag and declaring operator."""
     decided = declared_outputs(graph.nodes)
     return {
         node.name: (decided[node.id].conversions, decided[node.id].declared_by)
@@ -39,7 +39,9 @@ def parse(g):
 
 
 def passing(g, input, spec=None):
-    """A filter, say: its records are of the type of its input, and nobody declared that."""
+    """Return an operator (by default a filter) that inherits its input type without declaring
+    it.
+    """
     return g.step(
         "Filter", input, spec=spec or FilterSpec(function=None), output_type=input.output_type
     )

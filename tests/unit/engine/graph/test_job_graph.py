@@ -131,7 +131,7 @@ def test_building_a_graph_needs_no_arrow():
 
 
 def pipelines(g, *sinks):
-    """Names of vertices, those together that share a thread."""
+    """Return the vertex names grouped by pipeline, whose vertices share a thread."""
     together = {}
     for vertex in build(g, *sinks).graph.vertices:
         together.setdefault(vertex.pipeline, []).append(vertex.operators[0].name)

@@ -1,4 +1,4 @@
-"""JobGraphs in one line: "source*2 -HASH-> sum*2 -FORWARD-> sink*2@other"."""
+"""Builds JobGraphs from a one-line notation, such as `source*2 -HASH-> sum*2@other`."""
 
 from __future__ import annotations
 
@@ -8,12 +8,16 @@ _KINDS = {"collect": "CollectSpec", "commit": "SinkSpec"}
 
 
 def vertex_id(name: str) -> str:
-    """The id of a vertex: its name in hex digits, so that failures can be read."""
+    """Return the hex-encoded name as the vertex ID, so that test failures can be decoded."""
     return name.encode().hex().ljust(32, "0")[:32]
 
 
 def graph(text: str, job_id: str = "1" * 32) -> graph_pb.JobGraph:
-    """The graph of a line: vertices `name*parallelism`, with `@group` and `!` for a coordinator."""
+    """Build a JobGraph from its one-line notation.
+
+    A vertex is written as `name*parallelism`. Append `!` to add a coordinator, then `@group` to set
+    the slot sharing group. An edge is written as `-PARTITIONER->`.
+    """
     job = graph_pb.JobGraph(format_version=1, job_id=job_id, name="job")
     previous, partitioner = None, None
     for word in text.split():

@@ -1,4 +1,4 @@
-"""The shell, over in-process links, with a TaskManager that does as it is told."""
+"""Tests of the JobManager's asyncio layer, using in-process links and a fake TaskManager."""
 
 from __future__ import annotations
 
@@ -26,7 +26,7 @@ JOB = "1" * 32
 
 
 class TaskManager:
-    """Starts every slot, runs every task until it is told how it ends."""
+    """A fake TaskManager that allocates every slot and runs tasks until the test ends them."""
 
     def __init__(
         self, job_manager: JobManager, slots: int = 2, name: str = "tm0", pid: int = 1
@@ -109,7 +109,7 @@ class TaskManager:
 
 
 class Host:
-    """A coordinator host that only remembers."""
+    """A fake coordinator host that records the messages it receives."""
 
     def __init__(self, start: pb.StartSlot, say: OnMessage, end: OnEnd):
         self.start = start
@@ -125,7 +125,7 @@ class Host:
 
 
 async def settle() -> None:
-    """Let everything that was sent arrive, and what follows from it."""
+    """Run the event loop until pending messages and their follow-ups are processed."""
     for _ in range(20):
         await asyncio.sleep(0)
 
@@ -312,7 +312,7 @@ def test_a_coordinator_that_fails_fails_the_job() -> None:
         assert ended.root_failure is not None
         assert ended.root_failure.failure == reason
         assert hosts[0].messages[-1] == "stop"
-        hosts[0].end(None)  # too late to matter
+        hosts[0].end(None)  # Has no effect: the job has ended.
 
     with_job_manager(test)
 
@@ -390,7 +390,7 @@ def test_two_task_managers_of_one_name_do_not_throw_each_other_out() -> None:
         twin = TaskManager(job_manager, pid=2)
         await asyncio.wait_for(twin.serving, DEADLINE_S)
         assert "is there already (process 1 on host-tm0)" in twin.refused
-        again = TaskManager(job_manager, pid=1)  # the same one, on a new connection
+        again = TaskManager(job_manager, pid=1)  # The first process reconnects.
         await settle()
         assert again.refused == ""
         assert len(job_manager.task_managers()) == 1
@@ -413,7 +413,7 @@ def test_closing_suspends_jobs_and_sends_task_managers_away() -> None:
 
 
 def test_nothing_is_kept_of_jobs_that_are_forgotten() -> None:
-    """A session has thousands of them."""
+    """A session cluster runs thousands of jobs."""
 
     async def test(job_manager: JobManager, hosts: list[Host]) -> None:
         manager = TaskManager(job_manager)
@@ -426,7 +426,7 @@ def test_nothing_is_kept_of_jobs_that_are_forgotten() -> None:
                 await settle()
                 manager.chunk("collect", b"some")
                 await settle()
-                # Somebody waits for more, and goes away.
+                # A client polls for more results, times out and does not return.
                 await job_manager.results.collect(job_id, vertex_id("collect"), 0)
                 await job_manager.results.collect(job_id, vertex_id("collect"), 1, 0.0001)
                 for task in manager.tasks.values():
@@ -435,7 +435,7 @@ def test_nothing_is_kept_of_jobs_that_are_forgotten() -> None:
                 hosts.pop().end(None)
                 await job_manager.wait_ended(job_id)
                 waiting.append(asyncio.ensure_future(job_manager.wait_changed(job_id)))
-                while len(waiting) > 2:  # for one that is forgotten
+                while len(waiting) > 2:  # This waiter's job has been evicted.
                     await waiting.pop(0)
                 for kept in (manager.tasks, manager.freed, manager.events):
                     kept.clear()  # type: ignore[attr-defined]

@@ -1,4 +1,4 @@
-"""What a job costs the JobManager grows with the job, and not with its square."""
+"""Tests that the JobManager's work grows linearly with job size, not quadratically."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ SLOTS, TIMES = 20, 5
 
 
 def costs(slots: int, partitioner: str) -> dict[str, int]:
-    """Steps and bytes of a job of three vertices, from its submission to its second run."""
+    """Measure steps and bytes sent for a three-vertex job, from submission through restart."""
     cluster = FakeCluster(task_managers=slots // 4, slots=4)
     graph = line_of(3, slots, partitioner)
     cost = {"submission": steps(lambda: cluster.submit(graph))}

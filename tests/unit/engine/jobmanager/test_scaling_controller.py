@@ -1,4 +1,4 @@
-"""The JobManager with jobs that leave their parallelism to it."""
+"""Tests of jobs whose parallelism the JobManager controls (reactive mode, autoscaler)."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Numbering the values of columns."""
+"""Tests of `ColumnIndex`, which assigns an ID to each distinct value of a column."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ import pytest
 from flowyarn_engine.keys.column_index import ColumnIndex
 from flowyarn_engine.keys.number_table import NumberTable
 
-#: Prefixes that make texts short, long, and both; with bytes that are more than one, and zero.
+#: Prefixes that produce short and long strings, including multibyte and NUL characters.
 PREFIXES = ["", "w", "sensor_", "seven77", "a text that is long ", "ä\0", "\0", "\0\0"]
 
 
@@ -24,7 +24,7 @@ def test_a_value_keeps_its_number(kind: pa.DataType, distinct: int) -> None:
     for length in (1, 5, 40, 3, 0, 100, 2, 30_000, 10_000):
         raw = [rng.randrange(-distinct // 2, distinct // 2) for _ in range(length)]
         values = [f"{rng.choice(PREFIXES)}{n}" for n in raw] if "string" in str(kind) else raw
-        # A slice: its offsets do not begin at 0.
+        # Use a slice so that the offsets do not start at 0.
         column = pa.array([*values[:3], *values], kind).slice(min(len(values), 3))
         got = index.number(column).tolist()
         for value, number in zip(values, got, strict=True):

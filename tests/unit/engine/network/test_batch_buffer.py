@@ -90,7 +90,7 @@ def test_large_columns_are_not_copied_to_join_others() -> None:
 def test_marks_move_with_their_records() -> None:
     buffer = BatchBuffer()
     buffer.add(rows(1, 2, watermarks=((1, 100),)), ROWS_MAX)
-    # The last one is behind all records.
+    # The last watermark follows all records.
     buffer.add(rows(3, 4, watermarks=((0, 200), (2, 300))), ROWS_MAX)
     (batch,), mark = buffer.take()
     assert batch.watermarks == ((1, 100), (2, 200))

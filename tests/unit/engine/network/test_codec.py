@@ -32,7 +32,7 @@ def columns(*values: tuple[str, int], names: tuple[str, str] = ("k", "v")) -> Re
 
 
 class Link:
-    """An encoder and a decoder with bytes between them."""
+    """An encoder and a decoder that exchange serialized frames."""
 
     def __init__(self) -> None:
         self.encoder = Encoder()
@@ -162,7 +162,7 @@ def test_large_buffers_travel_beside_the_pickle() -> None:
     (received,) = Link().send(RecordBatch.from_rows(arrays))
     for sent, got in zip(arrays, received.rows(), strict=True):
         assert np.array_equal(sent, got) and got.dtype == sent.dtype
-        got[:1] = 7  # as writable as it was
+        got[:1] = 7  # the array is still writable
 
 
 def test_many_small_buffers_travel_inside() -> None:

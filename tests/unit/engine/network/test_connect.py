@@ -48,7 +48,7 @@ def producer(*edges: jg.JobEdge, channels: int = 1) -> pb.TaskDeployment:
 
 
 def reading(data: DataPlane, *edges: jg.JobEdge, channel: int = 0) -> ChannelInputGate:
-    """Reads that channel of each edge's producer in the same slot."""
+    """Return an input gate that reads `channel` of each edge's producer in the same slot."""
     return data.join(
         [InputChannel(at, (0, edge.index, channel), None) for at, edge in enumerate(edges)]
     )

@@ -1,4 +1,4 @@
-"""Connections over a socketpair: whatever the sizes, all arrives in order on its channel."""
+"""Tests of connections over a socket pair: frames of any size arrive in order per channel."""
 
 from __future__ import annotations
 
@@ -34,7 +34,7 @@ TYPE = Types.ROW_NAMED(["a"], [Types.LONG()])
 
 
 class Pair:
-    """A producer's and a consumer's connection on one I/O loop."""
+    """A producer connection and a consumer connection on the same I/O loop."""
 
     def __init__(
         self, buffer_bytes: int = 4096, blocks: Callable[[], LentBlocks] | None = None
@@ -58,7 +58,7 @@ class Pair:
                 self.io,
                 self._requested,
                 self._ended,
-                staging,  # one for both, as in a slot
+                staging,  # shared by both connections, as in a slot
                 blocks,
             )
             for one, name in zip(self.sockets, ("consumer", "producer"), strict=True)
@@ -74,7 +74,7 @@ class Pair:
         self.ends.append(str(connection.peer))
 
     def channel(self, number: int) -> tuple[RemoteSink, RemoteChannel]:
-        """A channel's two ends, connected."""
+        """Open a channel and return its producer and consumer ends."""
         channel = RemoteChannel(number, CREDIT, QUICK, self.arrived.release, self.lost.append)
         key = (7, 3, number)
         self.io.call_soon(partial(self.consumer.request, key, channel))
@@ -82,7 +82,7 @@ class Pair:
         return self.sinks[key], channel
 
     def on_io(self, action: Callable[[], None]) -> None:
-        """Run something in the I/O loop, and wait for it."""
+        """Run `action` on the I/O loop and wait for it to finish."""
         done = threading.Event()
         self.io.call_soon(action)
         self.io.call_soon(done.set)
@@ -114,7 +114,7 @@ def take(pair: Pair, channel: RemoteChannel, count: int) -> list[Any]:
 
 @pytest.mark.parametrize("seed", range(5))
 def test_frames_of_all_sizes_arrive_in_order(seed: int) -> None:
-    """Through a socket that takes 4 KiB at a time: headers and payloads are cut anywhere."""
+    """The 4 KiB socket buffer splits headers and payloads at arbitrary positions."""
     rng = random.Random(seed)
     pair = Pair()
     sink, channel = pair.channel(1)
@@ -144,7 +144,7 @@ def test_frames_of_all_sizes_arrive_in_order(seed: int) -> None:
 
 
 class _Elsewhere(LentBlocks):
-    """Memory of a machine whose processes we do not see."""
+    """Shared memory of a peer whose processes are not visible from this machine."""
 
     def __init__(self) -> None:
         super().__init__()
@@ -153,7 +153,7 @@ class _Elsewhere(LentBlocks):
 
 @pytest.mark.parametrize("kind", [LentBlocks, _Elsewhere])
 def test_large_columns_arrive_through_memory_or_the_socket(kind: type[LentBlocks]) -> None:
-    """Held and let go at random by their receiver, more of them than there are blocks."""
+    """The receiver retains and releases batches at random. Batches outnumber the blocks."""
     rng = random.Random(3)
     lent = kind()
     pair = Pair(buffer_bytes=1 << 20, blocks=lambda: lent)
@@ -213,7 +213,7 @@ def test_a_released_channel_tells_its_producer(pair: Pair) -> None:
     sink.on_released = released.set
     pair.io.call_soon(partial(pair.consumer.release, channel))
     assert released.wait(DEADLINE_S)
-    sink.send(Outgoing(Watermark(1), shared=False))  # on its way already: dropped there
+    sink.send(Outgoing(Watermark(1), shared=False))  # already in flight, so the consumer drops it
     other, second = pair.channel(2)
     other.send(Outgoing(Watermark(2), shared=False))
     assert take(pair, second, 1) == [Watermark(2)]
@@ -238,13 +238,13 @@ def test_the_end_of_the_socket_reaches_both_ends(pair: Pair) -> None:
         "slot consumer (task manager tm)",
         "slot producer (task manager tm)",
     ]
-    sink.send(Outgoing(Watermark(1), shared=False))  # nobody is there: dropped
+    sink.send(Outgoing(Watermark(1), shared=False))  # dropped: the consumer is gone
 
 
 def test_a_producer_without_credit_is_cut_off(pair: Pair) -> None:
     sink, _ = pair.channel(1)
     for _ in range(3):
-        sink.credit.grant(CREDIT)  # credit that nobody gave
+        sink.credit.grant(CREDIT)  # credit that the consumer never granted
         sink.send(Outgoing(RecordBatch.from_rows([bytes(CREDIT)]), shared=False))
     await_condition(lambda: pair.lost)
     assert "more than it had credit for" in str(pair.lost[0])

@@ -27,7 +27,7 @@ def test_one_frame_leaves_before_anything_is_granted() -> None:
 def test_frames_leave_while_the_balance_is_above_zero() -> None:
     credit = with_credit()
     assert credit.offer("a", 999) and credit.open
-    assert credit.offer("b", 5000) and not credit.open  # larger than what is left, and than all
+    assert credit.offer("b", 5000) and not credit.open  # exceeds even the total credit
     assert not credit.offer("c", 1)
     assert credit.queued_bytes == 1
 
@@ -37,7 +37,7 @@ def test_granted_credit_lets_frames_leave_in_order() -> None:
     for name in "abcd":
         credit.offer(name, CREDIT)
     assert credit.grant(CREDIT) == ["b"]
-    assert credit.grant(0) == []  # the balance is zero, not above it
+    assert credit.grant(0) == []  # the balance is zero, not positive
     assert credit.grant(1) == ["c"]
     assert credit.grant(CREDIT - 1) == [] and credit.grant(1) == ["d"]
 
@@ -95,8 +95,10 @@ def test_a_producer_without_credit_is_found_out() -> None:
 def test_any_interleaving_delivers_all_in_order_within_bounds(
     sizes: list[int], windows: list[int], steps: list[str]
 ) -> None:
-    """Frames and grants in flight in both directions, moved one by one in any order, while the
-    consumer changes its window with every frame."""
+    """Frames and grants are delivered one at a time, in any interleaving.
+
+    The consumer changes its window with every frame.
+    """
     sender: SendCredit[int] = SendCredit()
     receiver = ReceiveCredit()
     offers = deque(enumerate(sizes))
@@ -124,7 +126,7 @@ def test_any_interleaving_delivers_all_in_order_within_bounds(
             to_receiver.extend(sender.grant(to_sender.popleft()))
         else:
             return False
-        # What is between producer and consumer never exceeds the largest window and one frame.
+        # In-flight data never exceeds the largest window plus one frame.
         between = sum(sizes[number] for number in (*to_receiver, *held))
         assert between < max(windows) + max(sizes)
         return True
@@ -140,4 +142,4 @@ def test_what_is_on_its_way_to_a_subtask_does_not_grow_with_its_producers() -> N
     mb = 1 << 20
     assert channel_bytes(2, mb) == mb
     assert [channels * channel_bytes(channels, mb) // mb for channels in (4, 16, 32)] == [2, 2, 2]
-    assert channel_bytes(500, mb) == 64 << 10  # less is no room for a frame worth its header
+    assert channel_bytes(500, mb) == 64 << 10  # the minimum that fits a reasonably sized frame

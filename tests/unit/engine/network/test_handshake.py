@@ -28,7 +28,7 @@ def pair(
 
 
 def talk(client: Handshake, server: Handshake, *, cut: int = 10_000) -> None:
-    """Carry bytes to and fro, in pieces of at most `cut`, until nobody has more to say."""
+    """Exchange bytes in chunks of at most `cut` bytes until neither side has more to send."""
     to_server = client.receive(b"")
     while to_server:
         to_client = b""
@@ -60,7 +60,7 @@ def test_what_follows_is_kept() -> None:
 def test_a_client_without_the_secret_is_refused() -> None:
     client, server = pair(secrets=(b"wrong" * 8, SECRET))
     with pytest.raises(AuthenticationError, match="did not prove"):
-        talk(client, server)  # the client finds the server's proof wrong, and says nothing more
+        talk(client, server)  # the client rejects the server's proof and stops sending
     assert server.peer is None
 
 
@@ -73,7 +73,7 @@ def test_a_client_that_goes_on_without_the_secret_is_refused() -> None:
 
 
 def test_proofs_cannot_be_played_back() -> None:
-    """What a client sent in one connection is of no use in the next: the server's nonce is new."""
+    """A proof is invalid on another connection because the server uses a new nonce."""
     client, server = pair()
     hello = client.receive(b"")
     proof = client.receive(server.receive(hello))
@@ -86,7 +86,7 @@ def test_proofs_cannot_be_played_back() -> None:
 
 
 def test_a_mirrored_proof_is_refused() -> None:
-    """A stranger who sends our own bytes back at us learns nothing and proves nothing."""
+    """An attacker cannot authenticate or learn anything by echoing the client's bytes."""
     client = pair()[0]
     hello = client.receive(b"")
     with pytest.raises(FlowyarnError):

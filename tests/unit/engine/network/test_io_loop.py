@@ -21,7 +21,7 @@ class Loop:
         self.io = IoLoop("test-io", self.errors.append)
 
     def settle(self) -> None:
-        """Wait until everything called so far has run."""
+        """Wait until all callbacks scheduled so far have run."""
         done = threading.Event()
         self.io.call_soon(done.set)
         assert done.wait(DEADLINE_S)
@@ -39,7 +39,7 @@ def test_nothing_starts_before_it_is_used() -> None:
     loop = Loop()
     assert not loop.io.started and threading.active_count() == threads
     loop.io.close()
-    loop.io.call_soon(lambda: None)  # too late: dropped
+    loop.io.call_soon(lambda: None)  # dropped because the loop is closed
     assert not loop.io.started
     assert len(os.listdir("/proc/self/fd")) == files
 
@@ -135,11 +135,11 @@ def test_close_runs_what_was_called_and_releases_everything() -> None:
     assert seen == [2]
     assert len(os.listdir("/proc/self/fd")) == files
     assert all(thread.name != "test-io" for thread in threading.enumerate())
-    loop.io.close()  # twice is once
+    loop.io.close()  # closing is idempotent
 
 
 class Visitor:
-    """Notes which thread runs the loop whenever there is something to read."""
+    """A pipe reader that records which thread runs the loop for each read."""
 
     def __init__(self, loop: Loop) -> None:
         self.read, self.write = os.pipe()
@@ -187,7 +187,7 @@ def test_main_thread_keeps_the_loop_during_short_absences(loop: Loop) -> None:
 
 
 def test_no_event_is_lost_when_the_main_thread_comes_and_goes(loop: Loop) -> None:
-    """Short and long absences, and bytes written by another thread meanwhile: each is read once."""
+    """Each byte from another thread is read once, across short and long main-thread absences."""
     visitor = Visitor(loop)
     count = 300
 
@@ -204,14 +204,14 @@ def test_no_event_is_lost_when_the_main_thread_comes_and_goes(loop: Loop) -> Non
         assert time.monotonic() < deadline, f"{len(visitor.threads)} of {count} arrived"
         loop.io.run(0.0 if len(visitor.threads) % 3 else 0.01)
         if len(visitor.threads) % 100 == 99:
-            time.sleep(2.5 * AWAY_S)  # user code
+            time.sleep(2.5 * AWAY_S)  # simulate slow user code
     writer.join()
     visitor.close(loop)
     assert len(visitor.threads) == count and set(visitor.threads) == {"MainThread", "test-io"}
 
 
 def test_a_wake_ends_the_wait_of_the_main_thread_only(loop: Loop) -> None:
-    loop.settle()  # by the thread, which goes on to run the loop
+    loop.settle()  # handled by the background thread, which keeps running the loop
     loop.io.wake()
     begun = time.monotonic()
     loop.io.run(DEADLINE_S)

@@ -179,7 +179,7 @@ def test_functions_of_the_users_are_called_inside_of_user_code(kind: Partitioner
     entered = False
 
     class Code:
-        """A context manager that can be entered again, as a task's guard is."""
+        """A reusable context manager, like the user code guard of a task."""
 
         def __enter__(self) -> None:
             nonlocal entered
@@ -250,7 +250,8 @@ def test_timestamps_and_marks_stay_with_their_records(
     for _, share in partitioner.split(batch):
         positions = [int(row[0]) for row in share.rows()]
         assert list(share.timestamps or ()) == positions == sorted(positions)
-        # Each mark stands behind exactly those of the share that stood before it in the batch.
+        # On each channel, a watermark follows exactly those records that preceded it in the
+        # original batch.
         assert share.watermarks == tuple(
             (sum(at < offset for at in positions), timestamp) for offset, timestamp in marks
         )
@@ -271,7 +272,7 @@ def test_timestamps_and_marks_stay_with_their_records(
 def test_a_key_goes_where_it_goes_on_the_other_face(
     kind: Any, keys: list[Any], fields: tuple[int, ...]
 ) -> None:
-    """Columns hold these values in another form than records do."""
+    """These values have different representations in columns and in rows."""
     types = Types.TUPLE([kind, Types.LONG()])
     rows = [(key, n) for n in range(30) for key in keys]
     spec = PartitionerSpec(kind=PartitionerKind.HASH, key=FieldKey(fields))

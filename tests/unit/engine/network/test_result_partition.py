@@ -22,13 +22,13 @@ from flowyarn_engine.network.result_partition import (
 
 
 class FakeSink:
-    """Keeps what is sent; takes one element at a time where `narrow`."""
+    """A sink that records sent elements. If `narrow` is set, it blocks after every element."""
 
     def __init__(self, *, narrow: bool = False) -> None:
         self.on_unblocked: Callable[[], None] = ignore
         self.on_released: Callable[[], None] = ignore
         self.sent: list[Element] = []
-        #: How many of them have left; the others wait for more.
+        #: The number of elements in `sent` that have been flushed.
         self.written = 0
         self.closed: bool | None = None
         self.narrow = narrow

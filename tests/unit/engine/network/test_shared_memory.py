@@ -71,7 +71,7 @@ def test_places_that_are_none_are_refused(
 
 
 def test_a_forked_child_gives_nothing_back(lent: LentBlocks, borrowed: BorrowedBlocks) -> None:
-    """A function of the user's may fork while its slot still reads a block."""
+    """A user function may fork while its slot is still reading a block."""
     view = borrowed.read(write(lent, b"kept"), 4)
     child = os.fork()
     if child == 0:
@@ -83,7 +83,7 @@ def test_a_forked_child_gives_nothing_back(lent: LentBlocks, borrowed: BorrowedB
 
 
 def test_memory_of_others_is_refused(lent: LentBlocks) -> None:
-    """Where a process has another number for its peer, its path leads elsewhere."""
+    """If the peer has a different PID in this namespace, its path refers to another file."""
     path, mark = lent.place.split()
     with pytest.raises(FileNotFoundError):
         BorrowedBlocks(f"{path}0 {mark}")

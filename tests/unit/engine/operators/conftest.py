@@ -1,4 +1,4 @@
-"""Tests of operators with keyed state run on both state backends."""
+"""Fixtures that run the tests of operators with keyed state on both state backends."""
 
 from __future__ import annotations
 
@@ -35,7 +35,8 @@ def pytest_generate_tests(metafunc: pytest.Metafunc) -> None:
 @pytest.fixture(scope="module", autouse=True)
 def _state_backend(request: pytest.FixtureRequest) -> Iterator[None]:
     options = {"state.backend.type": getattr(request, "param", "hashmap")}
-    # In memory: a database syncs its directory when it is made, and examples make thousands.
+    # Use a RAM disk because RocksDB syncs its directory when it creates a database, and the
+    # generated examples create thousands.
     memory = "/dev/shm" if os.path.isdir("/dev/shm") else None
     with (
         tempfile.TemporaryDirectory(dir=memory) as directory,
@@ -44,5 +45,5 @@ def _state_backend(request: pytest.FixtureRequest) -> Iterator[None]:
         options["state.backend.rocksdb.localdir"] = directory
         patch.setattr(OperatorHarness, "default_configuration", options)
         yield
-        gc.collect()  # harnesses that a test did not close
+        gc.collect()  # collect harnesses that a test did not close
         assert not os.listdir(directory), "databases are removed with their operators"

@@ -40,7 +40,7 @@ class Logged(MapFunction):
         self.fails = fails
 
     def _log(self, what: str) -> None:
-        # cloudpickle carries a module's globals by value: the log is found by its module.
+        # cloudpickle copies globals by value, so look up the log through `sys.modules`.
         sys.modules["chain_log"].log.append(f"{what} {self.name}")  # type: ignore[attr-defined]
         if what == self.fails:
             raise ValueError(f"{what} {self.name}")
@@ -68,7 +68,7 @@ def chain(
     outputs: list[tuple[int, str, CollectingOutput]],
     **blob: Any,
 ) -> Chain:
-    """A chain of (spec, parent[, tag])."""
+    """Build a chain from `(spec, parent[, tag])` tuples."""
     blobs: dict[str, bytes] = {}
     descriptors = []
     for index, (spec, parent, *tag) in enumerate(operators):
@@ -188,7 +188,7 @@ def test_watermarks_reach_every_output_and_finish_goes_on_after_suspension() -> 
 
 
 def _calls_of_ours(run: Callable[[], None]) -> Counter[str]:
-    """How often which Python functions of ours are called."""
+    """Count the calls of each flowyarn Python function during `run`."""
     calls: Counter[str] = Counter()
 
     def count(frame: Any, event: str, _: Any) -> None:
@@ -254,7 +254,7 @@ def test_nothing_of_ours_is_called_per_record(spec: OperatorSpec, columns: bool)
 def test_which_fields_of_records_somebody_looks_at(
     steps: list[OperatorSpec], fields: set[str] | None
 ) -> None:
-    """What leaves the chain, anybody may look at."""
+    """If a record leaves the chain, any of its fields may be read."""
     head = MapSpec(function=lambda row: row)
     operators = [(step, index) for index, step in enumerate(steps)]
     made = chain((head, -1), *operators, outputs=[(len(steps), "", CollectingOutput())])

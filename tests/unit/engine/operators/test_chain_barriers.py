@@ -1,4 +1,4 @@
-"""How a chain lets a barrier pass: operator by operator, and who has to wait."""
+"""Tests of how a checkpoint barrier passes through a chain, one operator at a time."""
 
 from __future__ import annotations
 
@@ -18,14 +18,14 @@ FIRST = CheckpointRequest(1, 0)
 
 
 class HoldsSpec(OperatorSpec, frozen=True, kw_only=True):
-    """An operator that emits at barriers only, as one that has to write out what it has."""
+    """Spec of an operator that buffers records and flushes them only at barriers."""
 
     waits: bool = False
 
 
 @implements(HoldsSpec)
 class Holds(Operator[HoldsSpec]):
-    """Where it `waits`, it passes a barrier only after somebody has set `ready`."""
+    """A buffering operator. If `waits` is set, it blocks barriers until the test sets `ready`."""
 
     ready = False
 
@@ -54,7 +54,7 @@ def repeated(count: int) -> FlatMapSpec:
 
 
 def prepare(made: Chain, room: list[bool]) -> None:
-    """Go on until the barrier may pass, with an output that is full every other time."""
+    """Resume the chain until the barrier can pass, with the output full on every other attempt."""
     for _ in range(100):
         if made.prepare_barrier(FIRST):
             return

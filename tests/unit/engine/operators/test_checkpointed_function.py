@@ -1,4 +1,4 @@
-"""Functions that keep state of their own: the examples of Flink's documentation."""
+"""Tests of `CheckpointedFunction`, based on the examples in Flink's documentation."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ WRITTEN: list[int] = []
 
 
 class BufferingSink(SinkFunction, CheckpointedFunction):
-    """Writes when there are enough."""
+    """A sink that writes its buffer when it contains `threshold` records."""
 
     def __init__(self, threshold):
         self.threshold = threshold
@@ -54,7 +54,7 @@ def test_a_sink_that_buffers():
 
 
 class CounterSource(RichParallelSourceFunction, CheckpointedFunction):
-    """Emits numbers, each once."""
+    """A source that emits each number exactly once."""
 
     offset = 0
 
@@ -105,7 +105,7 @@ def test_who_listens_is_told_of_checkpoints():
 
 
 class Largest(ProcessFunction, CheckpointedFunction):
-    """Knows the largest number that any instance has seen before the restore."""
+    """A function that emits the running maximum and restores it from all subtasks' state."""
 
     def initialize_state(self, context):
         store = context.get_operator_state_store()

@@ -1,4 +1,4 @@
-"""Functions that keep what they give, and change it afterwards."""
+"""Tests of functions that retain emitted records and mutate them later."""
 
 from __future__ import annotations
 
@@ -40,7 +40,7 @@ REUSE = {"pipeline.object-reuse": "true"}
 
 
 class History(KeyedProcessFunction):
-    """Gives what it has in its state, and changes it after it was put there."""
+    """A function that emits its state value and mutates it after the state update."""
 
     def open(self, runtime_context):
         self.state = runtime_context.get_state(
@@ -56,7 +56,7 @@ class History(KeyedProcessFunction):
 
 
 class Counted(ProcessFunction):
-    """Uses one Row again and again."""
+    """A function that reuses one `Row` for every result."""
 
     def __init__(self):
         self.row = Row(count=0)
@@ -67,7 +67,7 @@ class Counted(ProcessFunction):
 
 
 class Last(KeyedProcessFunction):
-    """Keeps the record that it gives back."""
+    """A function that stores the record that it emits in state."""
 
     def open(self, runtime_context):
         self.last = runtime_context.get_state(
@@ -81,7 +81,7 @@ class Last(KeyedProcessFunction):
 
 
 class Growing(FlatMapFunction):
-    """Changes what it gave before it gives it again."""
+    """A function that emits the same list repeatedly and mutates it in between."""
 
     def flat_map(self, value):
         grown = []
@@ -124,7 +124,7 @@ def test_records_stay_as_they_were_given() -> None:
         assert harness.records == [[1], [1, 2], [1, 2, 3]]
 
 
-#: Those whose last operator takes the numbers themselves.
+#: The idioms whose last operator consumes the input numbers directly.
 _STEPS = (
     *("mapped", "listed", "generated", "processed", "timers", "waited_for", "window_process"),
     *("window_aggregate", "kept_in_state"),
@@ -153,7 +153,7 @@ def test_the_next_function_may_change_a_record_that_is_in_state() -> None:
 
 
 def test_lambdas_that_share_parts_of_records_do_no_harm() -> None:
-    """Nothing is copied for them, but for the next function that may change something."""
+    """Records are copied only for the next function that may mutate them, not for the lambdas."""
 
     def grow(value):
         value[1].append(1)
@@ -185,7 +185,7 @@ def test_a_filter_copies_nothing_that_it_drops() -> None:
         with OperatorHarness(FilterSpec(function=passes)) as harness:
             rows = [(n, Counting()) for n in range(10)]
             harness.process_batch(RecordBatch(rows, None, private=not only_read))
-            # The harness copies what was emitted, to see whether it changes.
+            # The harness copies emitted records to detect mutations.
             assert len(harness.records) == 1 and Counting.copies <= 3
         Counting.copies = 0
 
@@ -237,7 +237,7 @@ def test_so_it_is_of_windows(trigger) -> None:
 
 
 class Passing(KeyedProcessFunction):
-    """Changes nothing: what it keeps in state is what it gives."""
+    """A function that emits objects stored in its state and never mutates them."""
 
     def open(self, runtime_context):
         kind = Types.PICKLED_BYTE_ARRAY()

@@ -1,4 +1,4 @@
-"""BATCH mode: records of a keyed operator come key by key, and a key ends with its last one."""
+"""Tests of sorted input in BATCH mode, where a keyed operator finishes one key at a time."""
 
 from __future__ import annotations
 
@@ -50,7 +50,7 @@ from flowyarn.records.batch import MAX_WATERMARK, RecordBatch
 from flowyarn.testing.harness import OperatorHarness
 from flowyarn_engine.keys.groups import encode_key
 
-#: So little memory that every batch is written to disk.
+#: A memory limit so low that every batch spills to disk.
 NO_MEMORY = {"execution.sorted-inputs.memory": "1"}
 
 
@@ -63,7 +63,7 @@ def in_batch_mode(*specs: Any, inputs: int = 1, **options: Any) -> OperatorHarne
 
 
 class Told(KeyedProcessFunction):
-    """Gives what it is told, and how many records of the key came so far."""
+    """A function that emits each record with its timestamp and the running count for its key."""
 
     def open(self, runtime_context):
         self.count = runtime_context.get_state(ValueStateDescriptor("count", Types.LONG()))
@@ -116,7 +116,7 @@ def test_a_keys_timers_fire_and_its_state_is_forgotten_before_the_next_key() -> 
 
         def on_timer(self, timestamp, ctx):
             timers = ctx.timer_service()
-            timers.register_event_time_timer(timestamp + 1)  # none is set any more
+            timers.register_event_time_timer(timestamp + 1)  # new timers are ignored here
             assert timers.current_watermark() == MAX_WATERMARK
             yield ctx.get_current_key(), timestamp, ctx.time_domain().name, self.seen.value()
 
@@ -159,7 +159,7 @@ def test_operator_state_is_that_of_all_keys() -> None:
 
 
 class Shows(KeyedCoProcessFunction):
-    """A function of which every call shows all that came before it."""
+    """A function whose output on each call reflects all earlier records of the key."""
 
     def open(self, runtime_context):
         descriptor = ListStateDescriptor("seen", Types.PICKLED_BYTE_ARRAY())
@@ -182,7 +182,7 @@ class Shows(KeyedCoProcessFunction):
 
 
 def model(records: Sequence[tuple[int, Any, int, int | None]]) -> list[Any]:
-    """What `Shows` gives in BATCH mode, record by record."""
+    """Return the expected output of `Shows` in BATCH mode, computed one record at a time."""
     given = []
     for key in sorted({record[1] for record in records}, key=encode_key):
         own = [record for record in records if record[1] == key]
@@ -515,7 +515,7 @@ JOINS = [
 )
 def test_windows_give_what_they_give_in_order_of_time(spec, records, memory, seed) -> None:
     inputs = 2 if isinstance(spec, WindowJoinSpec) else 1
-    # No two records of a time: which of them comes first is nobody's promise.
+    # Keep timestamps unique because the order of records with equal timestamps is unspecified.
     records = list({time: (time, key, side % inputs) for time, key, side in records}.values())
 
     def played(given: Sequence[Any], **options: Any) -> list[Any]:

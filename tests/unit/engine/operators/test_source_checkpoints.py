@@ -1,4 +1,4 @@
-"""flowyarn's own sources under checkpoints and failures: no record is lost or comes twice."""
+"""Tests that built-in sources emit each record exactly once across checkpoints and failures."""
 
 from __future__ import annotations
 

@@ -106,7 +106,7 @@ def test_an_input_without_records_becomes_idle_and_active_again() -> None:
 def test_an_input_is_not_idle_while_its_task_is_kept_from_reading() -> None:
     with harness(BOUNDED.with_idleness(Duration.of_millis(500))) as h:
         h.process_element(("a", 100))
-        h.clock.advance(5000)  # a slow function behind it, or no room
+        h.clock.advance(5000)  # a slow downstream function or backpressure
         h.advance_time(400)
         assert [(e.kind, e.value) for e in h.emitted[1:]] == [("watermark", 89)]
         h.clock.advance(5000)
@@ -166,12 +166,12 @@ def test_a_punctuated_generator_speaks_between_the_right_records(records, seed) 
             greatest = stamp
             expected.append(stamp)
     if expected and isinstance(expected[-1], int):
-        expected.pop()  # the last watermark comes right behind it
+        expected.pop()  # superseded by the final watermark
     assert [e.value for e in emitted] == [*expected, MAX_WATERMARK]
 
 
 def test_timestamps_that_are_floats_are_cut_off() -> None:
-    """Assigners for PyFlink return `datetime.timestamp() * 1000`."""
+    """Timestamp assigners written for PyFlink may return `datetime.timestamp() * 1000`."""
     with harness(BOUNDED) as h:
         h.process_elements(("a", 100.9), ("b", 50), ("c", -1.5))
         assert [e.timestamp for e in h.emitted] == [100, 50, -1]

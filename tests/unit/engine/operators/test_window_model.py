@@ -1,4 +1,4 @@
-"""Windows as a model of Flink's has them, whatever assigner, trigger, evictor and lateness meet."""
+"""Compares windows with a model of Flink across assigners, triggers, evictors and lateness."""
 
 from __future__ import annotations
 
@@ -30,7 +30,7 @@ from tests.unit.engine.operators import window_model as model
 
 MS = Time.milliseconds
 
-#: The assigner, and what it is in the model.
+#: Each assigner with the options of the equivalent `WindowModel`.
 ASSIGNERS: dict[str, tuple[Any, dict[str, Any]]] = {
     "tumbling": (
         TumblingEventTimeWindows.of(MS(10), MS(3)),
@@ -74,7 +74,7 @@ STEPS = st.lists(
 
 
 class Shown(WindowFunction):
-    """The window and what it holds."""
+    """Emits the key, the bounds and the elements of a window."""
 
     def apply(self, key, window, inputs):
         return [(key, (window.start, window.end), list(inputs))]
@@ -113,7 +113,7 @@ def test_windows_are_flinks(assigner, steps, trigger, purging, evictor, lateness
         for index, (what, by) in enumerate(steps):
             seen = len(harness.records)
             if what == "watermark":
-                if greatest - by > watermark:  # only then it is sent
+                if greatest - by > watermark:  # watermarks must increase
                     watermark = greatest - by
                     harness.process_watermark(watermark)
                     expected.advance_watermark(watermark)
@@ -125,7 +125,7 @@ def test_windows_are_flinks(assigner, steps, trigger, purging, evictor, lateness
                 greatest = max(greatest, time)
                 harness.process_element((what, index), time)
                 expected.element(what, (what, index), time)
-            # Which of several windows fires first is not promised, nor the order after a merge.
+            # The firing order of windows and the element order after a merge are unspecified.
             fired = [(key, window, sorted(values)) for key, window, values in expected.fired]
             found = [
                 (key, window, sorted(values)) for key, window, values in harness.records[seen:]

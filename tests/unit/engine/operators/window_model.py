@@ -1,7 +1,7 @@
-"""What Flink's WindowOperator, its triggers and evictors do, one record and one timer at a time.
+"""A reference model of Flink's WindowOperator, triggers and evictors.
 
-Written after Flink's sources, with nothing of ours but the names, to be compared with the engine.
-A window is a pair (start, end).
+The model processes one record or timer at a time. It follows Flink's source code and shares only
+names with the engine, so that tests can compare the two. A window is a (start, end) pair.
 """
 
 from __future__ import annotations
@@ -17,15 +17,16 @@ Element = tuple[Any, int]
 
 
 class WindowModel:
-    """Windows of a keyed stream.
+    """A model of the windows of a keyed stream.
 
     Args:
-        assign: the windows of a time.
-        trigger: one of the triggers below.
-        merging: windows that touch become one.
-        event_time: which time is meant.
-        evict: which elements a firing window shows, and which it keeps.
-        lateness_ms: how long windows are kept.
+        assign: Returns the windows for a timestamp.
+        trigger: A `Trigger` from this module.
+        merging: Whether overlapping or adjacent windows are merged.
+        event_time: True for event time, False for processing time.
+        evict: Two functions that select the elements to emit when a window fires and the elements
+            to retain afterward. None disables eviction.
+        lateness_ms: The allowed lateness in milliseconds.
     """
 
     def __init__(
@@ -42,19 +43,20 @@ class WindowModel:
         self._merging, self._event_time, self._lateness_ms = merging, event_time, lateness_ms
         self.watermark, self.now = -(2**63), 0
         self.timers: dict[bool, dict[Timer, None]] = {True: {}, False: {}}
-        #: Of triggers, by key and window.
+        #: Trigger state by key and window.
         self.state: dict[tuple[Any, Window], int] = {}
         self._contents: dict[tuple[Any, Window], list[Element]] = {}
-        #: By key: window -> the window under which its contents stand.
+        #: For each key, maps a window to the state window that stores its elements.
         self._state_windows: dict[Any, dict[Window, Window]] = {}
-        #: (key, window, elements) of each firing since somebody took them; late elements.
+        #: (key, window, elements) of each firing since the test last reset the list, and the late
+        #: elements.
         self.fired: list[tuple[Any, Window, list[Any]]] = []
         self.late: list[Any] = []
 
-    # ------------------------------------------------------------------------- what happens
+    # -------------------------------------------------------------------------------------- inputs
 
     def element(self, key: Any, value: Any, time: int) -> None:
-        """A record comes."""
+        """Process a record."""
         skipped = True
         for window in self._assign(time if self._event_time else self.now):
             actual = state_window = window
@@ -73,12 +75,12 @@ class WindowModel:
             self.late.append(value)
 
     def advance_watermark(self, watermark: int) -> None:
-        """Event time goes on."""
+        """Advance event time and fire the timers that are due."""
         self.watermark = watermark
         self._fire(True, watermark)
 
     def advance_time(self, by_ms: int) -> None:
-        """Processing time goes on."""
+        """Advance processing time and fire the timers that are due."""
         self.now += by_ms
         self._fire(False, self.now)
 
@@ -88,7 +90,7 @@ class WindowModel:
         return window[1] - 1 + (self._lateness_ms if self._event_time else 0)
 
     def _follow(self, result: str, key: Any, window: Window, state_window: Window) -> None:
-        """Do what a trigger said: "fire", "purge", both or neither."""
+        """Apply a trigger result, which contains "fire", "purge", both or neither."""
         contents = self._contents.get((key, state_window))
         if "fire" in result and contents:
             shown = contents if self._evict is None else self._evict[0](contents)
@@ -107,7 +109,7 @@ class WindowModel:
             state_window = window
             if self._merging:
                 if window not in self._state_windows.get(key, {}):
-                    continue  # merged into another one since
+                    continue  # since merged into another window
                 state_window = self._state_windows[key][window]
             result = self._trigger.on_time(self, key, window, time, event_time)
             self._follow(result, key, window, state_window)
@@ -117,9 +119,9 @@ class WindowModel:
                 self._state_windows.get(key, {}).pop(window, None)
 
     def _add_window(self, key: Any, new: Window) -> Window:
-        """Merge a new window with those that it touches."""
+        """Merge a new window with overlapping or adjacent windows and return the result."""
         known = self._state_windows.setdefault(key, {})
-        # In an order, which Flink leaves open: evictors see what is merged.
+        # Flink does not specify the merge order. Sort, because evictors depend on it.
         touched = sorted(one for one in known if one[0] <= new[1] and new[0] <= one[1])
         if not touched:
             known[new] = new
@@ -135,13 +137,13 @@ class WindowModel:
                 self._trigger.clear(self, key, one)
                 self.timers[self._event_time].pop((self._end_of_life(one), key, one), None)
         for one in state_windows[1:]:
-            if others := self._contents.pop((key, one), []):  # else it was purged
+            if others := self._contents.pop((key, one), []):  # empty if purged
                 self._contents.setdefault((key, state_windows[0]), []).extend(others)
         return merged
 
 
 class Trigger:
-    """At the end of the window: EventTimeTrigger, ProcessingTimeTrigger."""
+    """A model of EventTimeTrigger and ProcessingTimeTrigger, which fire at the window end."""
 
     def __init__(self, event_time: bool) -> None:
         self._event_time = event_time
@@ -169,7 +171,7 @@ class Trigger:
 
 
 class Counting(Trigger):
-    """CountTrigger."""
+    """A model of CountTrigger."""
 
     def __init__(self, count: int) -> None:
         self._count = count
@@ -194,7 +196,7 @@ class Counting(Trigger):
 
 
 class Continuous(Trigger):
-    """ContinuousEventTimeTrigger, ContinuousProcessingTimeTrigger."""
+    """A model of ContinuousEventTimeTrigger and ContinuousProcessingTimeTrigger."""
 
     def __init__(self, event_time: bool, interval_ms: int) -> None:
         super().__init__(event_time)
@@ -236,7 +238,7 @@ class Continuous(Trigger):
 
 
 class Purging(Trigger):
-    """PurgingTrigger."""
+    """A model of PurgingTrigger."""
 
     def __init__(self, inner: Trigger) -> None:
         self._inner = inner
@@ -250,36 +252,36 @@ class Purging(Trigger):
 
 
 def tumbling(size: int, offset: int) -> Callable[[int], list[Window]]:
-    """Tumbling windows."""
+    """Return an assigner of tumbling windows."""
     return lambda time: [
         ((time - offset) // size * size + offset, (time - offset) // size * size + offset + size)
     ]
 
 
 def sliding(size: int, slide: int) -> Callable[[int], list[Window]]:
-    """Sliding windows."""
+    """Return an assigner of sliding windows."""
     return lambda time: [
         (start, start + size) for start in range(time // slide * slide, time - size, -slide)
     ]
 
 
 def session(gap: int) -> Callable[[int], list[Window]]:
-    """A session's first window."""
+    """Return an assigner of session windows, before merging."""
     return lambda time: [(time, time + gap)]
 
 
 def last(count: int) -> Callable[[list[Element]], list[Element]]:
-    """CountEvictor."""
+    """Return a model of CountEvictor."""
     return lambda elements: elements[-count:]
 
 
 def recent(size: int) -> Callable[[list[Element]], list[Element]]:
-    """TimeEvictor."""
+    """Return a model of TimeEvictor."""
     return lambda elements: [
         one for one in elements if one[1] > max(time for _, time in elements) - size
     ]
 
 
 def everything(elements: Iterable[Element]) -> list[Element]:
-    """No evictor."""
+    """Return all elements without evicting any."""
     return list(elements)

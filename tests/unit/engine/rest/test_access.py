@@ -1,4 +1,4 @@
-"""Whoever matches a route is checked for that route, however the path is spelled."""
+"""Tests that every request is authorized for the route it matches, regardless of path spelling."""
 
 from __future__ import annotations
 
@@ -37,7 +37,10 @@ def ask(
     options: Mapping[str, str] = {},
     **headers: str,
 ) -> list[int]:
-    """The statuses of requests without a token, from a client of whom the kernel knows nothing."""
+    """Send requests as a client with an unknown OS user and return the status codes.
+
+    No token is sent unless `headers` contains one.
+    """
 
     async def run() -> list[int]:
         configuration = Configuration({**options, "rest.bind-address": address})
@@ -59,7 +62,7 @@ def ask(
 
 
 def test_all_that_changes_something_is_the_owners() -> None:
-    """A new route that is forgotten here is one that strangers can use."""
+    """A new route with the wrong access level would be open to unauthenticated clients."""
     reading = {one.method for one in served() if one.access is Access.READ}
     assert reading == {"GET"}
     tokens = {(one.method, one.path) for one in served() if one.access is Access.TOKEN}
@@ -103,10 +106,10 @@ def test_results_and_logs_and_cancelling_are_not_for_strangers() -> None:
 
 
 def test_tokens_for_a_page_and_for_looking_do_no_more() -> None:
-    """Beyond loopback, where nothing goes without one."""
+    """The server is bound to a non-loopback address, so every API request needs a token."""
     requests = [
         ("GET", "/jobs"),
-        ("GET", f"/jobs/{JOB}/exceptions"),  # there is no such job
+        ("GET", f"/jobs/{JOB}/exceptions"),  # the job does not exist
         ("GET", "/jobmanager/config"),
         ("POST", "/jobs"),
     ]
@@ -138,7 +141,7 @@ def test_beyond_loopback_all_but_the_page_wants_the_token() -> None:
 
 @pytest.fixture(params=["127.0.0.1", "::1"])
 def connection(request: pytest.FixtureRequest) -> Iterator[tuple[socket.socket, socket.socket]]:
-    """Both ends of a connection on loopback."""
+    """Yield the client and server sockets of a loopback connection."""
     family = socket.AF_INET6 if ":" in request.param else socket.AF_INET
     try:
         listener = socket.create_server((request.param, 0), family=family)
@@ -160,7 +163,7 @@ def test_the_kernel_says_whose_a_connection_is(
 
 
 def test_who_has_hung_up_is_not_taken_for_who_got_his_port() -> None:
-    """A stranger asks, resets the connection, and the owner's browser is given the same port."""
+    """Another client resets its connection, and the owner's browser then reuses the same port."""
     with socket.create_server(("127.0.0.1", 0)) as listener:
         stranger = socket.create_connection(listener.getsockname())
         port = stranger.getsockname()

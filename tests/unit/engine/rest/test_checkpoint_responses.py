@@ -1,4 +1,4 @@
-"""What REST tells of checkpoints. Flink's fields are checked against its own answers."""
+"""Tests for REST checkpoint responses. Flink's fields are compared with real Flink responses."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ from flowyarn_engine.rest import checkpoint_responses as shapes
 from tests.unit.engine.checkpoint.watched import WatchedJob
 from tests.unit.engine.jobmanager.graphs import graph, vertex_id
 
-#: What Flink 1.20.1 tells of a checkpoint, besides what depends on its status.
+#: The checkpoint fields that Flink 1.20.1 returns, excluding status-specific fields.
 FIELDS = {
     *("className", "id", "status", "is_savepoint", "savepointFormat", "checkpoint_type"),
     *("trigger_timestamp", "latest_ack_timestamp", "end_to_end_duration", "tasks"),
@@ -25,7 +25,7 @@ FIELDS = {
 
 
 def view(watched: WatchedJob) -> views.JobView:
-    """A job of one source and two maps, with those checkpoints."""
+    """Return a view of a job with one source, two map subtasks and the checkpoints of `watched`."""
     plane = cp.ControlPlane(cp.Settings(), "e1", lambda graph: NoRestart())
     plane.handle(cp.SubmitJob(graph("source*1 -HASH-> map*2"), 0))
     master: Any = plane.dispatcher.job("1" * 32)
@@ -35,7 +35,7 @@ def view(watched: WatchedJob) -> views.JobView:
 
 @pytest.fixture
 def job() -> views.JobView:
-    """Checkpoint 1 is complete, 2 has failed, 3 waits for a map."""
+    """Return a job view: checkpoint 1 completed, 2 failed, and 3 waits for a map subtask."""
     watched = WatchedJob()
     watched.checkpoint(1, at_ms=1000)
     watched.begin(2, at_ms=2000)
@@ -62,7 +62,7 @@ def test_the_newest_checkpoint_comes_first(job: views.JobView) -> None:
 
 
 def test_quantiles_are_flinks() -> None:
-    """The durations, and what Flink 1.20.1 made of them."""
+    """The expected values are the output of Flink 1.20.1 for these durations."""
     spread = shapes._spread([10024, 5172, 5674, 5636, 1462])
     assert spread == dict(min=1462, max=10024, avg=5593, p50=5636.0, p90=10024.0) | dict.fromkeys(
         ("p95", "p99", "p999"), 10024.0

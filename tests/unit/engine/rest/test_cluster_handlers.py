@@ -1,4 +1,4 @@
-"""What the server tells of itself: its log, its threads, what it runs on."""
+"""Tests for the cluster endpoints: logs, thread dumps, metrics and JAR requests."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ from flowyarn_engine.rest.server import create_app
 
 
 def ask(path: str, log_file: Path | None = None, method: str = "GET") -> httpx.Response:
-    """The answer of a server that logs there."""
+    """Send a request to a server that logs to `log_file` and return the response."""
 
     async def run() -> httpx.Response:
         manager = JobManager(Configuration(), SystemClock(), epoch="e1")
@@ -33,7 +33,7 @@ def ask(path: str, log_file: Path | None = None, method: str = "GET") -> httpx.R
 
 def test_the_end_of_a_log_is_shown(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     log = tmp_path / "jm.log"
-    log.write_bytes(b"".join(b"%07d\n" % line for line in range(400_000)))  # 3.2 MB, in pieces
+    log.write_bytes(b"".join(b"%07d\n" % line for line in range(400_000)))  # 3.2 MB, sent in chunks
     (tmp_path / "jm.out").write_text("printed")
     assert ask("/jobmanager/log", log).content == log.read_bytes()
     monkeypatch.setattr(logs, "LOG_BYTES_MAX", 16)

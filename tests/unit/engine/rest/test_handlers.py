@@ -1,4 +1,4 @@
-"""What the handlers take from the configuration."""
+"""Tests for how the configuration affects the REST handlers."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ from flowyarn_engine.rest.server import create_app
 
 
 def ask(configuration: dict[str, str], method: str, path: str, **request: Any) -> httpx.Response:
-    """The answer of a server of that configuration, without secrets."""
+    """Send a request to a server with this configuration and no token, and return the response."""
 
     async def run() -> httpx.Response:
         manager = JobManager(Configuration(configuration), SystemClock(), epoch="e1")

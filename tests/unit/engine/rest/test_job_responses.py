@@ -1,4 +1,4 @@
-"""What the numbers of subtasks become: Flink's percentiles, and its back-pressure."""
+"""Tests for REST job responses: percentiles, failures, backpressure and rates."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ from flowyarn_engine.rpc import control_pb2 as pb
     ("values", "quartiles"),
     [
         ([7], (7, 7, 7, 7)),
-        # What Flink 1.20.1 answered for two subtasks.
+        # Values returned by Flink 1.20.1 for two subtasks.
         ([12, 17], (12, 14, 17, 17)),
         ([40061, 38832], (38832, 39446, 40061, 40061)),
         ([1, 2, 3, 4, 5, 6, 7], (2, 4, 6, 7)),
@@ -35,7 +35,7 @@ def test_percentiles_are_flinks(values: list[int], quartiles: tuple[int, ...]) -
 
 
 def test_the_first_line_of_a_stack_trace_is_the_reason() -> None:
-    """Dashboards and scripts show that line alone."""
+    """Dashboards and scripts show only the first line."""
     told = 'Traceback (most recent call last):\n  File "job.py"\nValueError: no price\nin line 7\n'
     failure = pb.Failure(
         error_class="ValueError", message="no price\nin line 7", traceback=told, detail="in Map"
@@ -63,7 +63,7 @@ def test_a_restart_is_told_in_a_line() -> None:
 
 
 def attempt(index: int, state: ExecutionState, **metrics: float) -> SubtaskView:
-    """A subtask that was busy for an hour before it did what its metrics say."""
+    """Return a subtask with an hour of accumulated busy time and the specified current metrics."""
     io = IoView(busy_ms=3_600_000)
     over = state.terminal
     view = AttemptView(
@@ -93,7 +93,7 @@ def test_back_pressure_is_that_of_now_and_of_subtasks_that_run() -> None:
 
 
 def test_a_task_that_has_ended_has_totals_and_no_rates() -> None:
-    """Who adds up rates of subtasks or jobs would count it for ever."""
+    """Otherwise, sums of rates across subtasks or jobs would include the task indefinitely."""
     told = {"Map.numRecordsIn": 9.0, "Map.numRecordsInPerSecond": 3.0, "numRecordsInPerSecond": 3.0}
     running = metrics.attempt_metrics(attempt(0, ExecutionState.RUNNING, **told).current)
     ended = metrics.attempt_metrics(attempt(0, ExecutionState.CANCELED, **told).current)

@@ -1,4 +1,4 @@
-"""Parts of a log file, as ranges and as what follows a byte."""
+"""Tests for reading part of a log file with a `Range` header or a `start` offset."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ from flowyarn_engine.rest.server import create_app
 
 
 def ask(directory: Path, query: str = "", headers: dict[str, str] | None = None) -> httpx.Response:
-    """What is answered about a log of ten bytes."""
+    """Request a 10-byte log file and return the response."""
     (directory / "jm.log").write_text("0123456789")
 
     async def run() -> httpx.Response:

@@ -1,4 +1,4 @@
-"""Metrics of several parts as one, and how numbers are told."""
+"""Tests for metric aggregation and formatting in the REST API."""
 
 from __future__ import annotations
 

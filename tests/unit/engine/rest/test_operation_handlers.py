@@ -1,4 +1,4 @@
-"""What is wrong with a request for a savepoint or a profile is said at once, or later."""
+"""Tests for immediate and asynchronous errors of operations such as savepoints and profiling."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ JOB = f"/jobs/{'a' * 32}"
 
 
 def serve(check: Callable[[httpx.AsyncClient], Awaitable[None]]) -> None:
-    """Run `check` with a client of a server without jobs."""
+    """Run `check` with a client for a server that has no jobs."""
 
     async def run() -> None:
         manager = JobManager(Configuration(), SystemClock(), epoch="e1")
@@ -60,11 +60,11 @@ def test_an_operation_tells_why_it_failed(tmp_path: Path) -> None:
     body = {"savepoint-path": str(tmp_path), "triggerId": "t"}
 
     async def check(client: httpx.AsyncClient) -> None:
-        for _ in range(2):  # who got no answer asks again
+        for _ in range(2):  # a client retries if the response is lost
             begun = await client.post("/savepoint-disposal", json=body)
             assert (begun.status_code, begun.json()) == (202, {"request-id": "t"})
         while True:
-            await asyncio.sleep(0)  # this client and its server never let others run
+            await asyncio.sleep(0)  # the in-process client and server never yield
             told = (await client.get("/savepoint-disposal/t")).json()
             if told["status"]["id"] == "COMPLETED":
                 break

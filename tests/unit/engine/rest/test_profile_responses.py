@@ -1,4 +1,4 @@
-"""What slots tell of a job becomes one tree."""
+"""Tests for merging the profiles of a job's slots into one flame graph."""
 
 from __future__ import annotations
 
@@ -37,7 +37,7 @@ def test_calls_lie_below_their_subtask_the_longest_first() -> None:
     of_map, others = told["children"]
     assert (of_map["name"], of_map["time"]) == ("Map", 90.0)
     assert [one["name"] for one in of_map["children"]] == ["subtask 1/2", "subtask 2/2"]
-    [parse] = of_map["children"][0]["children"]  # what takes next to nothing is left out
+    [parse] = of_map["children"][0]["children"]  # negligible stacks are omitted
     [loads] = parse.pop("children")
     assert parse == {
         **{"name": "parse", "file": "job.py", "line": 12, "owner": "user"},

@@ -1,4 +1,4 @@
-"""What Prometheus reads: each series once, under Flink's name, whatever things are called."""
+"""Tests for the Prometheus endpoint: unique series, Flink's metric names and escaping."""
 
 from __future__ import annotations
 
@@ -36,7 +36,7 @@ def read(page: MetricsPage) -> Samples:
 
 
 def page_of(group: OperatorMetricGroup, name: str = "job", operator: str = "Map: all") -> Samples:
-    """What is told of a job of one operator with these metrics; one of its two tasks has them."""
+    """Return the samples of a single-operator job. One of its two subtasks reports `group`."""
     cluster = FakeCluster(1, 2)
     graph = line_of(1, 2)
     graph.name, graph.vertices[0].operators[0].name = name, operator
@@ -116,7 +116,7 @@ def test_groups_that_are_a_key_and_its_value_become_labels() -> None:
 def test_whatever_things_are_called_the_page_can_be_read() -> None:
     group = OperatorMetricGroup()
     group.counter("a-b").inc()
-    group.counter("a+b").inc(2)  # the same name for Prometheus: the last by the alphabet is told
+    group.counter("a+b").inc(2)  # same Prometheus name; the name that sorts last wins
     group.counter('back\\slash "n"\nline').inc()
     name = 'a "b"\\\n{c="d"}, ü'
     samples = page_of(group, name, "x\ny.z")

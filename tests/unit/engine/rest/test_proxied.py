@@ -1,4 +1,4 @@
-"""The application behind YARN's proxies: a prefix, GET and PUT only, no submission."""
+"""Tests for the app served through YARN's proxies: path prefix, GET and PUT only, no submission."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ PREFIX = "c0ffee" * 6
 
 
 class Server:
-    """One job manager with one job, behind either application."""
+    """A JobManager with one job, served by either the direct or the proxied app."""
 
     def __init__(self) -> None:
         self.ended: list[bool] = []
@@ -48,7 +48,7 @@ class Server:
         else:
             app = create_proxied_app(manager, configuration, prefix=PREFIX, shut_down=end)
         transport = httpx.ASGITransport(app, raise_app_exceptions=False)
-        # The proxies' names are not ours.
+        # Proxied requests carry the proxy's host name.
         base = "http://localhost" if direct else "http://rm.example:8088"
         async with httpx.AsyncClient(transport=transport, base_url=base) as client:
             headers = {"Authorization": f"Bearer {token}"} if token else {}
@@ -71,7 +71,7 @@ def test_below_the_prefix_all_can_be_read() -> None:
     page, jobs, doubled, v1 = Server().ask(
         ("GET", f"/{PREFIX}/"),
         ("GET", f"/{PREFIX}/jobs"),
-        ("GET", f"/{PREFIX}//jobs"),  # a target with a slash, and skein's own
+        ("GET", f"/{PREFIX}//jobs"),  # the target's trailing slash plus skein's slash
         ("GET", f"/{PREFIX}/v1/jobs"),
     )
     assert page.headers["content-type"].startswith("text/html")

@@ -1,4 +1,4 @@
-"""Query parameters as Flink's clients write them."""
+"""Tests for parsing request bodies and the query parameters that Flink clients send."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ def asked(query: str) -> Request:
 
 
 def test_a_list_comes_by_commas_or_the_parameter_again() -> None:
-    """Clients made from Flink's OpenAPI description say the parameter again."""
+    """Clients generated from Flink's OpenAPI specification repeat the parameter."""
     assert requests.wanted_metrics(asked("get=a,b&get=c")) == ["a", "b", "c"]
     assert requests.wanted_metrics(asked("agg=sum")) is None, "names are asked for"
     assert requests.wanted_metrics(asked("get=")) == []

@@ -1,4 +1,4 @@
-"""The REST server over a real JobManager that has no TaskManagers: shapes, errors, security."""
+"""Tests for REST responses, errors and security, using a real JobManager without TaskManagers."""
 
 from __future__ import annotations
 
@@ -39,7 +39,7 @@ def serve(
     address: str = "127.0.0.1",
     slot_request_timeout: str = "5 min",
 ) -> None:
-    """Run `check` against a server, with one submitted job."""
+    """Run `check` against a server, which has one submitted job if `job` is true."""
 
     async def run() -> None:
         configuration = Configuration()
@@ -60,7 +60,7 @@ def serve(
 
 
 def get(path: str, status: int = 200) -> Any:
-    """What a path answers."""
+    """Send a GET request, assert its status code and return the JSON body."""
     answers = []
 
     async def check(client: httpx.AsyncClient) -> None:
@@ -89,12 +89,12 @@ def test_every_path_answers_under_v1_too() -> None:
     assert get("/v1/jobs") == get("/jobs") == {"jobs": [{"id": JOB, "status": "RUNNING"}]}
 
 
-#: Keys that Flink 1.20.1 answered with for a running job; ours may have more.
+#: The keys that Flink 1.20.1 returns for a running job. flowyarn may return additional keys.
 JOB_KEYS = {"jid", "name", "isStoppable", "state", "job-type", "start-time", "end-time", "duration"}
 JOB_KEYS |= {"maxParallelism", "now", "timestamps", "vertices", "status-counts", "plan"}
 VERTEX_KEYS = {"id", "slotSharingGroupId", "name", "maxParallelism", "parallelism", "status"}
 VERTEX_KEYS |= {"start-time", "end-time", "duration", "tasks", "metrics"}
-VERTEX_KEYS |= {"busy-max", "back-pressured-max", "read-rate", "write-rate"}  # ours
+VERTEX_KEYS |= {"busy-max", "back-pressured-max", "read-rate", "write-rate"}  # flowyarn only
 SUBTASK_KEYS = {"subtask", "status", "attempt", "host", "endpoint", "start-time", "end-time"}
 SUBTASK_KEYS |= {"duration", "metrics", "taskmanager-id", "status-duration", "start_time"}
 IO_KEYS = {f"{way}-{what}" for way in ("read", "write") for what in ("bytes", "records")}

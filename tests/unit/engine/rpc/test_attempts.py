@@ -1,4 +1,4 @@
-"""Which of two attempts began later, whoever led the job then."""
+"""Tests for ordering attempts by start, including across JobManager leader changes."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ def test_other_jobs_are_neither_earlier_nor_later() -> None:
 
 
 def test_an_epoch_may_be_any_text() -> None:
-    """Where jobs end with their JobManager."""
+    """This applies without high availability, where jobs end with their JobManager."""
     assert (
         run_of(JOB, "1234567812345678", 1) == run_of(JOB, "e1", 1) == "12ab34" + "0000" + "000001"
     )

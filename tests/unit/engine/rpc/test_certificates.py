@@ -1,4 +1,4 @@
-"""Who knows the secret can prove it by TLS, and nobody else; keystores of users' own."""
+"""Tests for TLS with certificates derived from the cluster secret and with custom keystores."""
 
 from __future__ import annotations
 
@@ -34,7 +34,7 @@ SECRET, OTHER = b"s" * 32, b"o" * 32
 def shake_hands(
     server: ssl.SSLContext, client: ssl.SSLContext, server_name: str = "flowyarn"
 ) -> None:
-    """Both ends of a connection; raises what the client finds wrong, or hears from the server."""
+    """Perform a TLS handshake and an echo over a socket pair, raising any client-side error."""
     ours, theirs = socket.socketpair()
 
     def serve() -> None:
@@ -68,19 +68,21 @@ def test_another_secret_gets_nowhere() -> None:
     for server, client in ((own, stranger), (stranger, own)):
         with pytest.raises(OSError):
             shake_hands(server.server_context(), client.client_context())
-    with pytest.raises(OSError):  # who shows nothing
+    with pytest.raises(OSError):  # no client certificate
         shake_hands(own.server_context(), pinned_context(authority_of(SECRET)))
 
 
 def test_the_authority_says_nothing_of_the_secret_and_signs_for_nobody_else() -> None:
-    """What clients are given lets them check a server, not be one."""
+    """The CA certificate lets clients verify a server, but not impersonate it."""
     found = x509.load_pem_x509_certificate(authority_of(SECRET))
     assert SECRET not in authority_of(SECRET)
     assert found.public_key() == x509.load_pem_x509_certificate(authority_of(SECRET)).public_key()
 
 
 def own_identity(directory: Path, password: str | None = None) -> dict[str, Path]:
-    """A self-signed certificate of a user's own, as PEM and as a keystore."""
+    """Write a self-signed certificate and its key as PEM and PKCS #12 files, and return the
+    paths.
+    """
     key = ec.generate_private_key(ec.SECP256R1())
     name = x509.Name([x509.NameAttribute(x509.NameOID.COMMON_NAME, "company.example")])
     now = datetime.datetime.now(datetime.UTC)
@@ -153,7 +155,7 @@ def test_a_colleague_with_a_certificate_of_the_same_authority_is_a_stranger(
 def signed(
     name: str, key: ec.EllipticCurvePrivateKey, signer: ec.EllipticCurvePrivateKey, issuer: str
 ) -> bytes:
-    """A certificate, PEM, for a name; an authority's where that is the issuer's."""
+    """Return a PEM certificate for `name`, which is a CA certificate if `name` equals `issuer`."""
 
     def called(text: str) -> x509.Name:
         return x509.Name([x509.NameAttribute(x509.NameOID.COMMON_NAME, text)])

@@ -21,7 +21,7 @@ SECRET = b"s" * 32
 
 
 class JobManager:
-    """The server's side: counts, answers heartbeats, remembers how links ended."""
+    """A fake JobManager that records links and their close reasons, and replies to heartbeats."""
 
     def __init__(self) -> None:
         self.links: list[TaskManagerLink] = []
@@ -209,7 +209,7 @@ def test_a_socket_and_an_encrypted_port_serve_the_same(tmp_path: Path) -> None:
                 link.send(pb.ToJobManager(heartbeat=pb.TaskManagerHeartbeat(sequence=1)))
                 assert (await anext(aiter(link))).heartbeat.sequence == 1
                 await link.close()
-            for certificates in (None, stranger):  # though they know the secret
+            for certificates in (None, stranger):  # rejected despite the correct secret
                 with pytest.raises(ClusterUnreachableError):
                     await connect(address, SECRET, certificates)
         finally:

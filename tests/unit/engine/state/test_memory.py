@@ -36,7 +36,7 @@ LONG = Types.LONG()
 
 @pytest.fixture(autouse=True, scope="module", params=["hashmap", "rocksdb"])
 def kind(request: pytest.FixtureRequest) -> Iterator[str]:
-    """Every test here is one of both backends."""
+    """Run every test in this module with both state backends."""
     global _kind
     _kind = request.param
     yield _kind
@@ -132,13 +132,13 @@ def test_a_snapshot_holds_what_was_there_when_it_was_taken(steps) -> None:
                 model.setdefault(key, [None, []])[0] = number
             elif what == "add":
                 items.add([number])
-                items.get()[-1].append(0)  # in place: a copy of the list, but the same element
+                items.get()[-1].append(0)  # the list is a copy, but its elements are shared
                 model.setdefault(key, [None, []])[1].append([number, 0])
             elif what == "delete":
                 value.clear()
                 items.clear()
                 model.pop(key, None)
-            elif what == "cut":  # a second one ends the first
+            elif what == "cut":  # a new snapshot aborts the previous snapshot
                 pieces, written = one.snapshot(), []
                 then = {k: [v[0], [list(i) for i in v[1]]] for k, v in model.items()}
             elif pieces is not None:
@@ -324,7 +324,7 @@ def test_what_expired_goes_though_nobody_reads_it() -> None:
         clock.advance(1)
         one.key = number
         value.update(number)
-        one.key = number % 7  # keys that are always in use: only their old elements go
+        one.key = number % 7  # these keys stay active, so only their old elements expire
         items.add(number)
         mapping.put(number, number)
     tables = [one._tables[name] for name in "vlm"]

@@ -1,4 +1,4 @@
-"""The classes of a pickle are found, and nothing of it runs."""
+"""Tests for listing the classes that a pickle references without executing it."""
 
 from __future__ import annotations
 

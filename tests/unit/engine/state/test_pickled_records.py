@@ -1,4 +1,4 @@
-"""What stands in state is read without its classes, and whatever it names: nothing of it runs."""
+"""Tests for reading pickled state without its classes and without executing its code."""
 
 from __future__ import annotations
 
@@ -27,7 +27,7 @@ from flowyarn_engine.state.pickled_records import Record, records_in
 
 
 class Call:
-    """Pickled, it is the call of a function."""
+    """An object that is pickled as a function call."""
 
     def __init__(self, function: Callable[..., Any], *arguments: Any) -> None:
         self.reduced = function, arguments
@@ -37,7 +37,7 @@ class Call:
 
 
 def harmful(mark: Path) -> dict[str, bytes]:
-    """Pickles that make a file, whoever loads them."""
+    """Return malicious pickles that create the file `mark` when they are loaded."""
     touch = f"touch {mark}"
     return {
         "exec": pickle.dumps(Call(exec, f"open({str(mark)!r}, 'w').close()")),
@@ -48,7 +48,7 @@ def harmful(mark: Path) -> dict[str, bytes]:
 
 
 def change(module: str, name: str, attribute: str) -> bytes:
-    """A pickle that sets a class's attribute."""
+    """Return a pickle that sets an attribute on a class."""
 
     def text(value: str) -> bytes:
         return b"\x8c" + bytes([len(value)]) + value.encode()
@@ -60,7 +60,7 @@ def change(module: str, name: str, attribute: str) -> bytes:
 def test_nothing_runs(tmp_path: Path, name: str) -> None:
     mark = tmp_path / "mark"
     data = harmful(mark)[name]
-    with suppress(StateError):  # not read is as good as harmless
+    with suppress(StateError):  # rejecting the pickle is also safe
         list(records_in(data))
     assert not mark.exists()
     with suppress(Exception):
@@ -83,7 +83,7 @@ def test_nothing_is_changed() -> None:
     del collections.Counter.harmed
 
 
-# ------------------------------------------------------------------------------------- what is read
+# ---------------------------------------------------------------------------------- decoded values
 
 
 class Plain:
@@ -133,8 +133,8 @@ BERLIN = datetime(2026, 1, 2, tzinfo=ZoneInfo("Europe/Berlin"))
         (WithSlots(), {"total": 1}),
         (Slots(), {"f0": "a"}),
         (Pair(), {"f0": 1, "f1": 2}),
-        (Call(Colour, "red"), "red"),  # Colour.RED as most Pythons pickle it,
-        (Call(getattr, Colour, "RED"), "RED"),  # and as 3.11.0 to 3.11.3 do
+        (Call(Colour, "red"), "red"),  # Colour.RED as most Python versions pickle it
+        (Call(getattr, Colour, "RED"), "RED"),  # as Python 3.11.0 to 3.11.3 pickle it
         (Call(Items.of, 1), 1),
         (Items([1, 2]), [1, 2]),
         (Named(a=1), {"a": 1}),

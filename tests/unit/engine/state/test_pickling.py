@@ -1,4 +1,4 @@
-"""Classes stand in state by name: methods are those of the program that restores it."""
+"""Tests that state references classes by name, so methods come from the restoring program."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ from flowyarn.errors import StateError
 from flowyarn.system import cloudpickle_io
 from flowyarn_engine.state import pickling
 
-#: Names under which classes of ours stand in state files. One that moves: see `pickling.MOVED`.
+#: Names of flowyarn classes in state files. If you move such a class, see `pickling.MOVED`.
 LASTING = [
     "flowyarn.cep.nfa Run",
     "flowyarn.cep.nfa State",
@@ -42,7 +42,7 @@ def make(value):
 
 
 def program(text: str):
-    """What a function of a program is in a task: its classes came by value."""
+    """Return a program's `make` function, pickled with its classes by value, and the module."""
     module = ModuleType("__main__")
     exec(PROGRAM.format(text=text), module.__dict__)
     data = cloudpickle_io.dumps(module.make, "a function")

@@ -20,7 +20,7 @@ from flowyarn_engine.state.timers import TimerQueue
 def new_queue(
     request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch, tmp_path: Path
 ) -> Iterator[Callable[[], TimerQueue]]:
-    """Makes queues; those on disk hold next to nothing in memory."""
+    """Yield a timer queue factory. RocksDB queues keep very few timers in memory."""
     monkeypatch.setattr(timers, "_DELETED_MAX", 1)
     monkeypatch.setattr(timers, "_LISTED_MAX", 5)
     if request.param.endswith("short buckets"):
@@ -108,7 +108,8 @@ def test_timers_of_equal_time_fire_in_the_order_of_their_registration(
         due = sorted((one for one in model if one[0] <= now), key=lambda one: one[0])
         next_ms = queue.next_ms()
         assert not model or (next_ms is not None and next_ms <= min(model)[0])
-        taken = list(itertools.islice(queue.due(now), rng.randrange(8)))  # who asks may go away
+        # the caller may stop early
+        taken = list(itertools.islice(queue.due(now), rng.randrange(8)))
         assert taken + list(queue.due(now)) == due
         for timer in due:
             del model[timer]
@@ -116,7 +117,7 @@ def test_timers_of_equal_time_fire_in_the_order_of_their_registration(
 
 def test_timers_that_are_set_again_and_again_do_not_pile_up() -> None:
     queue = TimerQueue()
-    for start in (0, 500):  # in a later bucket, then in the near one
+    for start in (0, 500):  # first in a later bucket, then in the nearest bucket
         for _ in range(50_000):
             queue.add(start + 100, "a")
             queue.delete(start + 100, "a")

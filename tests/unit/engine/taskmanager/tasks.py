@@ -1,4 +1,4 @@
-"""Tasks with real operators, on channels that are filled and read by hand."""
+"""Helpers for running tasks with real operators on fake input and output channels."""
 
 from __future__ import annotations
 
@@ -31,7 +31,7 @@ FOR_EVER = 1e12
 
 
 class Gate:
-    """An InputGate filled by hand."""
+    """A fake `InputGate` that the test fills directly."""
 
     def __init__(self, *input_index: int) -> None:
         self.input_index = input_index
@@ -47,7 +47,7 @@ class Gate:
         return None
 
     def took(self, records: int, seconds: float) -> None:
-        """Anything may wait."""
+        """Ignore the measurement, because this gate does not limit its queue."""
 
     def queued_records(self) -> int:
         return sum(len(one) for _, one in self.elements if isinstance(one, RecordBatch))
@@ -64,7 +64,10 @@ class Gate:
 
 
 class Partition:
-    """A ResultPartition that remembers; full when told to, or after a batch that `fills` it."""
+    """A fake `ResultPartition` that records its output.
+
+    The partition is full when the test sets `full`, or when `fills` returns true after a batch.
+    """
 
     def __init__(self) -> None:
         self.out: list[Any] = []
@@ -109,10 +112,10 @@ def make_task(
     restore: TaskRestore | None = None,
     caution: SingleRecordBudget | None = None,
 ) -> tuple[Task, Partition]:
-    """An open task of one operator, or of several that each feed the next.
+    """Create and open a task with one operator or a linear chain of operators.
 
     Args:
-        keys: how the inputs of the first operator are keyed.
+        keys: The key selectors for the inputs of the first operator.
     """
     specs = [spec] if isinstance(spec, OperatorSpec) else spec
     vertex = JobVertex(id="vertex", name="Map")
@@ -139,7 +142,7 @@ def make_task(
         )
 
     chain = Chain(vertex, blobs.__getitem__, context, [(len(specs) - 1, "", partition)])
-    # By default pieces grow as if nothing took time, however busy the machine is.
+    # By default, the batch size grows regardless of elapsed time, so machine load has no effect.
     size = size or BatchSize(target_s=FOR_EVER)
     task = Task(info, chain, gate, [partition], guard, clock, size, restore, caution)
     task.open()
@@ -151,5 +154,5 @@ def rows(*records: Any) -> RecordBatch:
 
 
 def flat(out: list[Any]) -> list[Any]:
-    """Records without the batches they came in; control elements as they are."""
+    """Flatten batches into records, leaving control elements unchanged."""
     return [one for piece in out for one in (piece if isinstance(piece, list) else [piece])]

@@ -1,4 +1,4 @@
-"""Transcripts of the core of a TaskManager's slots; see conftest.py."""
+"""Transcript tests for `TaskSlotTable`. See conftest.py for the format."""
 
 from __future__ import annotations
 
@@ -20,11 +20,12 @@ def test_transcript(path: Path, check_transcript: Callable[..., None]) -> None:
 
 
 class SlotsDriver:
-    """A TaskManager `tm` with two slots, whose allocations and attempts have one letter each.
+    """Drives a TaskManager `tm` with two slots. Allocation and attempt IDs are single letters.
 
-    The JobManager: `connected EPOCH`, `allocate A`, `free A`, `deploy A XY`, `cancel A XY`,
-    `event A`, `old free A` (as the leader before). Processes: `ready A`, `STATE A X`, `sends A`,
-    `ended A HOW`. `timer A` lets the time pass until it fires. `release` ends all.
+    JobManager inputs: `connected EPOCH`, `allocate A`, `free A`, `deploy A XY`, `cancel A XY`,
+    `event A`, and `old free A` (sent by the previous leader). Slot process inputs: `ready A`,
+    `STATE A X`, `sends A`, `ended A HOW`. `timer A` advances the clock until the timer fires.
+    `release` releases all slots.
     """
 
     def __init__(self) -> None:
@@ -86,7 +87,7 @@ class SlotsDriver:
                 message.for_slot.message.operator_event.job_id = "job"
         return slots.Received(message, self.now_ms)
 
-    # ---------------------------------------------------------------- showing
+    # ---------------------------------------------------------------------------------- formatting
 
     def show(self, command: slots.Command) -> str:
         match command:

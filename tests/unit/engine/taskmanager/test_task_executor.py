@@ -1,4 +1,4 @@
-"""A task executor between a JobManager's end of a link and slots that are played by the test."""
+"""Tests for `TaskExecutor` with a fake JobManager and fake slots."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ SETTINGS = TaskManagerSettings(cancellation_grace_s=0.05, registration_backoff_s
 
 
 class FakeSlot:
-    """A slot that does what the test says."""
+    """A fake slot that the test controls."""
 
     pid = 4711
 
@@ -69,7 +69,7 @@ class FakeLauncher:
 
 
 class Leader:
-    """The JobManager's end."""
+    """The JobManager side of the link."""
 
     def __init__(self) -> None:
         self.said: list[pb.ToJobManager] = []
@@ -84,7 +84,7 @@ class Leader:
             self.arrived.set()
 
     async def expect(self, kind: str) -> pb.ToJobManager:
-        """The first message of that kind."""
+        """Wait for the first message of the given kind, then remove and return it."""
         async with asyncio.timeout(5):
             while True:
                 for message in self.said:

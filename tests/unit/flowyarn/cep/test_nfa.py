@@ -1,4 +1,4 @@
-"""The automaton against Flink's documentation, and against a matcher that tries everything."""
+"""Tests of the NFA against Flink's documentation and against a brute-force matcher."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ def like(*letters):
 
 
 def run(pattern: Pattern, events, times=None):
-    """The matches as texts, and the parts that timed out."""
+    """Return the matches and the timed-out partial matches, as strings."""
     nfa, state, matches, late = NFA(pattern), State(), [], []
     for event, time in zip(events, times or range(len(events)), strict=True):
         result = nfa.process(state, event, time)
@@ -58,7 +58,10 @@ class TestContiguity:
 
 
 class TestTimeBetween:
-    """From event to event of a stage; as in Flink, the last one (or all of a loop) are free."""
+    """Time limits between the events of a stage.
+
+    As in Flink, the limit does not apply to the last event or to the iterations of a loop.
+    """
 
     def test_so_many_events(self):
         pattern = begin("a").times(3, window_time=3)
@@ -222,7 +225,7 @@ class TestWithin:
 
 
 class TestAsInFlink:
-    """What follows from no rule, but is what Flink's automaton gives (seen there)."""
+    """Behavior that follows from no rule but was observed in Flink's NFA."""
 
     def test_the_order_of_matches_that_one_event_completes(self):
         loop = begin("a").one_or_more().allow_combinations()
@@ -343,7 +346,7 @@ class TestSkip:
             return event[0] == "c" and event[1] == context.get_events_for_pattern("ab")[0][1]
 
         pattern = begin("ab", skip).followed_by("c").where(grows)
-        # [b2 c2] is complete, but a1 began earlier and may still discard it.
+        # [b2 c2] is complete, but the earlier partial match [a1] may still discard it.
         assert found(pattern, "a1 b2 c2") == []
         assert found(pattern, "a1 b2 c2 c1") == ["a1 c1"]
         assert run(pattern.within(5), ["a1", "b2", "c2", "x"], [0, 1, 2, 5])[0] == ["b2 c2"]
@@ -445,11 +448,11 @@ def test_what_cannot_work_is_refused():
         NFA(begin("a", AfterMatchSkipStrategy.skip_to_last("z")))
 
 
-# ------------------------------------------------------------------- against trying everything
+# ---------------------------------------------------------- Comparison with a brute-force matcher.
 
 
 def all_matches(pattern: Pattern, events) -> list[str]:
-    """Every choice of events for every number of repetitions, checked by the rules."""
+    """Return all matches by checking every choice of events for every repetition count."""
     stages = pattern.stages()
     takes = [one for one in stages if one.kind is StageKind.TAKE]
     choices = []
@@ -482,7 +485,7 @@ def allowed(pattern, slots, picked, events) -> bool:
     waited_for = [one for one in stages[left:-1] if one.greedy or one.kind is StageKind.NOT_NEXT]
     if any(ok(one, picked[-1]) for one in waited_for):
         return False
-    # Greedy stages that are left out at the beginning.
+    # Greedy stages that are skipped at the start must not match the first event.
     if any(one.greedy and ok(one, picked[0]) for one in stages[: stages.index(slots[0])]):
         return False
     for step in range(1, len(picked)):
@@ -514,8 +517,11 @@ def allowed(pattern, slots, picked, events) -> bool:
 
 @st.composite
 def patterns(draw) -> Pattern:
-    """Patterns whose matches `allowed` can tell: a "not" stands only between stages that are taken,
-    the one before it once."""
+    """Generate patterns that `allowed` can check.
+
+    A negative stage appears only between mandatory stages, and the preceding stage has no
+    quantifier.
+    """
     letters = st.sets(st.sampled_from("abc"), min_size=1, max_size=2)
     pattern = Pattern.begin("s0").where(like(*draw(letters)))
     count = draw(st.integers(1, 3))
@@ -532,7 +538,7 @@ def patterns(draw) -> Pattern:
                 pattern.times(*map(int, quantifier.split()[1:]))
             inner = [Pattern.consecutive, Pattern.allow_combinations, Pattern.greedy]
             for one in draw(st.lists(st.sampled_from(inner), max_size=2, unique=True)):
-                with suppress(ProgramError):  # combinations exclude the others
+                with suppress(ProgramError):  # allow_combinations conflicts with the others
                     one(pattern)
         greedy = pattern.get_previous() is not None and pattern.stages()[-2].greedy
         optional = not greedy and not behind_not and draw(st.integers(0, 3)) == 0

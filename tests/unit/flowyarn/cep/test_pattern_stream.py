@@ -1,4 +1,4 @@
-"""Patterns as an operator: order of time, snapshots, time-outs, late events."""
+"""Tests for the CEP operator: time ordering, snapshots, timeouts and late events."""
 
 from __future__ import annotations
 
@@ -33,7 +33,7 @@ class Report(PatternProcessFunction, TimedOutPartialMatchHandler):
 
 
 def rising(gap_ms=10) -> Pattern:
-    """(key, low number), then (key, high number)."""
+    """Return a pattern that matches (key, low number) followed by (key, high number)."""
     low = Pattern.begin("low").where(lambda event: event[1] < 5)
     return low.followed_by("high").where(lambda event: event[1] >= 5).within(gap_ms)
 

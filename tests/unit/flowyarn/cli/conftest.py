@@ -6,7 +6,7 @@ from rest_server import FakeCluster, running_job_manager
 
 @pytest.fixture(autouse=True)
 def nothing_else(tmp_path, monkeypatch):
-    """No cluster of this machine's, and no configuration but the test's."""
+    """Isolate the test from this machine's clusters and configuration."""
     monkeypatch.setenv("FLOW_PID_DIR", str(tmp_path))
     monkeypatch.setenv("FLOW_RUN_DIR", str(tmp_path / "run"))
     directory = tmp_path / "conf"

@@ -1,4 +1,4 @@
-"""What `flow apply --rehearse` tries out."""
+"""Tests for the selection of jobs that `flow apply --rehearse` rehearses."""
 
 from __future__ import annotations
 

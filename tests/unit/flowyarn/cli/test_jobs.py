@@ -1,4 +1,4 @@
-"""`flow list` and `flow cancel`, against a real HTTP server; texts as Flink prints them."""
+"""Tests of `flow list` and `flow cancel` against a real HTTP server, with Flink's output."""
 
 import json
 import re
@@ -12,7 +12,8 @@ from flowyarn.system.run_directory import installation_directory
 A, B, C, D = ("a" * 32, "b" * 32, "c" * 32, "d" * 32)
 
 
-#: Begins another line, names the terminal's window, and turns the text behind it round.
+#: Contains a newline, an escape sequence that sets the terminal title, and a right-to-left
+#: override.
 HOSTILE = "a\n\x1b]0;mine\x07\u202eb"
 
 
@@ -97,7 +98,7 @@ def test_list_tells_of_checkpoints_and_restarts(cluster, capsys):
 
 
 def test_info_tells_how_a_job_is(cluster, capsys):
-    """Equal errors are told once; and a job that has failed, how it can go on."""
+    """Identical errors are shown once, and a failed job shows the command that resumes it."""
     details = job(A, "counts", "FAILED", 1000) | {"waiting": "", "diagnosis": []}
     metrics = {"read-records": 1200, "write-records": 7}
     details["vertices"] = [

@@ -13,7 +13,8 @@ from flowyarn.cli.yarn_session import yarn_session
 from flowyarn.config.file import find_config_dir
 from flowyarn.version import __version__
 
-#: The CPU time of `flow --help` in those of Python with click alone. (On a calm machine 0.1 s.)
+#: CPU time limit for `flow --help`, as a multiple of the time that Python needs to import only
+#: click. The command takes 0.1 s on an idle machine.
 HELP_TIMES_CLICK = 2
 
 
@@ -23,7 +24,7 @@ def said(capsys):
 
 
 def cpu_s(program: str) -> tuple[float, subprocess.CompletedProcess[str]]:
-    """What a Python program takes of a processor, and what it said."""
+    """Run a Python program and return its CPU time in seconds and the completed process."""
     before = resource.getrusage(resource.RUSAGE_CHILDREN)
     done = subprocess.run(
         [sys.executable, "-c", program], capture_output=True, text=True, check=False
@@ -39,7 +40,7 @@ def test_help_loads_nothing_heavy_and_is_quick():
         "sys.exit(code or ', '.join(sorted(heavy & set(sys.modules))) or 0)"
     )
     taken_s, bare_s = [], []
-    for _ in range(10):  # others take cache and cores: the least counts
+    for _ in range(10):  # use the minimum: other processes compete for cache and cores
         used_s, done = cpu_s(program)
         assert done.returncode == 0, done.stderr
         assert "Commands:" in done.stdout

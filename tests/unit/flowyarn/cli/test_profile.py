@@ -1,4 +1,4 @@
-"""`flow profile`, against a real HTTP server."""
+"""Tests of `flow profile` against a real HTTP server."""
 
 import json
 

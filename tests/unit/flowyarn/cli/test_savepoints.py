@@ -1,4 +1,4 @@
-"""`flow savepoint`, `stop`, `checkpoint` and `cancel -s`, against a real HTTP server."""
+"""Tests of `flow savepoint`, `stop`, `checkpoint` and `cancel -s` against an HTTP server."""
 
 import json
 from pathlib import Path
@@ -7,14 +7,14 @@ import pytest
 
 from flowyarn.cli.main import flow
 
-#: One that is kept for `test_old_savepoints.py`.
+#: A savepoint that is checked in for `test_old_savepoints.py`.
 KEPT = Path(__file__).parents[3] / "savepoints" / "0.1.0"
 A = "a" * 32
 
 
 @pytest.fixture
 def job(cluster):
-    """A cluster whose operations are done when they are asked for; gives what they are told."""
+    """Return a fake cluster that records requests and completes operations immediately."""
     outcomes = {
         "savepoints": {"location": "/s/savepoint-aaaaaa-1"},
         "stop": {"location": "/s/savepoint-aaaaaa-1"},
@@ -28,7 +28,7 @@ def job(cluster):
 
 
 def run(job, line):
-    """The exit code, and the bodies of what was begun."""
+    """Run a command and return its exit code and the bodies of its POST requests."""
     command, *arguments = line.split()
     code = flow([command, "-m", job.address, *arguments])
     return code, [json.loads(body) for method, *_, body in job.requests if method == "POST"]

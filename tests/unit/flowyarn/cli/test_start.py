@@ -11,7 +11,7 @@ from flowyarn.cli import start
     ("before", "loading"),
     [
         (signal.default_int_handler, signal.SIG_DFL),
-        (signal.SIG_IGN, signal.SIG_IGN),  # in the background of a script
+        (signal.SIG_IGN, signal.SIG_IGN),  # as for a background job of a shell script
     ],
 )
 def test_ctrl_c_while_modules_load_ends_the_command_quietly(monkeypatch, before, loading):

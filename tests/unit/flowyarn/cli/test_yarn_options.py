@@ -20,7 +20,7 @@ from flowyarn.tools import launch
 
 @pytest.fixture
 def ran(tmp_path, monkeypatch):
-    """Contexts of the programs that would have been run."""
+    """Stub out program launches and return the list that collects their contexts."""
     (tmp_path / "job.py").write_text("")
     monkeypatch.chdir(tmp_path)
     contexts = []

@@ -1,4 +1,4 @@
-"""Where a client goes, what it asks of the server there, and what it tells it."""
+"""Tests for the client's address resolution, server authentication and token handling."""
 
 import asyncio
 import datetime
@@ -30,7 +30,7 @@ def directory(tmp_path, monkeypatch):
 
 @pytest.fixture
 def secret(directory):
-    """Makes a secret file."""
+    """Return a function that creates a secret file."""
 
     def secret(letter):
         path = directory / f"secret-{letter}"
@@ -63,7 +63,7 @@ def test_a_cluster_of_this_users_is_reached_at_its_socket(cluster):
 
 
 class Https:
-    """An HTTPS server; `tokens` are what it was told."""
+    """An HTTPS server that records the Authorization headers of requests in `tokens`."""
 
     def __init__(self, certificate, key):
         self.tokens = tokens = []
@@ -83,7 +83,7 @@ class Https:
         context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
         load_identity(context, certificate, key)
         self._server = HTTPServer(("127.0.0.1", 0), Handler)
-        self._server.handle_error = lambda *args: None  # clients that hang up
+        self._server.handle_error = lambda *args: None  # ignore client disconnects
         self._server.socket = context.wrap_socket(self._server.socket, server_side=True)
         self.address = f"https://127.0.0.1:{self._server.server_address[1]}"
         self._thread = threading.Thread(target=self._server.serve_forever, args=(0.01,))
@@ -115,7 +115,7 @@ def test_a_server_without_encryption_is_told_nothing(secret):
 
     cluster = FakeCluster()
     cluster.answers["GET", "/v1/jobs"] = 200, {}
-    cluster.socket_path.rename(cluster.socket_path.with_suffix(".away"))  # a stranger's has none
+    cluster.socket_path.rename(cluster.socket_path.with_suffix(".away"))  # untrusted: no socket
     try:
         values = {"rest.address": f"http://{cluster.address}"}
         values["security.internal.secret-file"] = secret("a")
@@ -132,7 +132,7 @@ def test_a_server_without_encryption_is_told_nothing(secret):
 
 
 def believed_by_all(name, directory, monkeypatch):
-    """A certificate for a host, and its key, that every client here believes."""
+    """Return a certificate for host `name` that clients in the test trust, and its key."""
     key = ec.generate_private_key(ec.SECP256R1())
     called = x509.Name([x509.NameAttribute(x509.NameOID.COMMON_NAME, name)])
     now = datetime.datetime.now(datetime.UTC)
@@ -150,10 +150,10 @@ def believed_by_all(name, directory, monkeypatch):
 
 
 def test_who_answers_at_an_rpc_port_cannot_lead_to_another_host(directory, monkeypatch):
-    """That one would prove to be itself, and be given the program."""
+    """The other host would authenticate with its own certificate and receive the program."""
     with Https(*believed_by_all("localhost", directory, monkeypatch)) as elsewhere:
         url = elsewhere.address.replace("127.0.0.1", "localhost")
-        connect({"rest.address": url}).submit(b"program", {})  # to whom it is meant for
+        connect({"rest.address": url}).submit(b"program", {})  # the intended recipient
         assert len(elsewhere.tokens) == 1
 
         async def mislead():

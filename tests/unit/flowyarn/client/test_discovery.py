@@ -16,7 +16,7 @@ def pid_dir(tmp_path, monkeypatch):
 
 @pytest.fixture
 def write(job_manager, pid_dir):
-    """Write down the address of a cluster that runs, unless told otherwise."""
+    """Return a function that writes a cluster's address file, by default for a live process."""
 
     def write(name="flowyarn-1-standalone.json", *, age_s=0, **said):
         running = {"rest": "http://127.0.0.1:1", "rpc": "127.0.0.1:2", "pid": job_manager}
@@ -47,7 +47,7 @@ def test_a_file_that_a_dead_cluster_left_is_stale(write):
     write(pid=child.pid)
     found = find_standalone()
     assert isinstance(found, Stale) and str(child.pid) in found.reason
-    write(pid=os.getpid())  # the number was given to a process that is no JobManager
+    write(pid=os.getpid())  # the pid was reused by a process other than a JobManager
     assert isinstance(find_standalone(), Stale)
 
 

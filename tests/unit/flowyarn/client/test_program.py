@@ -127,7 +127,7 @@ def test_a_directory_that_does_not_say_where_it_begins_shows_what_it_has(here):
 
 @pytest.fixture
 def driver(here, monkeypatch):
-    """A driver that writes down what it was told, and exits as its second argument says."""
+    """Return a fake interpreter that records its inputs and exits with the code in file `code`."""
     interpreter = write(
         here / "python",
         "#!/bin/sh\n"
@@ -223,7 +223,7 @@ def test_a_command_that_was_stopped_for_a_while_leaves_its_child_alone(monkeypat
         def continued(signals, timeout_s):
             if child.stdin.closed:
                 return wait(signals, timeout_s)
-            child.stdin.close()  # what it waits for
+            child.stdin.close()  # lets the child exit
             return never_filled_in
 
         monkeypatch.setattr(signal, "sigtimedwait", continued)

@@ -99,13 +99,13 @@ def test_without_a_terminal_only_what_is_waited_for_is_said_once(monkeypatch):
 
 
 def restarted(count, *last, status=JobStatus.RUNNING):
-    """A job that was restarted so often; of the last times, cause and checkpoint."""
+    """Return the progress after `count` restarts; `last` has (cause, checkpoint) pairs."""
     restarts = tuple(Restart(cause, 0, checkpoint) for cause, checkpoint in last)
     return JobProgress(status, 0, restarts=count, last_restarts=restarts)
 
 
 def told_of(monkeypatch, *answers):
-    """What is said of a job without a terminal, one line after the other."""
+    """Return the lines that are printed for a job when the output is not a terminal."""
     monkeypatch.setattr(progress, "FIRST_DRAWN_S", 0.001)
     monkeypatch.setattr(progress, "INTERVAL_S", 0.001)
     job, out = Job(*answers), io.StringIO()

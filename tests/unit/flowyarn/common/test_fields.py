@@ -128,7 +128,7 @@ def test_functions_that_only_take_a_field(function, field):
 
 class Assigner:
     def second(self, record, time):
-        """Its time."""
+        """Return the record's timestamp."""
         return record[1]
 
     def later(self, record, time):

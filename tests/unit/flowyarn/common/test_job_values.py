@@ -26,8 +26,8 @@ def test_random_ids():
 @pytest.mark.parametrize(
     ("text", "flinks"),
     [
-        # Flink's ids of the first node of a chain of one and of two operators: of the same hash,
-        # over zero bytes (`StreamGraphHasherV2` puts integers 0).
+        # Flink's IDs for the first node of a chain of one and of two operators. They use the same
+        # hash function over zero bytes (`StreamGraphHasherV2` hashes the integer 0).
         ("\0\0\0\0", "bc764cd8ddf7a0cff126f51c16239658"),
         ("\0\0\0\0\0\0\0\0", "cbc357ccb763df2852fee8c4fc7d55f2"),
         ("uid", "0e1febe90327d1cea326114660ec1de8"),

@@ -35,13 +35,14 @@ def test_no_spelling_means_two_options():
     assert not set(spellings) & flink_keys().keys()
 
 
-#: Where programs set options and ask back what they set: nothing comes of it there.
+#: Modules that only define options or expose setters and getters for them. Reading an option in
+#: these modules does not count as using it.
 FACES = ("options.py", "execution_config.py", "environment_settings.py")
 
 
 @pytest.fixture(scope="module")
 def read_options():
-    """The constants and keys that the sources pass to a `get` method."""
+    """Return the constants and keys that the source code passes to a `get` method."""
     home = Path(__file__).parents[4]
     files = [*home.glob("flowyarn/**/*.py"), *home.glob("engine/**/*.py")]
     text = "".join(path.read_text(encoding="utf-8") for path in files if path.name not in FACES)
@@ -56,7 +57,8 @@ def test_every_option_does_something_or_says_that_it_does_not(option, read_optio
         assert option.no_effect in warnings[0]
         return
     (name,) = [name for name, value in vars(options).items() if value is option]
-    # An option with a name of the user's is read by its prefix; see test_application_options.py.
+    # An option whose key contains a user-defined name is read by prefix. See
+    # test_application_options.py.
     read = "<name>" in option.key or {name, f'"{option.key}"'} & read_options
     assert read, f"{option.key}: nobody acts on it, so it must be refused"
 

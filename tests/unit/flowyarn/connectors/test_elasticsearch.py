@@ -1,4 +1,4 @@
-"""The Elasticsearch sink against a server that answers as it is told."""
+"""Tests for the Elasticsearch sink against a fake server with scripted responses."""
 
 from __future__ import annotations
 
@@ -140,14 +140,14 @@ def test_secrets_are_not_shown() -> None:
 
 
 class Server:
-    """A server of the bulk API.
+    """A fake server that implements the bulk API.
 
     Attributes:
-        bulks: the operations of each bulk request: its lines, as JSON.
-        answers: what it says to the next ones: a status for all, or one for each operation. Else
-            everything is fine.
-        headers: those of the last request.
-        may_answer: cleared, nothing is answered.
+        bulks: The parsed JSON lines of each bulk request received.
+        answers: The responses to the next bulk requests. Each is either a status for the whole
+            request or a list with one status per operation. If empty, requests succeed.
+        headers: The headers of the last bulk request.
+        may_answer: An event that blocks bulk responses while it is cleared.
     """
 
     def __init__(self, tls: ssl.SSLContext | None = None) -> None:
@@ -194,7 +194,7 @@ class Server:
         if tls is not None:
             self._server.socket = tls.wrap_socket(self._server.socket, server_side=True)
         self.address = f"127.0.0.1:{self._server.server_port}"
-        # It asks that often whether it is to end, s.
+        # The argument is the shutdown poll interval in seconds.
         threading.Thread(target=self._server.serve_forever, args=(0.01,), daemon=True).start()
 
     def close(self) -> None:
@@ -202,7 +202,7 @@ class Server:
         self._server.server_close()
 
     def numbers(self) -> list[list[int]]:
-        """Those of the documents in each bulk request."""
+        """Return the `n` values of the documents in each bulk request."""
         return [[line["n"] for line in bulk if "n" in line] for bulk in self.bulks]
 
 
@@ -220,7 +220,7 @@ def server() -> Iterator[Server]:
 
 
 class Context(SimpleNamespace):
-    """A SinkWriterContext with timers that are called by hand."""
+    """A `SinkWriterContext` whose timers are fired manually."""
 
     def __init__(self, **fields: Any) -> None:
         self.timers: list[tuple[int, Callable[[], None]]] = []
@@ -243,7 +243,7 @@ def builder(server: Server, kind: Any = Elasticsearch7SinkBuilder) -> Elasticsea
 def write(
     made: ElasticsearchSinkBuilderBase, numbers: range, context: Context | None = None
 ) -> None:
-    """Write documents with these numbers, to the end."""
+    """Write one document per number, then flush and close the writer."""
     writer = made.build().create_writer(context or Context())
     try:
         writer.write_batch(RecordBatch.from_rows([{"n": number} for number in numbers]), 0)
@@ -320,7 +320,7 @@ def test_another_host_is_asked_where_one_does_not_answer(server: Server) -> None
 def test_documents_do_not_wait_for_others_for_long(server: Server) -> None:
     context = Context()
     writer = builder(server).set_bulk_flush_interval(250).build().create_writer(context)
-    writer.flush(False)  # the greeting
+    writer.flush(False)  # Wait for the initial connection check.
     context.fire()
     assert context.timers == []
     writer.write({"n": 1}, WriteContext())
@@ -355,7 +355,7 @@ def test_a_slow_server_holds_the_writer_up(server: Server) -> None:
 
     thread = threading.Thread(target=work)
     thread.start()
-    await_condition(lambda: len(written) == 19)  # ten are on their way, the tenth of the next waits
+    await_condition(lambda: len(written) == 19)  # Ten are in flight and the 20th write blocks.
     thread.join(0.05)
     assert len(written) == 19
     server.may_answer.set()

@@ -1,4 +1,4 @@
-"""Sources one after the other; a checkpoint at any moment, and another parallelism behind it."""
+"""Tests for `HybridSource`, including rescaled restores from a checkpoint at any point."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ def text(*paths):
 
 
 class Wire:
-    """Both contexts of a source. Messages arrive in order, when `deliver` is called."""
+    """A fake enumerator and reader context whose messages `Job` delivers in order."""
 
     source_id = "job-source"
     batch = False
@@ -37,7 +37,7 @@ class Wire:
         self.subtask_index = subtask_index
         self._job = job
 
-    # What an enumerator asks for.
+    # Enumerator context methods.
 
     def registered_readers(self):
         return list(range(self.parallelism))
@@ -56,7 +56,7 @@ class Wire:
         assert not delay_ms and period_ms is None
         self._job.later.append(lambda: handler(work(), None))
 
-    # What a reader asks for, and what both do.
+    # Reader context methods and shared methods.
 
     def send_split_request(self):
         enumerator, index = self._job.enumerator, self.subtask_index
@@ -74,7 +74,7 @@ class Wire:
 
 
 class Job:
-    """Runs a source step by step: a poll of a reader, or a message, is a step."""
+    """A driver that runs a source one reader poll or one message at a time."""
 
     def __init__(self, source, parallelism, restored=None):
         self.source = source
@@ -93,7 +93,7 @@ class Job:
         self.ended = set()
 
     def run(self, steps):
-        """So many steps, or to the end; whether that was reached."""
+        """Run at most `steps` steps and return whether all readers finished."""
         for step in range(steps):
             if len(self.ended) == self.parallelism:
                 return True
@@ -125,7 +125,7 @@ class Job:
             reader.close()
 
     def checkpoint(self):
-        """The enumerator is cut, what it has said arrives, then the readers are cut."""
+        """Snapshot the enumerator, deliver its pending messages, then snapshot the readers."""
         state = self.enumerator.snapshot_state(1)
         while self.to_readers:
             self._deliver()

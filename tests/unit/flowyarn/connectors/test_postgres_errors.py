@@ -1,4 +1,4 @@
-"""Which of PostgreSQL's refusals are waited out."""
+"""Tests for classifying PostgreSQL connection errors as transient or permanent."""
 
 import pytest
 

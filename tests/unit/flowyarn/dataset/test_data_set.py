@@ -1,4 +1,4 @@
-"""What the batch words record; that they run is shown in tests/parity."""
+"""Tests of the transformations that the DataSet API builds. See tests/parity for execution."""
 
 from __future__ import annotations
 

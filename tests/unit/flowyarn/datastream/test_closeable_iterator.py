@@ -12,7 +12,7 @@ from flowyarn.errors import ClusterError, JobFailedError
 
 
 class Job:
-    """A job that a cluster refuses to cancel."""
+    """A fake job client whose cancellation always fails."""
 
     def __init__(self, status: JobStatus) -> None:
         self.status = status

@@ -1,4 +1,4 @@
-"""What people write who come from Java, and what they are told."""
+"""Tests of the error hints for code that is written in the style of Flink's Java API."""
 
 import pytest
 

@@ -1,4 +1,4 @@
-"""Configuration objects: what was set is what one gets."""
+"""Tests of the getters, setters and validation of DataStream configuration objects."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The lines of the guide do what it says they do."""
+"""Tests that the code examples in the slow jobs guide behave as documented."""
 
 from __future__ import annotations
 

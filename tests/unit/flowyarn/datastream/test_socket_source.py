@@ -87,7 +87,7 @@ def test_a_connection_that_breaks_is_no_end(server):
         connection, _ = server.accept()
         connection.sendall(b"a\nhalf")
         assert ctx.enough.wait(DEADLINE_S)
-        # Closed so, it is reset.
+        # With a linger time of 0, closing the socket resets the connection.
         connection.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, struct.pack("ii", 1, 0))
         connection.close()
 

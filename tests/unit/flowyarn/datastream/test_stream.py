@@ -121,7 +121,7 @@ def test_a_forgotten_return_is_noticed(stream):
         stream.key_by(lambda value: value).reduce(adds)
     with pytest.raises(TypeError, match="a `return` is missing"):
         stream.filter(is_even)
-    stream.map(lambda value: print(value))  # its records are None, as whoever writes so wants
+    stream.map(lambda value: print(value))  # Allowed: this lambda emits None on purpose.
     stream.filter(lambda value: None if value else True)
 
 

@@ -28,7 +28,7 @@ class Counters(ParallelSourceFunction):
 
 
 class TestParallelism:
-    """Operator, then program, then client, then configuration, then 1."""
+    """Precedence of parallelism: operator, program, client, configuration, default of 1."""
 
     def make(self, context, **changes):
         for name, value in changes.items():

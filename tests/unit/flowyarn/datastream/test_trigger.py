@@ -52,7 +52,7 @@ class Value:
 
 
 class Context:
-    """Keeps timers and state of one window."""
+    """A fake trigger context that stores the timers and state of one window."""
 
     def __init__(self):
         self.watermark = -1
@@ -152,7 +152,7 @@ def test_a_timeout_counts_from_the_first_record(ctx):
     assert ctx.processing == {10}
     assert trigger.on_processing_time(10, WINDOW, ctx) is FIRE
     assert ctx.processing == set()
-    # The count began anew, and so does the time.
+    # The timeout resets both the count and the timer.
     assert [trigger.on_element(n, 0, WINDOW, ctx) for n in range(3)] == [CONTINUE, CONTINUE, FIRE]
     assert ctx.processing == set()
 

@@ -23,7 +23,7 @@ def pipeline(**configuration):
 
 @pytest.fixture
 def server(tmp_path, monkeypatch):
-    """A REST server that takes any job."""
+    """Yield a fake REST server that accepts any job."""
     monkeypatch.setenv("FLOW_PID_DIR", str(tmp_path))
     cluster = FakeCluster()
     cluster.answers["POST", "/v1/jobs"] = 202, {"jobUrl": f"/jobs/{JOB}"}

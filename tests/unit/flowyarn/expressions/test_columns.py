@@ -1,6 +1,7 @@
-"""Each operator on each pair of awkward values: the very bits that Python gives, or a refusal.
+"""Tests for the vectorized evaluation of every operator on pairs of edge-case values.
 
-This table is what the evaluation on columns rests on. Whoever teaches it something new adds a form.
+Each evaluation must either match Python bit for bit or be rejected. The correctness of vectorized
+evaluation relies on these tests, so add an entry to `FORMS` for every newly supported construct.
 """
 
 from __future__ import annotations
@@ -43,7 +44,7 @@ NO_EXPRESSIONS = ("2 ** a", "a in (b, 1)")
 
 @pytest.fixture(scope="module")
 def functions(tmp_path_factory: pytest.TempPathFactory) -> dict[str, Any]:
-    """A lambda for each form, from a file."""
+    """Return a lambda for each expression in `FORMS`, loaded from a source file."""
     forms = [form.strip() for form in FORMS if form.strip()]
     return functions_of(tmp_path_factory.mktemp("forms") / "forms.py", forms)
 
@@ -86,7 +87,7 @@ def test_every_form_on_every_pair(functions: dict[str, Any], left: str, right: s
 
 @pytest.mark.parametrize("kinds", [("int", "int"), ("float", "int"), ("str", "str")])
 def test_many_records_at_once(functions: dict[str, Any], kinds: tuple[str, str]) -> None:
-    """Records that go different ways are put together again, each in its place."""
+    """Results of records that take different branches are merged in their original order."""
     small = {"int": [0, 1, -2, 3, 5], "float": [0.0, -0.0, 1.5, -2.5, 3.0], "str": TEXTS[:5]}
     pairs = list(itertools.product(small[kinds[0]], small[kinds[1]]))
     columns = [

@@ -1,4 +1,4 @@
-"""Which functions are expressions, and what is said of the others."""
+"""Tests for converting functions to expressions and for rejecting unsupported functions."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ from flowyarn.expressions.tree import Argument, Binary, Constant, Expression, Fi
 
 
 def doubled(record):
-    """Twice the first field."""
+    """Return twice the first field."""
     return record[0] * 2
 
 

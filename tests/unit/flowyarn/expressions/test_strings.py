@@ -1,4 +1,4 @@
-"""Functions of texts on columns: what Python gives for awkward ones, or a refusal."""
+"""Tests that vectorized string functions match Python on edge cases or are rejected."""
 
 from __future__ import annotations
 
@@ -126,7 +126,7 @@ LINES = ["a,1,2.5", " b ,-3,4", "", ",", "a b a", "A c", "x,y", "1,2,3", "5", "a
 
 
 def test_functions_of_several_statements(tmp_path: Path) -> None:
-    """On all lines at once, and on each by itself: what is given is what Python gives."""
+    """Results match Python both for a batch of lines and for each line alone."""
     path = tmp_path / "functions.py"
     path.write_text(FUNCTIONS)
     spec = importlib.util.spec_from_file_location("functions", path)

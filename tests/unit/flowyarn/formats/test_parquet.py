@@ -183,7 +183,7 @@ def test_columns_are_compressed_as_is_said(codec):
 
 
 def test_columns_at_which_nobody_looks_are_not_read(tmp_path, monkeypatch):
-    """Their places are there; and who declared a column wrongly hears of it all the same."""
+    """Skipped columns are filled with None, and a wrongly declared type still raises an error."""
     path = tmp_path / "a.parquet"
     pq.write_table(pa.table({"id": ["a", "b"], "temp": [1.0, 2.0], "more": [3, 2**40]}), path)
     asked = []

@@ -1,4 +1,4 @@
-"""A stranger's file: whatever type is declared, nothing that stands in it is run."""
+"""Tests that reading an untrusted file never executes code, regardless of the declared type."""
 
 import datetime
 import io
@@ -27,7 +27,7 @@ ran = []
 
 
 class Evil:
-    """Whoever unpickles it calls what its writer wants."""
+    """An object that calls a function chosen by the attacker when it is unpickled."""
 
     def __reduce__(self):
         return ran.append, ("it",)
@@ -58,7 +58,7 @@ def test_an_interval_is_a_number_of_milliseconds(form, tmp_path, read_all):
     for milliseconds in (True, False):
         table = pa.table({"a": pa.array([1500, None], pa.int64())}) if milliseconds else evil
         if form is csv:
-            text = pickle.dumps(Evil(), 0).replace(b'"', b'""')  # this protocol is text
+            text = pickle.dumps(Evil(), 0).replace(b'"', b'""')  # Protocol 0 is text-based.
             path.write_bytes(b"1500\n" if milliseconds else b'"' + text + b'"\n')
         elif form is parquet:
             pa.parquet.write_table(table, path)
@@ -100,5 +100,5 @@ def test_columns_of_objects_are_not_read_from_files(kind):
     ):
         with pytest.raises(ConfigurationError, match="the column a cannot be read from files"):
             make()
-    # What somebody writes is his own.
+    # Writing is allowed because it only pickles the user's own objects.
     ParquetBulkWriters.for_row_type(row).create(io.BytesIO(), row)

@@ -1,4 +1,6 @@
-"""Messages of Protocol Buffers. (What registers schemas is tested with a registry.)"""
+"""Tests for the Protocol Buffers format. Schema registration is tested with a registry
+elsewhere.
+"""
 
 from __future__ import annotations
 
@@ -27,9 +29,9 @@ def test_messages_of_a_generated_class():
 @pytest.mark.parametrize(
     "indexes",
     [
-        b"\0",  # the first message of the file
-        b"\x02\x02",  # the second
-        b"\x04\x02\x80\x01",  # a message within it
+        b"\0",  # The first message type in the .proto file.
+        b"\x02\x02",  # The second message type.
+        b"\x04\x02\x80\x01",  # A message type nested in the second.
     ],
 )
 def test_the_head_of_a_registry(indexes):

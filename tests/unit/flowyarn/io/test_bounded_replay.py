@@ -1,4 +1,4 @@
-"""A file source for several jobs that are to read the same."""
+"""Tests for bounded replay, which lets several jobs read the same files."""
 
 from __future__ import annotations
 

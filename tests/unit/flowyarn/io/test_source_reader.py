@@ -1,4 +1,4 @@
-"""Split readers that block, run at the same time, are paused, or fail."""
+"""Tests for blocking, concurrent, paused and failing split readers."""
 
 import threading
 
@@ -34,7 +34,7 @@ class Context:
 
 
 class Blocks(SplitReader):
-    """Hands out blocks of a list; those of a blocking reader when `gate` lets one through."""
+    """A split reader over a list of blocks. With `gate`, each fetch needs a permit."""
 
     def __init__(self, blocks, position=0, gate=None):
         self.blocks = blocks
@@ -72,7 +72,7 @@ class Reader(SourceReaderBase):
         return reader
 
     def take(self, max_rows=100):
-        """The next records, waiting for them."""
+        """Wait for the next batch and return it, or None at the end of the input."""
         while True:
             polled = self.poll_next(max_rows)
             if isinstance(polled, SplitBatch):

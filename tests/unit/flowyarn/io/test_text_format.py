@@ -237,7 +237,7 @@ def test_file_urls(tmp_path, read_all):
     (tmp_path / "a b.txt").write_text("x")
     assert read_all(source(f"file://{tmp_path}/a%20b.txt")) == ["x"]
     assert read_all(source(f"file:{tmp_path}/a%20b.txt")) == ["x"]
-    # As Spark and Hive name the files of a partition.
+    # Spark and Hive use percent-encoding in the names of partition directories.
     (tmp_path / "at=10%3A00").mkdir()
     (tmp_path / "at=10%3A00" / "c.txt").write_text("y")
     assert read_all(source(f"file:{tmp_path}/at=10%3A00/c.txt")) == ["y"]

@@ -23,7 +23,7 @@ def write(sink, context, *rows, commit=True):
     if commit:
         committer = sink.create_committer()
         assert not committer.commit(committables)
-        assert not committer.commit(committables)  # again, as after a recovery
+        assert not committer.commit(committables)  # repeated, as after a recovery
     writer.close()
 
 
@@ -95,7 +95,7 @@ def test_a_restarted_stream_without_an_end_keeps_what_it_wrote(tmp_path, writer_
 def test_what_no_earlier_attempt_has_written_is_not_touched(tmp_path, writer_context, checkpointed):
     (tmp_path / "out").write_text("old")
     context = writer_context(bounded=False, checkpointed=checkpointed)
-    context.attempt_number = 1  # the first has failed before it came to records
+    context.attempt_number = 1  # attempt 0 failed before processing records
     with pytest.raises(OutputError, match="out exists already"):
         TextFileSink(tmp_path / "out").create_writer(context)
     assert (tmp_path / "out").read_text() == "old"
@@ -188,7 +188,7 @@ def test_a_file_that_came_before_the_first_record_stays(tmp_path, writer_context
 
 
 def test_an_earlier_try_is_replaced(tmp_path, writer_context):
-    """A part of an endless job without checkpoints shows its file, and then the job restarts."""
+    """A bounded part of an unbounded job commits, then restarts without a checkpoint."""
     for number in range(2):
         context = writer_context()
         context.has_run = number > 0
@@ -206,7 +206,7 @@ def test_files_of_more_subtasks_are_not_left_behind(tmp_path, writer_context):
 
 
 class Job:
-    """A sink that is restored from its checkpoints, with any parallelism."""
+    """A simulated job that restores a sink from its checkpoints at any parallelism."""
 
     def __init__(self, sink, **options):
         self.sink = sink
@@ -287,7 +287,7 @@ def test_what_attempts_wrote_is_joined(tmp_path, writer_context, parallelism, ex
 
 
 def start_from(state, path, writer_context):
-    """Another job's writer, from a checkpoint of the first one."""
+    """Create a writer for another job, restored from the first job's checkpoint."""
     context = writer_context(checkpointed=True, restored=1)
     context.sink_id = f"{path.name}-sink"
     return TextFileSink(path).create_writer(context, state)
@@ -317,7 +317,7 @@ def test_a_checkpoint_whose_results_are_gone_ends_the_job(tmp_path, writer_conte
     first.write("a")
     first.checkpoint()
     known = first.state
-    first.checkpoint(end=True)  # now the file has its name
+    first.checkpoint(end=True)  # renames the file to its final name
     with pytest.raises(
         StateError, match=r"the checkpoint has in .*inprogress.* are gone"
     ) as raised:
@@ -363,7 +363,7 @@ def test_other_jobs_go_on_in_files_of_their_own(tmp_path, writer_context):
     expected = {"out": ["a0", "b0", "d0"]}
     for job_id in ("second", "third"):
         state = first.state
-        for attempt in range(2):  # a restart of that job goes on in its file
+        for attempt in range(2):  # a restart resumes that job's file
             context = writer_context(checkpointed=True, bounded=False, restored=1 + attempt)
             context.job_id, context.sink_id = job_id, f"{job_id}-sink"
             writer = TextFileSink(tmp_path / "out").create_writer(context, state)

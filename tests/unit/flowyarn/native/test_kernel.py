@@ -1,4 +1,4 @@
-"""What is compiled does the same as Python's code, which runs where it cannot be loaded."""
+"""Tests that the compiled kernel behaves like its pure Python fallback."""
 
 from __future__ import annotations
 
@@ -38,7 +38,7 @@ Pair = namedtuple("Pair", "left right")
 
 @pytest.fixture
 def in_python(monkeypatch: pytest.MonkeyPatch) -> Any:
-    """Imports a module of ours once more, as it is without the kernel."""
+    """Return a function that imports a fresh copy of a module without the kernel."""
 
     def load(name: str) -> ModuleType:
         monkeypatch.setattr(compiled, "kernel", None)
@@ -52,7 +52,7 @@ def in_python(monkeypatch: pytest.MonkeyPatch) -> Any:
 
 
 def any_value(rng: random.Random, depth: int, seen: list[Any]) -> Any:
-    """A value like those of users, some parts of which occur several times."""
+    """Return a random nested value in which some objects are shared."""
     if depth == 0 or rng.random() < 0.3:
         return rng.choice([1, "text", 2.5, None, True, b"bytes"])
     if seen and rng.random() < 0.15:
@@ -86,14 +86,14 @@ def test_copies_are_those_of_python(in_python: Any) -> None:
         assert copied == expected == value
         assert values.is_immutable(value) == python.is_immutable(value)
         assert values.all_immutable([value, 1]) == python.all_immutable([value, 1])
-        # What is one part stays one, and nobody else has it.
+        # The copy preserves aliasing and shares no mutable object with the original.
         own_parts, parts = (list(map(id, changing(one))) for one in (copied, value))
         assert list(map(own_parts.index, own_parts)) == list(map(parts.index, parts))
         assert not {*own_parts} & {*parts}
 
 
 def changing(value: Any) -> Any:
-    """Every part of a value that can change."""
+    """Yield every mutable object in a value, including the value itself."""
     if isinstance(value, dict | list | set | Row | Reading):
         yield value
     if isinstance(value, Reading | Fixed):
@@ -106,7 +106,7 @@ def changing(value: Any) -> Any:
 
 
 def result_of(function: Any, *arguments: Any) -> tuple[Any, str]:
-    """What a function gives, or raises, in words."""
+    """Return `(None, repr(result))`, or the exception's type and message on failure."""
     try:
         return None, repr(function(*arguments))
     except Exception as error:

@@ -99,7 +99,7 @@ def test_nested_values_survive(data):
     records = data.draw(st.lists(values, max_size=5))
     columns = columns_from_rows(records, type_info)
     assert rows_from_columns(columns, type_info) == records
-    # What travels is the IPC form, sliced perhaps.
+    # Batches are sent in Arrow IPC format and may be sliced.
     sliced = columns.slice(1)
     assert rows_from_columns(sliced, type_info) == records[1:]
 

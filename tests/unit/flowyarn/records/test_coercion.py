@@ -1,4 +1,4 @@
-"""Elements as programs have them that PyFlink accepts."""
+"""Tests for coercing loosely typed elements that PyFlink accepts."""
 
 from __future__ import annotations
 

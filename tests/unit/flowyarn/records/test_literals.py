@@ -1,4 +1,4 @@
-"""Values as literals: each comes back equal, of the same type, and nothing is run on the way."""
+"""Tests that literals preserve values and types and execute no code when read."""
 
 from __future__ import annotations
 

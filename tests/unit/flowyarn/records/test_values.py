@@ -71,7 +71,7 @@ def test_what_never_changes_is_not_copied(value: Any) -> None:
 )
 def test_others_are_copied_as_deep_as_they_can_change(value: Any) -> None:
     def parts(one: Any) -> list[Any]:
-        """Everything in a value that can change."""
+        """Return every mutable object in a value, including the value itself."""
         if is_immutable(one):
             return []
         inside = one.values() if isinstance(one, dict) else getattr(one, "values", None)
@@ -98,7 +98,7 @@ class Fixed:
 
 
 class Counted(Reading):
-    """What pickling asks for its state."""
+    """A reading whose `__getstate__` increments the value, which reveals each call."""
 
     def __getstate__(self) -> Any:
         return {**vars(self), "value": self.value + 1}

@@ -1,4 +1,4 @@
-"""What values of state become in Arrow."""
+"""Tests for converting state values to Arrow columns."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ BIG = 2**63
 
 
 def column(*batches: list[Any]) -> pa.ChunkedArray:
-    """The values as a column, looked at and made a batch at a time."""
+    """Infer a type from all batches, then convert each batch to a chunk of a column."""
     looked = Column()
     for values in batches:
         looked.look(values)

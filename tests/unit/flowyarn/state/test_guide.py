@@ -1,4 +1,4 @@
-"""The guide's programs run as they stand, but for the directory."""
+"""Runs the savepoint guide's examples with substituted paths and state identifiers."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""State as tables, out of what the state backends write."""
+"""Tests for reading state backend snapshots as tables."""
 
 from __future__ import annotations
 
@@ -39,7 +39,7 @@ LONG = Types.LONG()
 
 
 def write(directory: Path, *subtasks: Iterable[Piece], uid: str = "counts") -> SavepointReader:
-    """A savepoint with one operator; each of its subtasks has written some pieces."""
+    """Write a savepoint with one operator from each subtask's pieces, and open it."""
     operator = OperatorMetadata(id=uid, uid=uid, name="Count", max_parallelism=128)
     for index, pieces in enumerate(subtasks):
         written: list[Section] = []
@@ -63,7 +63,7 @@ def backend(request: pytest.FixtureRequest, tmp_path: Path) -> Iterator[KeyedSta
 
 
 def rows(state: SavepointState) -> list[dict[str, Any]]:
-    """What is in a state; both ways to read it say the same."""
+    """Return the rows of a state, and check that `to_table` and `rows` agree on the count."""
     read = state.to_table().to_pylist()
     assert state.entries == len(read) == len(list(state.rows()))
     return read
@@ -223,7 +223,7 @@ def test_objects_that_hold_themselves_are_told(tmp_path: Path, backend: KeyedSta
 
 
 class Harmful:
-    """Pickled, it makes a file."""
+    """An object that creates a file when it is unpickled."""
 
     def __init__(self, mark: Path) -> None:
         self.mark = mark

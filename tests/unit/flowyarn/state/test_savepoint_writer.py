@@ -1,4 +1,4 @@
-"""Savepoints made of tables, as the operators of a job find them."""
+"""Tests that operators can restore savepoints written from tables."""
 
 from __future__ import annotations
 
@@ -37,7 +37,7 @@ COUNT = ValueStateDescriptor("count", LONG)
 
 
 def restore(path: str, backend: Any, subtask: int = 0, parallelism: int = 1) -> Any:
-    """The state backend of a subtask of "counts", in a job that starts from a savepoint."""
+    """Restore one subtask of the "counts" operator into `backend` and return the backend."""
     directory, content = find_savepoint(path)
     [operator] = [one for one in content.operators if one.uid == "counts"]
     own = TaskRestore(directory=directory)
@@ -51,7 +51,7 @@ def restore(path: str, backend: Any, subtask: int = 0, parallelism: int = 1) -> 
 
 
 def entries(path: str, name: str = "x", subtask: int = 0, parallelism: int = 1) -> dict[Any, Any]:
-    """A state of such a subtask, by key."""
+    """Restore one subtask of the "counts" operator and return a keyed state as a dict."""
     groups = key_group_range(subtask, 128, parallelism)
     backend = HashMapStateBackend(128, ManualClock(), groups)
     return dict(restore(path, backend, subtask, parallelism)._tables[name].items())

@@ -79,7 +79,7 @@ def test_errors_of_the_users_own_pickling():
 
 
 def in_main(source):
-    """Functions and classes as a user's `__main__` has them: they travel by value."""
+    """Execute `source` as `__main__`, so that its definitions are pickled by value."""
     names = {"__name__": "__main__", "threading": threading}
     exec(source, names)
     return names
@@ -112,7 +112,7 @@ def test_a_method_of_a_class_of_the_program_is_searched():
 
 
 def test_one_thread_loads_at_a_time(tmp_path, monkeypatch):
-    """Two that import modules of one package at once can end in a deadlock, as Python sees it."""
+    """Concurrent imports from one package can trigger Python's deadlock detection."""
     (tmp_path / "turns.py").write_text(
         "import time\n"
         "loading = []\n"
@@ -178,7 +178,7 @@ def test_what_functools_and_typing_make_travels_with_a_program():
     data = dumps(names["function"], "the function")
     assert class_index({"it": data})["__main__:Box"] == "it"
     script = "import pickle, sys; print(pickle.load(sys.stdin.buffer)(30))"
-    # Another process, whose __main__ has none of it.
+    # Load in another process, whose __main__ has none of these definitions.
     done = subprocess.run([sys.executable, "-c", script], input=data, capture_output=True)
     assert done.stdout.decode() == "(832040, 'a number', 'something', 60, 31, True)\n", done.stderr
 

@@ -46,7 +46,7 @@ def test_a_programs_traceback_begins_with_its_own_code():
 
 
 def test_frames_of_ours_are_left_out_behind_a_link_too(tmp_path):
-    """On YARN flowyarn is imported by a link to the node's cache."""
+    """On YARN, flowyarn is imported through a symlink to the node's cache."""
     link = tmp_path / "flowyarn"
     link.symlink_to(Path(flowyarn.__file__).parent)
     spec = importlib.util.spec_from_file_location("linked", link / "system" / "error_text.py")
@@ -56,7 +56,7 @@ def test_frames_of_ours_are_left_out_behind_a_link_too(tmp_path):
     exec(compile("def call(f): f()", link / "deployment" / "driver.py", "exec"), ours)
     with pytest.raises(ZeroDivisionError) as raised:
         ours["call"](lambda: 1 / 0)
-    raised.value.__traceback__ = raised.value.__traceback__.tb_next  # the frame of this test
+    raised.value.__traceback__ = raised.value.__traceback__.tb_next  # skip this test's frame
     text = linked.program_traceback(raised.value)
     assert "driver.py" not in text and "1 / 0" in text
 
@@ -71,5 +71,5 @@ def test_a_library_that_raised_is_no_place_in_a_program():
     exec(compile("def connect(): raise OSError", "/x/site-packages/hdfs.py", "exec"), names)
     with pytest.raises(OSError) as caught:
         exec(compile("\n\nconnect()", "job.py", "exec"), names)
-    trace = caught.tb.tb_next  # what is behind this test
+    trace = caught.tb.tb_next  # skip this test's frame
     assert program_line(caught.value.with_traceback(trace)) == "job.py, line 3"

@@ -1,4 +1,4 @@
-"""Savepoints name classes of connectors by the modules that they were in when they were written."""
+"""Tests for loading connector classes that savepoints reference by a former module name."""
 
 from __future__ import annotations
 

@@ -8,7 +8,7 @@ def test_who_stood_still_waits_for_an_answer_that_is_not_old_itself() -> None:
     asked = []
 
     def ask() -> None:
-        """The machine sleeps again before the first answer comes."""
+        """Simulate another pause before the first reply arrives."""
         nonlocal now_s
         asked.append(now_s)
         now_s += gaps[len(asked)]

@@ -1,4 +1,4 @@
-"""Packages that bring a connector and a format, and one that cannot be loaded."""
+"""Tests for connector and format plugins, including a plugin that fails to load."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from flowyarn.errors import ConfigurationError, SqlError
 from flowyarn.table import EnvironmentSettings, TableEnvironment, connectors
 from flowyarn.table.formats import base as formats
 
-#: Rows go to a file; a format says how.
+#: A plugin with a connector that writes rows to a file and a format that encodes them.
 MODULE = """
 from flowyarn.common.serialization import SerializationSchema
 from flowyarn.io.base import Sink, SinkWriter

@@ -13,7 +13,7 @@ from flowyarn.system.process_settings import LoggerSettings, ProcessSettings
 
 @pytest.fixture
 def untouched():
-    """Settings of this process, put back in the end."""
+    """Restore the process settings after the test."""
     with decimal.localcontext():
         before = ProcessSettings.of_this_process()
         yield

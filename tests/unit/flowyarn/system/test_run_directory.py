@@ -32,7 +32,7 @@ def test_it_is_its_owners_alone(home):
 
 
 def test_who_only_looks_leaves_nothing(home, monkeypatch):
-    """A job's program in a container looks for a cluster, too."""
+    """Cluster discovery also runs in a job's program inside a container."""
     monkeypatch.setenv("FLOW_RUN_DIR", str(home / "named"))
     assert find_standalone() is None
     path = run_directory.socket_path("rest", 8081, make=False)
@@ -69,7 +69,7 @@ def test_without_a_usable_home_it_is_among_the_temporary_files(home, monkeypatch
 
 @pytest.mark.skipif(os.geteuid() != 0, reason="needs root")
 def test_a_home_in_which_others_can_exchange_it_is_not_used(home):
-    """HOME may be /tmp, or another user's, and that one has made `.flowyarn` there first."""
+    """If HOME is /tmp or another user's home, that user may create `.flowyarn` first."""
     there = Path(f"/tmp/flowyarn-run-{os.getuid()}")
     run_directory.run_directory()
     os.chown(home / ".flowyarn", 65534, 65534)
@@ -91,7 +91,9 @@ def test_two_installations_do_not_meet(home, monkeypatch):
 
 
 def test_failed_calls_may_lie_elsewhere(home, monkeypatch):
-    """A container's path is too long for sockets, and all in it goes with the application."""
+    """A container's directory is removed with the application, but its path is too long for
+    sockets.
+    """
     monkeypatch.setenv("FLOW_RUN_DIR", str(home / "run"))
     assert run_directory.failed_calls_directory() == home / "run" / "failed-calls"
     monkeypatch.setenv(run_directory.FAILED_CALLS_VARIABLE, str(home / "calls"))

@@ -7,7 +7,7 @@ from flowyarn.system.termination import Terminated, ending_in_order, is_wished
 
 def test_a_program_cleans_up_and_ends_by_the_signal_that_told_it_to(monkeypatch):
     raised = []
-    monkeypatch.setattr(signal, "SIGHUP", signal.SIGURG)  # not that of who runs the tests
+    monkeypatch.setattr(signal, "SIGHUP", signal.SIGURG)  # leave the test runner's SIGHUP alone
     before = signal.signal(signal.SIGTERM, signal.SIG_DFL)
     try:
         with pytest.raises(Terminated), ending_in_order():

@@ -10,14 +10,14 @@ from flowyarn.system.text import TEXT_MAX, printable, short, shortened
         (
             "größer 日本語 👩‍💻",
             "größer 日本語 👩‍💻",
-        ),  # the woman at her computer is joined by U+200D
+        ),  # the emoji contains a zero-width joiner (U+200D)
         ("\x1b]52;c;cm0gLXJmIC8=\x07", r"\x1b]52;c;cm0gLXJmIC8=\x07"),
         ("é\x1b[2J", r"é\x1b[2J"),
-        ("\x9b2J", r"\x9b2J"),  # an escape sequence of one character
+        ("\x9b2J", r"\x9b2J"),  # a single-character control sequence introducer
         ("right\rwrong\x08", r"right\rwrong\x08"),
         ("gpj\u202eexe.", r"gpj\u202eexe."),
         ("a\u2028b\x85c", r"a\u2028b\x85c"),
-        ("\udc80", r"\udc80"),  # else it could not be printed at all
+        ("\udc80", r"\udc80"),  # a lone surrogate cannot be printed unescaped
         ("a\nb", r"a\nb"),
         ("é\nb", r"é\nb"),
         ("\0\x7f", r"\x00\x7f"),

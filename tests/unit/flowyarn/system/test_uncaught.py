@@ -28,7 +28,7 @@ def test_an_error_of_ours_is_shown_in_words(capsys):
 
 def test_a_program_has_it_from_its_environment_on(monkeypatch):
     monkeypatch.setattr(sys, "excepthook", sys.__excepthook__)
-    monkeypatch.setenv("FLOW_CONF_DIR", "/nowhere")  # itself an error
+    monkeypatch.setenv("FLOW_CONF_DIR", "/nowhere")  # makes the call below fail
     with pytest.raises(FlowyarnError):
         StreamExecutionEnvironment.get_execution_environment()
     assert sys.excepthook is not sys.__excepthook__
@@ -69,7 +69,7 @@ def test_a_reader_that_left_is_no_failure(monkeypatch):
     with os.fdopen(write, "w") as output:
         monkeypatch.setattr(sys, "__stdout__", output)
         failed = FlowyarnError("job 1 failed in Sink: BrokenPipeError: [Errno 32] Broken pipe")
-        assert not reader_left(failed)  # there is one: this is about another pipe
+        assert not reader_left(failed)  # stdout is still open, so another pipe broke
         os.close(read)
         assert not reader_left(FlowyarnError("it failed"))
         assert reader_left(failed)

@@ -1,4 +1,4 @@
-"""Catalogs: what is kept of them, and what is refused."""
+"""Tests for catalog persistence, option validation and views."""
 
 from __future__ import annotations
 

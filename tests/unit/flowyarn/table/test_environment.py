@@ -88,7 +88,7 @@ def test_no_row_is_missing_where_there_are_more_instances_than_rows_a_second():
 
 @pytest.mark.parametrize("parallelism", [1, 2, 3])
 def test_rows_go_on_after_a_restore(parallelism, monkeypatch):
-    """Two instances are stopped after some rows, and others make the rest."""
+    """Two subtasks stop partway through, and the restored subtasks emit the remaining rows."""
     monkeypatch.setattr(legacy_source, "HANDOFF_ROWS_MAX", 50)
     spec, made, pieces = spec_of(sequence(1, 1_000, rows_per_second=10**6)), [], []
     for subtask in range(2):
@@ -194,7 +194,7 @@ def test_streams_and_tables():
 
 
 def matching(pattern: str, order: str = "t") -> str:
-    """A query for rows that follow a pattern."""
+    """Return a MATCH_RECOGNIZE query with the given pattern."""
     rows = "(SELECT *, PROCTIME() AS t FROM source)"
     return f"SELECT * FROM {rows} MATCH_RECOGNIZE (ORDER BY {order} MEASURES x.a AS n {pattern})"
 
@@ -268,7 +268,7 @@ def test_operators_of_the_table_api_call_the_users_functions():
     tables = StreamTableEnvironment.create()
     tables.create_temporary_system_function("plus", udf(lambda a, b: a + b - 1, result_type="INT"))
     table = tables.sql_query("SELECT a, a + b AS c FROM (VALUES (1, 2)) AS t(a, b)")
-    assert list(table.execute().collect()) == [Row(1, 3)]  # SQL's own are as they were
+    assert list(table.execute().collect()) == [Row(1, 3)]  # SQL operators are not overridden
     found = table.select(table.c, (1 + table.a) * (table.a + 5), -table.c, "a + 7")
     assert list(found.execute().collect()) == [Row(3, 5, -3, 7)]
 
@@ -345,7 +345,7 @@ def test_the_table_api_joins_texts_by_plus():
 )
 def test_points_in_time_are_shown_by_the_sessions_clocks(expression, shown):
     tables = StreamTableEnvironment.create()
-    tables.get_config().set_local_timezone("Europe/Berlin")  # an hour is missing in this night
+    tables.get_config().set_local_timezone("Europe/Berlin")  # DST starts on this date
     query = f"SELECT {expression} FROM (SELECT TO_TIMESTAMP_LTZ(1711848600, 0) AS moment)"
     (row,) = tables.execute_sql(query).collect()
     assert str(row[0]) == shown
@@ -451,7 +451,7 @@ def test_how_documents_are_sent_together():
         ("plain", "plain"),
         ("users-{name}", "users-anna"),
         ("users-{at_|yyyy-MM-dd}-{name}", "users-2026-12-21-anna"),
-        ("users-{local|yyyy.MM.dd HH}", "users-2026.12.21 05"),  # in New York
+        ("users-{local|yyyy.MM.dd HH}", "users-2026.12.21 05"),  # New York time
         ("users-{day_|yyyyMM}", "users-202612"),
         ("users-{now()|'today'}", "users-today"),
     ],
@@ -582,7 +582,7 @@ def test_a_hint_says_how_long_rows_are_kept():
 
 
 def test_values_of_a_query_are_its_owners():
-    """The plan of a job that runs is shown to everybody on the machine."""
+    """The plan of a running job is visible to every user on the machine."""
     env = StreamExecutionEnvironment.get_execution_environment()
     tables = StreamTableEnvironment.create(env)
     tables.create_temporary_table("numbers", sequence(1, 9))

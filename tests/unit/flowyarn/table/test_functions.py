@@ -1,7 +1,7 @@
-"""Operators, functions and casts give what Flink 1.20.3 gives.
+"""Tests that operators, functions and casts return the same results as Flink 1.20.3.
 
-`flinks_answers.jsonl` has an expression a line with the type and the value, cast to STRING, that
-Flink's batch planner gave for it in the time zone UTC, or its error.
+Each line of `flinks_answers.jsonl` holds an expression and the result from Flink's batch planner in
+the UTC time zone. The result is either an error, or the type and the value cast to STRING.
 """
 
 from __future__ import annotations
@@ -21,7 +21,7 @@ ANSWERS = [
     for line in Path(__file__).with_name("flinks_answers.jsonl").read_text().splitlines()
 ]
 
-#: Expressions of which something else is known -> why.
+#: Expressions whose results are known to differ from Flink's, mapped to the reason.
 DIFFERENT = {
     "CAST(0.1 AS FLOAT) + CAST(0.2 AS DOUBLE)": "Flink gives the less exact type",
     "5.5 % 2": "Flink's planner fails",
@@ -38,7 +38,7 @@ DIFFERENT = {
 
 
 def plain(data_type: str) -> str:
-    """A type without lengths of texts, and without NOT NULL: Flink knows some more."""
+    """Strip string lengths and NOT NULL from a type, because Flink infers them in more cases."""
     text = re.sub(r"\b(VAR)?CHAR\(\d+\)", "STRING", data_type)
     return text.replace(" NOT NULL", "")
 

@@ -1,4 +1,4 @@
-"""Steps that look at single rows run where their input does, or changes overtake each other."""
+"""Tests that per-row operators run with their input, so that changes are not reordered."""
 
 from __future__ import annotations
 
@@ -39,10 +39,10 @@ def test_no_step_deals_its_rows_out(query: str) -> None:
 
 
 def dealt_out(stream: DataStream) -> Iterator[str]:
-    """The steps whose rows come from fewer or more subtasks, and not by a key."""
+    """Yield the non-keyed edges between operators that differ in parallelism."""
     for step in walk([stream._transformation]):
         if not isinstance(step, OperatorTransformation) or step.parallelism == 1:
-            continue  # to a single subtask rows of another come in their order
+            continue  # a single subtask receives the rows of each upstream subtask in order
         for given in _origins(step):
             if given.parallelism != step.parallelism:
                 yield f"{given.name} -> {step.name}"

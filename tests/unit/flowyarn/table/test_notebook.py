@@ -1,4 +1,4 @@
-"""What a notebook's cell shows of a table."""
+"""Tests for rendering tables in notebook cells."""
 
 from __future__ import annotations
 
@@ -77,7 +77,7 @@ def test_a_stream_shows_what_came_last_and_forgets_what_came_first() -> None:
     contents = Contents(FIELDS, newest=True)
     for n in range(KEPT_MAX + 5):
         contents.add(Row("word", n))
-    contents.add(change(RowKind.DELETE, "word", 0))  # forgotten
+    contents.add(change(RowKind.DELETE, "word", 0))  # already evicted
     html = contents.html()
     assert f"<td>{KEPT_MAX + 4}</td>" in html and "<td>7</td>" not in html
     assert f"the last 20 of {KEPT_MAX + 4} rows" in html
@@ -101,7 +101,7 @@ def test_who_stops_a_cell_ends_its_query(monkeypatch: pytest.MonkeyPatch) -> Non
 
 
 def test_a_stream_is_looked_at_from_when_its_job_runs(monkeypatch: pytest.MonkeyPatch) -> None:
-    """A table whose containers are still coming, or whose job fails, must not seem empty."""
+    """A table must not appear empty while its containers are starting or its job is failing."""
     monkeypatch.setattr("flowyarn.table.notebook.LOOK_S", 0)
     asked = iter(["CREATED", "DEPLOYING", "RUNNING"])
 

@@ -1,4 +1,4 @@
-"""Small things that programs for PyFlink rely on."""
+"""Tests for minor behaviors that PyFlink programs rely on."""
 
 from __future__ import annotations
 

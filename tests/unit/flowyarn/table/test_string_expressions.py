@@ -1,4 +1,4 @@
-"""Expressions as texts, in the language that PyFlink took until 1.15."""
+"""Tests for the string expression syntax that PyFlink accepted until 1.15."""
 
 from __future__ import annotations
 

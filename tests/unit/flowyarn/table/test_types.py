@@ -54,7 +54,7 @@ def test_rows():
 
 
 def test_what_two_decimals_have_in_common():
-    """Calcite's rule, for UNION, CASE and VALUES; comparisons keep the digits behind the point."""
+    """UNION, CASE and VALUES follow Calcite's rule. Comparisons keep the larger scale."""
     total, price = DataTypes.DECIMAL(38, 1), DataTypes.DECIMAL(10, 2)
     assert common_type([price, total]) == total
     assert common_type([price, DataTypes.DECIMAL(12, 3)]) == DataTypes.DECIMAL(12, 3)

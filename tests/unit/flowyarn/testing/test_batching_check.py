@@ -1,4 +1,4 @@
-"""`check_operator` goes back to snapshots that were written while the script went on."""
+"""Tests that `check_operator` restores snapshots written while the script kept running."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ from flowyarn_engine.state import table
 
 
 class InPlace(KeyedProcessFunction):
-    """Changes what state gave it."""
+    """A function that mutates a value read from state in place."""
 
     def open(self, runtime_context):
         self.value = runtime_context.get_state(

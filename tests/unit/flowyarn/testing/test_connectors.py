@@ -1,4 +1,4 @@
-"""Sources and sinks with the usual mistakes are found out; the guide's are right."""
+"""Tests that the connector checks detect common bugs and pass the guide's connector."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ GUIDE = Path(__file__).parents[4] / "docs" / "guides" / "writing-a-connector.md"
 
 
 class ReadNotGiven(_NumberReader):
-    """Its state says how far it has read, not what was given out."""
+    """A faulty reader that snapshots its read position instead of its emitted position."""
 
     def snapshot_state(self, checkpoint_id: int) -> Any:
         for one in self._open:
@@ -34,7 +34,7 @@ class Forgetful(NumberSequenceSource):
 
 
 class Late(Sink, SinkWriter):
-    """Writes at its end what came since the last full hundred, whatever checkpoints there were."""
+    """A faulty sink that ignores checkpoints and writes its buffer only at the end of input."""
 
     def __init__(self, path: Path) -> None:
         self.path = path

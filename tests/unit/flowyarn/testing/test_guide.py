@@ -1,4 +1,4 @@
-"""The guide's programs run as they stand."""
+"""Tests that the examples in the testing guide run unmodified."""
 
 from __future__ import annotations
 

@@ -36,7 +36,7 @@ class Count(KeyedProcessFunction):
 
 
 class Forgetful(Count):
-    """Keeps its count outside of state: a restore loses it."""
+    """A faulty function that stores its count outside of state and loses it on restore."""
 
     def process_element(self, value, ctx):
         self.outside += 1

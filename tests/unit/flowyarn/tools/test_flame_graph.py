@@ -1,4 +1,4 @@
-"""A profile as a picture, as stacks, and as a table."""
+"""Tests for rendering a profile as an SVG flame graph, folded stacks and a table."""
 
 from __future__ import annotations
 

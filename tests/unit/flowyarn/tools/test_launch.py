@@ -1,4 +1,4 @@
-"""From a command line to what the child process is told."""
+"""Tests for translating a command line into the settings of the child process."""
 
 import json
 
@@ -12,7 +12,7 @@ from flowyarn.tools import launch
 
 @pytest.fixture
 def told(monkeypatch, tmp_path):
-    """Run a command line; what the child would have been told."""
+    """Return a function that runs a command line and returns the child's launch arguments."""
     monkeypatch.chdir(tmp_path)
     for name in ("job.py", "a.py", "b.zip", "c", "d.py", "x.zip", "y.zip"):
         (tmp_path / name).touch()

@@ -3,7 +3,7 @@ from flowyarn.tools.targets import REMOTE, find_target
 
 
 def test_where_zookeeper_chooses_the_address_stays_open(tmp_path):
-    """It may be another one before the job has ended."""
+    """The leader's address can change before the job ends."""
     (tmp_path / "flow-conf.yaml").write_text("high-availability.type: zookeeper\n")
     target = find_target(ClusterOptions(config_dir=str(tmp_path)))
     assert target.name == REMOTE

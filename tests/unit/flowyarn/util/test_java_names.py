@@ -1,4 +1,4 @@
-"""Lines that programs written for PyFlink use to reach behind its API."""
+"""Tests for the idioms that PyFlink programs use to access the underlying Java objects."""
 
 from __future__ import annotations
 

@@ -1,4 +1,7 @@
-"""Who leads, by a Lease, over an API server of a few lines (tests/kubernetes has a real one)."""
+"""Tests of Lease-based leader election with a fake API server.
+
+The tests in tests/kubernetes use a real API server.
+"""
 
 from __future__ import annotations
 
@@ -29,7 +32,7 @@ NO_EXPIRY = QUICK | {
 
 
 class Leases:
-    """One Lease, replaced only by who has seen its last version."""
+    """A fake API server that stores one Lease and rejects updates with a stale version."""
 
     def __init__(self) -> None:
         self.lease: dict[str, Any] | None = None
@@ -74,7 +77,7 @@ def test_one_of_many_leads_and_who_lets_go_is_followed_at_once() -> None:
         done, _ = await asyncio.wait(
             waiting, return_when=asyncio.FIRST_COMPLETED, timeout=DEADLINE_S
         )
-        assert [one.result() for one in done] == [True]  # it has waited
+        assert [one.result() for one in done] == [True]  # the new leader had to wait
         assert leases.lease["spec"]["leaseTransitions"] >= 1
         for one in waiting:
             one.cancel()
@@ -92,7 +95,7 @@ def test_who_cannot_renew_leads_no_more_and_is_followed_when_the_lease_has_ended
         leases.is_away = False
         assert await asyncio.wait_for(second.win(), DEADLINE_S)
         assert not await first.lasts()
-        await first.let_go()  # it must not take the other's
+        await first.let_go()  # must not release the new leader's Lease
         assert await second.lasts()
 
     asyncio.run(run())

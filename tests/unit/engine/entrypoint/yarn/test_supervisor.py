@@ -16,7 +16,7 @@ from hadoop import wait_until
 from flowyarn_engine.entrypoint.yarn import supervisor as yarn_supervisor
 from flowyarn_engine.entrypoint.yarn.supervisor import STABLE_S, CrashPolicy, GiveUp
 
-#: Crashes once and leaves a child, then stays.
+#: A fake JobManager that crashes once, leaving an orphaned child, and then keeps running.
 JOB_MANAGER = """
 import os, pathlib, subprocess, sys, time
 restarts = os.environ["FLOW_JOBMANAGER_RESTARTS"]

@@ -1,4 +1,4 @@
-"""Applications that outlive their tokens: where new ones come from, and whom they reach."""
+"""Tests of fetching and distributing new delegation tokens in long-running applications."""
 
 from __future__ import annotations
 
@@ -36,7 +36,7 @@ def token(service: str, kind: str = HDFS_KIND, identifier: bytes = b"old") -> To
 
 
 class Link:
-    """A TaskManager's, which ends at once."""
+    """A fake TaskManager connection that records the messages sent to it."""
 
     def __init__(self) -> None:
         self.sent: list[pb.ToTaskManager] = []
@@ -47,7 +47,7 @@ class Link:
 
 @pytest.fixture(autouse=True)
 def container(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Path]:
-    """A container with tokens of YARN's."""
+    """Simulate a container with tokens provided by YARN."""
     given = Credentials((token("127.0.0.1:9000"), token("rm", RESOURCE_MANAGER_KIND)))
     (tmp_path / "tokens").write_bytes(given.to_bytes())
     monkeypatch.setenv(FILE_VARIABLE, str(tmp_path / "tokens"))
@@ -68,7 +68,7 @@ def test_task_managers_get_new_tokens_at_once_and_whenever_there_are_newer_ones(
         )
 
         async def accept(_: Any) -> None:
-            assert len(link.sent) == 1  # first of all
+            assert len(link.sent) == 1  # tokens are sent before any other message
             there.set()
             await asyncio.Event().wait()
 
@@ -84,7 +84,7 @@ def test_task_managers_get_new_tokens_at_once_and_whenever_there_are_newer_ones(
     sent = asyncio.run(run()).sent
     found = [Credentials.from_bytes(one.hadoop_tokens.credentials) for one in sent]
     assert [one.tokens[0].identifier for one in found] == [b"0", b"1"]
-    # What is for the ResourceManager stays with the JobManager.
+    # The ResourceManager token is not sent to TaskManagers.
     assert {token.kind for one in found for token in one.tokens} == {HDFS_KIND}
     own = container_credentials()
     assert [(one.service, one.identifier) for one in own.tokens] == [
@@ -139,7 +139,7 @@ def test_where_tokens_come_from() -> None:
 
 
 def test_each_name_node_is_asked_and_says_why_it_gives_no_token() -> None:
-    """(Real ones give tokens in tests/e2e/test_company_*.py and test_expired_tokens.py.)"""
+    """For real NameNodes, see tests/e2e/test_company_*.py and test_expired_tokens.py."""
     refusal = b"\x0f\x10\x01\x22\x07Standby\x2a\x02no"
     answers = [len(refusal).to_bytes(4) + refusal, b"HTTP/1.1 400 Bad Request", b""]
 

@@ -88,7 +88,9 @@ def applied(job_id: str, name: str) -> graph_pb.JobGraph:
 
 
 def test_the_last_job_of_an_entry_is_remembered() -> None:
-    """`flow apply` would start a finished one again, and a suspended one without its state."""
+    """Otherwise `flow apply` would rerun a finished job, or start a suspended job without its
+    state.
+    """
     dispatcher = Dispatcher(2, 1_000)
     for at_ms, name in enumerate("aba"):
         master = JobMaster(applied(str(at_ms) * 32, name), "e1", NoRestart(), at_ms)
@@ -101,7 +103,7 @@ def test_the_last_job_of_an_entry_is_remembered() -> None:
 
 
 def test_one_job_runs_for_an_entry() -> None:
-    """Two `flow apply` at once, from CI and from a terminal, must not start it twice."""
+    """Concurrent `flow apply` calls, such as from CI and a terminal, must not start a job twice."""
     dispatcher = Dispatcher(2, 1_000)
     dispatcher.add(JobMaster(applied("1" * 32, "a"), "e1", NoRestart(), 0))
     [refusal] = dispatcher.handle(Submit(applied("2" * 32, "a")))

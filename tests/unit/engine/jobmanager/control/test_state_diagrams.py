@@ -1,4 +1,4 @@
-"""The page of state diagrams is what the tables say."""
+"""Tests that the documented state diagrams match the transition tables."""
 
 from __future__ import annotations
 

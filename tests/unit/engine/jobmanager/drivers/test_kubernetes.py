@@ -1,4 +1,4 @@
-"""The driver of pods, over an API server of a few lines (tests/e2e has a real one)."""
+"""Tests of the Kubernetes driver with a fake API server. tests/e2e uses a real server."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ TEMPLATE = {
 
 
 class Api:
-    """Pods as the driver makes them; events as the test says them."""
+    """A fake API server that stores the driver's pods and emits the events that a test queues."""
 
     def __init__(self) -> None:
         self.pods: dict[str, dict[str, Any]] = {}
@@ -47,7 +47,7 @@ class Api:
 
 
 class Listener:
-    """What the driver has told."""
+    """A listener that records the driver's notifications."""
 
     def __init__(self) -> None:
         self.told: list[tuple[str, ...]] = []
@@ -80,7 +80,7 @@ def ended(name: str, **terminated: Any) -> dict[str, Any]:
 
 
 class Running:
-    """A driver that has been started."""
+    """An async context manager that runs a driver with a fake API server and listener."""
 
     def __init__(self) -> None:
         self.api, self.listener = Api(), Listener()
@@ -145,7 +145,7 @@ def test_what_kubernetes_says_is_what_the_user_reads() -> None:
 
 @pytest.mark.parametrize("told_first", [True, False])
 def test_a_lost_taskmanager_is_explained(told_first: bool) -> None:
-    """Whether the API server or the broken connection is the first to tell."""
+    """Either the API server or the broken connection may signal the loss first."""
 
     async def run() -> None:
         async with Running() as it:
@@ -185,7 +185,7 @@ def test_pods_that_went_while_nobody_watched_are_missed() -> None:
             it.driver.request("tm-1")
             await until(lambda: it.driver._workers["tm-1"].exists)
             del it.api.pods["tm-1"]
-            it.api.events.put(None)  # this watch is over, and another one begins
+            it.api.events.put(None)  # End this watch, so the driver starts another.
             await it.listener.hears("ended", "tm-1", "the pod is gone")
 
     asyncio.run(run())

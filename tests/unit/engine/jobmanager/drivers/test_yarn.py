@@ -13,7 +13,7 @@ MEMORY = "killed by YARN for using too much memory"
 
 
 class Application:
-    """Skein's ApplicationMaster, with one container that runs until it is said to have failed."""
+    """A fake Skein ApplicationMaster whose only container runs until `exit_message` is set."""
 
     exit_message = ""
 

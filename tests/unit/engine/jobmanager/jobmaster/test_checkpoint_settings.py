@@ -1,4 +1,4 @@
-"""How a job takes checkpoints, by its options and the cluster's."""
+"""Tests of deriving checkpoint settings from the job and cluster configuration."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What is said of a job, by tables of figures: ill ones, and healthy ones that look like them."""
+"""Tests of the diagnosis rules, with metrics of unhealthy jobs and similar healthy jobs."""
 
 from __future__ import annotations
 
@@ -43,16 +43,16 @@ def rules(job: JobStats) -> list[str]:
 
 
 def source(watermark: int | None, moved: float, **more: Any) -> SubtaskStats:
-    """A source whose watermark moved so many minutes ago."""
+    """Return stats of a source subtask whose watermark last advanced `moved` minutes ago."""
     return SubtaskStats(watermark=watermark, watermark_since_ms=ago(moved), **more)
 
 
-#: What keeps an open window; its own event time is of no interest.
+#: A subtask with an open window. Its own watermark is irrelevant.
 WINDOW = SubtaskStats(awaits_event_time=True)
 
 
 def joined(north: SubtaskStats, south: SubtaskStats, last: SubtaskStats = WINDOW) -> JobStats:
-    """A union of two sources, with a vertex between one of them and the window."""
+    """Return stats of a window over a union of two sources, with a map after `south`."""
     window = vertex("window", last, reads=(Input("north", True), Input("map", True)))
     between = vertex("map", replace(south, records_since_ms=0), reads=(Input("south"),))
     vertices = (vertex("north", north), vertex("south", south), between, window)
@@ -86,7 +86,7 @@ def test_what_has_a_watermark_strategy_behind_a_source_is_named_itself() -> None
 
 
 def counted(*subtasks: SubtaskStats) -> JobStats:
-    """One source, and windows behind it."""
+    """Return stats of a job with one source and a downstream window."""
     window = vertex("count", WINDOW, reads=(Input("events", keyed=True),))
     return JobStats(NOW, ago(60), vertices=(vertex("events", *subtasks), window))
 
@@ -131,7 +131,7 @@ def test_event_time_waits_for_nobody(north: SubtaskStats, south: SubtaskStats) -
 
 
 def line(pressed: SubtaskStats, *slow: SubtaskStats, **edge: Any) -> JobStats:
-    """A source, what is slow behind it, and a sink that has nothing to do."""
+    """Return stats of a pipeline with a source, a slow operator and an idle sink."""
     vertices = (
         vertex("clicks", pressed),
         vertex("score", *slow, reads=(Input("clicks", **edge),)),
@@ -181,7 +181,7 @@ def test_a_busy_job_is_healthy(job: JobStats) -> None:
 
 
 def failed(*errors: tuple[str, str, float], restarts: int = 0) -> JobStats:
-    """Restarts for (what, the record, how many minutes ago)."""
+    """Return stats of a job that restarted for each `(error, record, minutes ago)`."""
     told = tuple(ErrorStats(what, record, ago(minutes)) for what, record, minutes in errors)
     return JobStats(NOW, None, restarts or len(told), told)
 
@@ -214,8 +214,8 @@ def test_errors_that_differ_or_are_long_ago_are_no_pattern() -> None:
         (60, CheckpointStats(5000, ago(2), "Sink (1/1)"), "2 min: the next waits for Sink (1/1)"),
         (60, CheckpointStats(5000, ago(2), failed=True), "2 min: the last one failed"),
         (3, CheckpointStats(5000), "3 min"),
-        (60, CheckpointStats(5000, ago(1.2), "Sink (1/1)"), None),  # under load
-        (1.2, CheckpointStats(5000, ago(9)), None),  # it has just been restarted
+        (60, CheckpointStats(5000, ago(1.2), "Sink (1/1)"), None),  # a normal delay under load
+        (1.2, CheckpointStats(5000, ago(9)), None),  # just restarted
         (60, CheckpointStats(10 * MINUTE, ago(30), "Sink (1/1)"), None),  # a long interval
         (60, None, None),
     ],
@@ -228,11 +228,11 @@ def test_a_checkpoint_is_overdue(
     assert [one.sentence for one in found] == told
 
 
-# ------------------------------------------------------------------------------ what gets more
+# ------------------------------------------------------------------------ backlog and state growth
 
 
 def reading(pending: float, least: float, since: float, records: float = 100) -> JobStats:
-    """A source for which the fewest records waited so many minutes ago."""
+    """Return stats of a source whose backlog was smallest `since` minutes ago."""
     one = SubtaskStats(
         records=records, pending=pending, least_pending=least, least_pending_ms=ago(since)
     )
@@ -250,10 +250,10 @@ def test_a_source_falls_behind() -> None:
 @pytest.mark.parametrize(
     "job",
     [
-        reading(90_000, 90_000, since=0),  # it works off a backlog
+        reading(90_000, 90_000, since=0),  # catching up on a backlog
         reading(90_000, 30_000, since=10),  # a peak
-        reading(900, 30, since=50),  # some seconds
-        reading(90_000, 85_000, since=50),  # as many as ever, about
+        reading(900, 30, since=50),  # a backlog of a few seconds
+        reading(90_000, 85_000, since=50),  # a roughly constant backlog
     ],
 )
 def test_a_source_that_keeps_up_is_healthy(job: JobStats) -> None:
@@ -273,10 +273,11 @@ def test_state_that_grows_all_day_is_told() -> None:
 @pytest.mark.parametrize(
     "job",
     [
-        grown(*range(1000, 2600, 200)),  # not for a day yet
-        grown(1000, 1200, 1400, 1600, 1800, 2000, 2000, 2200, 2400),  # windows have ended
-        grown(*range(1000, 1090, 10)),  # hardly
-        grown(*range(1, 10)),  # next to nothing
+        grown(*range(1000, 2600, 200)),  # less than a day
+        # growth paused as windows closed
+        grown(1000, 1200, 1400, 1600, 1800, 2000, 2000, 2200, 2400),
+        grown(*range(1000, 1090, 10)),  # negligible growth
+        grown(*range(1, 10)),  # negligible size
     ],
 )
 def test_state_of_healthy_jobs_may_grow(job: JobStats) -> None:

@@ -93,7 +93,7 @@ def test_an_attempt_knows_whether_an_earlier_one_has_run() -> None:
     subtask.current.enter(ExecutionState.SCHEDULED, 5)
     subtask.current.enter(ExecutionState.DEPLOYING, 5)
     executions.cancel([subtask], 5)
-    for state in (RUNNING, ExecutionState.CANCELED):  # the first crosses our cancelling
+    for state in (RUNNING, ExecutionState.CANCELED):  # RUNNING races with the cancellation.
         executions.report(subtask.current.attempt.id, state, None, 6)
     for number in (2, 3):
         executions.reset([subtask], number, 7)

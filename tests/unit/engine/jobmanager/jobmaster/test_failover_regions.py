@@ -1,4 +1,4 @@
-"""What has to restart with a subtask that failed."""
+"""Tests of failover regions: the subtasks that must restart with a failed subtask."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What is found of a job whose tasks report as real ones do, looked at again and again."""
+"""Tests of the health monitor's findings over time, with realistic task metrics."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ MINUTE = 60_000
 
 
 class Watched:
-    """A job whose tasks run, looked at once a minute of time that is not the job's own."""
+    """A running job that is examined once per minute, on a clock separate from the job's."""
 
     def __init__(self, graph: str = "clicks*1 -HASH-> count*2") -> None:
         self.driver, self.examiner = JobDriver(), JobHealthMonitor()
@@ -32,7 +32,7 @@ class Watched:
         self.begin()
 
     def begin(self) -> None:
-        """Its slots come, and all tasks run."""
+        """Offer the requested slots and report all tasks as running."""
         for number in range(1, len(self.driver.slots) + 1):
             self.driver.run(f"slot {number} tm0")
         if self.master.checkpoints is not None:
@@ -40,7 +40,7 @@ class Watched:
         self.tell("RUNNING", *self.tasks())
 
     def tasks(self) -> list[str]:
-        """Their names: "count/1#0"."""
+        """Return the names of the current attempts, such as "count/1#0"."""
         current = [one.current.attempt.id for one in self.master.executions.subtasks()]
         return [self.driver.name(one) for one in current]
 
@@ -49,13 +49,13 @@ class Watched:
             self.driver.run(f"{task} {state}")
 
     def report(self, task: str, values: dict[str, float] | None = None, **io: Any) -> None:
-        """What a task says of itself from now on."""
+        """Set the metrics that a task reports from now on."""
         name, _, index = task.partition("/")
         current = self.master.executions.vertices[vertex_id(name)].subtasks[int(index)].current
         current.metrics, current.values = pb.IoMetrics(**io), values or {}
 
     def look(self) -> list[str]:
-        """What is found a minute later."""
+        """Advance the clock by one minute, examine the job and return the findings."""
         self.now += MINUTE
         self.examiner.examine([self.master], self.now)
         return [one.sentence for one in self.master.findings]
@@ -175,7 +175,7 @@ def test_a_job_that_is_restarted_begins_anew() -> None:
 
 
 def restarted(job: Watched, causes: Iterable[pb.Failure]) -> list[str]:
-    """What is found after restarts for these causes."""
+    """Return the findings after one restart for each of `causes`."""
     job.master.failures.restart_causes = [FailureRecord(one, MINUTE, "") for one in causes]
     job.master.restarts = len(job.master.failures.restart_causes)
     return job.look()

@@ -1,4 +1,4 @@
-"""Transcripts of the JobMaster; see conftest.py."""
+"""Transcript tests of the JobMaster. See conftest.py for the format."""
 
 from __future__ import annotations
 
@@ -75,7 +75,7 @@ def test_the_function_that_a_checkpoint_waited_for_is_shown() -> None:
     driver.run("next")
     master = driver.master
     assert master is not None and master.failures.root is not None
-    for index in (0, 1):  # the first had answered
+    for index in (0, 1):  # Subtask 0 has acknowledged the checkpoint.
         told = driver.report(f"sum/{index} CANCELED")
         where = f'Traceback:\n  File "job.py", line {index}\nTaskCancelled\n'
         told.state.failure.CopyFrom(pb.Failure(traceback=where, detail="in operator Sum"))
@@ -99,17 +99,21 @@ def test_a_job_that_failed_says_where_its_last_checkpoint_is() -> None:
 
 
 class JobDriver:
-    """Reads: `job GRAPH [restarts N] [with checkpoints [on demand]|with a checkpoint at its end]`,
-    `start`, `slot N TM`, `woke N TM`, `TASK STATE [why]`, `lost N WHY`, `cancel`, `suspend WHY`,
-    `due`, `event TASK#ATTEMPT`, `answer TASK#ATTEMPT`, `coordinators [WHY]`, `states`. A failure
-    `Error!: ...` suppresses restarts.
+    """Runs transcript commands against a JobMaster.
 
-    Of checkpoints: `storage opened [N]`, `storage refused WHY`, `storage made|published|lost N`,
-    `said ready|cut N|committed N` by the coordinators, `TASK has N|cannot N|ended`, `next`. A task
-    that has not heard of N `has N,N+1` in the next checkpoint. Savepoints: `wish
-    [stop|drain|cancel]`, and `wish parallelism N`, with one slot free.
+    Job commands: `job GRAPH [restarts N] [with checkpoints [on demand]|with a checkpoint at its
+    end]`, `start`, `slot N TM`, `woke N TM`, `TASK STATE [why]`, `lost N WHY`, `cancel`, `suspend
+    WHY`, `due`, `event TASK#ATTEMPT`, `answer TASK#ATTEMPT`, `coordinators [WHY]`, `states`. A
+    failure written as `Error!: ...` suppresses restarts.
 
-    Slots are numbered in the order of asking; a task is `name/subtask#attempt`.
+    Checkpoint commands: `storage opened [N]`, `storage refused WHY`, `storage made|published|lost
+    N`, `said ready|cut N|committed N` (from the coordinators), `TASK has N|cannot N|ended`, `next`.
+    A task that was not notified of checkpoint N acknowledges the next checkpoint with `has N,N+1`.
+
+    Savepoint commands: `wish [stop|drain|cancel]` and `wish parallelism N`. They assume one free
+    slot.
+
+    Slots are numbered in request order. A task is written as `name/subtask#attempt`.
     """
 
     def __init__(self) -> None:
@@ -250,7 +254,7 @@ class JobDriver:
         return jm.TaskReported(resource_id, told, self.now)
 
     def attempt(self, task: str) -> tuple[pb.ExecutionAttempt, str]:
-        """An attempt, current or earlier, and where it runs."""
+        """Return a task's current or prior attempt and the ID of its TaskManager."""
         assert self.master is not None
         name, _, number = task.partition("#")
         name, _, index = name.partition("/")
@@ -275,7 +279,7 @@ class JobDriver:
         for_good = kind.endswith("!")
         return pb.Failure(error_class=kind, message=message, suppresses_restarts=for_good)
 
-    # ---------------------------------------------------------------- showing
+    # ---------------------------------------------------------------------------------- formatting
 
     def name(self, attempt_id: str) -> str:
         assert self.master is not None

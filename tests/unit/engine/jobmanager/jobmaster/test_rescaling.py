@@ -1,4 +1,4 @@
-"""Which vertices take another parallelism."""
+"""Tests of selecting the vertices whose parallelism changes when a job is rescaled."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ from tests.unit.engine.jobmanager.graphs import graph
 
 
 def parallelisms(text: str, *given: str, parallelism: int = 3) -> list[int]:
-    """What the vertices of a graph get, if the program has given some of them theirs."""
+    """Return each vertex's parallelism after rescaling. Vertices in `given` set it explicitly."""
     job = graph(text)
     for vertex in job.vertices:
         vertex.parallelism_set = vertex.name in given

@@ -1,4 +1,4 @@
-"""Slots, channels and regions; transcripts of whole deployments."""
+"""Tests of slot assignment and channel wiring, with transcripts of whole deployments."""
 
 from __future__ import annotations
 
@@ -47,7 +47,7 @@ def test_both_ends_of_an_edge_agree(producers: int, consumers: int, pointwise: b
 
 
 def deployments(line: str) -> str:
-    """Every slot and channel of a graph."""
+    """Return a listing of every slot and channel of a graph."""
     executions = ExecutionGraph(graph(line), "e1", 0)
     keys = required_slots(executions.graph)
     addresses = {key: pb.DataAddress(slot_id=f"{key.group}{key.index}") for key in keys}

@@ -1,4 +1,4 @@
-"""Transcripts of the slot pool; see conftest.py."""
+"""Transcript tests of the slot pool. See conftest.py for the format."""
 
 from __future__ import annotations
 
@@ -40,7 +40,11 @@ def test_two_jobs_and_two_leaders_never_name_the_same_slot() -> None:
 
 
 class PoolDriver:
-    """Reads `require N,M`, `offer S`, `gone S`, `done`: N are keys, S slots in order of asking."""
+    """Runs transcript commands against a slot pool.
+
+    Commands: `require N,M`, `offer S`, `gone S`, `done`. N and M are slot keys. S is a slot number,
+    in request order.
+    """
 
     def __init__(self) -> None:
         self.pool = SlotPool("job", "e1")

@@ -1,4 +1,4 @@
-"""Thresholds of the rules for stalled jobs. `test_stalled_jobs.py` runs real ones."""
+"""Tests of the thresholds of the stalled-job rules. `test_stalled_jobs.py` runs real jobs."""
 
 from __future__ import annotations
 
@@ -82,7 +82,7 @@ def test_future_timestamp(
         ([100, 120, 140, 160, 180, 200, 220], ["memory-grows"]),
         ([100, 101, 102, 103, 104, 105, 106], []),  # hours from the limit
         ([100, 400, 600, 700, 740, 750, 755], []),  # a warm-up
-        ([100, 100, 100, 900, 900, 900, 900], []),  # a step
+        ([100, 100, 100, 900, 900, 900, 900], []),  # a single jump
     ],
 )
 def test_memory_growth(sizes_mib: list[int], expected: list[str]) -> None:

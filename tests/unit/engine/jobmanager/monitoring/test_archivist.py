@@ -1,4 +1,4 @@
-"""Archives of jobs, in a directory."""
+"""Tests of writing and reading job archives in a directory."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What is told of a job that is over, when its tasks are no objects any more."""
+"""Tests of the views of a completed job after its task objects are released."""
 
 from __future__ import annotations
 
@@ -30,6 +30,6 @@ def test_an_ended_job_looks_as_before_and_is_small() -> None:
         assert job_responses.vertex_details(vertex, 7) == job_responses.vertex_details(before, 7)
     assert job_responses.job_summary(line) == job_responses.job_summary(summary)
     assert line.checkpoints is not None and line.checkpoints.history.last_completed is not None
-    assert len(pickle.dumps(ended)) < 100 * 60  # bytes, and subtasks
+    assert len(pickle.dumps(ended)) < 100 * 60  # 100 bytes for each of 60 subtasks
     assert list(master.executions.subtasks()) == []
     assert cluster.plane.handle(cp.CancelJob(master.job_id, 8)) == []

@@ -19,7 +19,7 @@ JOB = "1" * 32
 
 
 def running() -> cp.ControlPlane:
-    """A job of one task, deployed at 30, running since 40."""
+    """Return a control plane with one task, deployed at 30 ms and running since 40 ms."""
     plane = cp.ControlPlane(cp.Settings(), "e1", lambda graph: NoRestart())
     plane.handle(cp.SubmitJob(graph("source*1", JOB), 10))
 
@@ -98,7 +98,7 @@ def _calls_to_list_a_job(parallelism: int) -> int:
 
 
 def test_a_list_of_jobs_asks_nothing_of_each_subtask() -> None:
-    """It is made on the loop that hears heartbeats, of every job, whenever a page asks."""
+    """Each web UI request summarizes every job, on the event loop that handles heartbeats."""
     assert _calls_to_list_a_job(100) == _calls_to_list_a_job(1)
 
 
@@ -137,7 +137,7 @@ def test_a_job_shows_its_checkpoints() -> None:
 
 
 def test_a_restart_shows_what_the_job_went_on_from() -> None:
-    """It does when the tasks are deployed again: until then another checkpoint may be found."""
+    """The checkpoint is shown only after redeployment, because it can change until then."""
     job, restores = JobDriver(), []
     for line in ("job source*1 restarts 3", "start", "slot 1 tm0"):
         job.run(line)

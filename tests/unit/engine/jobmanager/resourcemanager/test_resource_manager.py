@@ -1,4 +1,4 @@
-"""Transcripts of the ResourceManager; see conftest.py."""
+"""Transcript tests of the ResourceManager. See conftest.py for the format."""
 
 from __future__ import annotations
 
@@ -20,9 +20,11 @@ def test_transcript(path: Path, check_transcript: Callable[..., None]) -> None:
 
 
 class ResourceDriver:
-    """Reads `register TM SLOTS`, `gone TM`, `request JOB A,B`, `expect JOB N`, `release A,B`,
-    `renew A,B`, `allocated TM A [PROCESS]`, `lost TM A [PROCESS]`, `freed TM A PROCESS`,
-    `timeout JOB`, `free`.
+    """Runs transcript commands against a ResourceManager.
+
+    Commands: `register TM SLOTS`, `gone TM`, `request JOB A,B`, `expect JOB N`, `release A,B`,
+    `renew A,B`, `allocated TM A [PROCESS]`, `lost TM A [PROCESS]`, `freed TM A PROCESS`, `timeout
+    JOB`, `free`.
     """
 
     def __init__(self) -> None:

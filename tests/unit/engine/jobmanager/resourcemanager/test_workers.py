@@ -1,4 +1,4 @@
-"""Transcripts of the decisions about workers; see conftest.py."""
+"""Transcript tests of requesting and releasing workers. See conftest.py for the format."""
 
 from __future__ import annotations
 
@@ -19,9 +19,12 @@ def test_transcript(path: Path, check_transcript: Callable[..., None]) -> None:
 
 
 class WorkersDriver:
-    """Reads `workers SLOTS MINIMUM [SLOTS_MAX]`, `at MS`, `settle MISSING`, `allocated W HOST`,
-    `registered W`, `idle W`, `used W`, `lost W`, `ended W REASON`, `timer KIND [W]`,
-    `wait REASON`, `why`, `to come`."""
+    """Runs transcript commands against `Workers`.
+
+    Commands: `workers SLOTS MINIMUM [SLOTS_MAX]`, `at MS`, `settle MISSING`, `allocated W HOST`,
+    `registered W`, `idle W`, `used W`, `lost W`, `ended W REASON`, `timer KIND [W]`, `wait REASON`,
+    `why`, `to come`.
+    """
 
     def __init__(self) -> None:
         self.workers = w.Workers(w.WorkerSettings(slots=1))

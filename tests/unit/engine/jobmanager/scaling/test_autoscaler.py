@@ -1,4 +1,4 @@
-"""The autoscaler on virtual time: a model of a job does the work, or falls behind."""
+"""Tests of the autoscaler with a simulated job in virtual time."""
 
 from __future__ import annotations
 
@@ -18,18 +18,21 @@ from flowyarn_engine.jobmanager.scaling.autoscaler import (
 
 MINUTE, HOUR = 60_000, 3_600_000
 SAMPLE_MS = 30_000
-#: What one subtask does in a second.
+#: Records per second that one subtask can process.
 SPEED = 1000.0
-#: How long a restart takes: nothing is done, and what comes waits.
+#: Duration of a restart. Input accumulates and no records are processed during this time.
 RESTART_MS = 20_000
 
 
 class Job:
-    """A source that never waits, and a sink that does `SPEED` records/s a subtask."""
+    """A simulated job: a source that is never the bottleneck, and a sink.
+
+    Each sink subtask processes up to `SPEED` records per second.
+    """
 
     def __init__(self, settings: AutoscalerSettings, *, tells_pending: bool = True) -> None:
         self.settings, self.tells_pending = settings, tells_pending
-        #: How many slots there really are, whatever it is told.
+        #: Slots actually available, regardless of the number reported to the autoscaler.
         self.slots = 1_000
         self.parallelism, self.run, self.at_ms = 1, 0, 0
         self.pending, self.steps = 0.0, list[tuple[int, Step]]()
@@ -42,7 +45,7 @@ class Job:
         self.busy = self.held_back = self.taken = 0.0
 
     def work(self, per_s: Callable[[int], float], until_ms: int, slots: int = 100) -> None:
-        """Let records come, as many a second as `per_s` says of the time."""
+        """Simulate the job until `until_ms`, with `per_s(time_ms)` input records per second."""
         while self.at_ms < until_ms:
             self.at_ms += SAMPLE_MS
             self.pending += per_s(self.at_ms) * SAMPLE_MS / 1000
@@ -89,7 +92,7 @@ def test_a_job_that_keeps_up_is_left_alone(per_s: float) -> None:
 def test_constant_work_leads_to_one_parallelism_and_stays_there(
     per_s: float, tells_pending: bool
 ) -> None:
-    """It goes up, perhaps too far while there is much to catch up with, then down, and rests."""
+    """Parallelism rises, possibly overshooting to clear the backlog, then falls and settles."""
     job = Job(AutoscalerSettings(), tells_pending=tells_pending)
     job.work(lambda _: per_s, 24 * HOUR)
     went = job.parallelisms()
@@ -154,7 +157,7 @@ def test_a_step_says_why() -> None:
 
 
 def test_slots_that_do_not_come_are_not_asked_for_all_the_time() -> None:
-    """The job stands still while it waits for them."""
+    """The job stalls while it waits for slots."""
     job = Job(AutoscalerSettings())
     job.slots = 1
     job.work(lambda _: 1.5 * SPEED, 10 * HOUR)

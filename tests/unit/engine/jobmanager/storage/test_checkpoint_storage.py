@@ -1,4 +1,4 @@
-"""A job's storage: what a run begins with, whatever happened before."""
+"""Tests of a job's checkpoint storage and of the state that each run restores."""
 
 from __future__ import annotations
 
@@ -39,7 +39,7 @@ from tests.unit.engine.jobmanager.jobmaster.test_job_master import SETTINGS
 
 
 class Storage:
-    """A storage that is asked one thing at a time."""
+    """A synchronous wrapper around `JobStorage` that runs one action at a time."""
 
     def __init__(self, settings: JobCheckpointSettings) -> None:
         self.answers: queue.Queue[StorageAnswer] = queue.Queue()

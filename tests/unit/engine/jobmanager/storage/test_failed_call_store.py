@@ -1,4 +1,4 @@
-"""What the JobManager keeps of calls that failed: the last ones, and each record once."""
+"""Tests that the JobManager stores recent failed calls and counts each dead letter once."""
 
 from __future__ import annotations
 

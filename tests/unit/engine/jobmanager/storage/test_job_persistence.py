@@ -1,4 +1,4 @@
-"""JobManagers that follow each other, or that do not know yet that they were followed."""
+"""Tests of JobManager failover, including leaders that have not noticed their replacement."""
 
 from __future__ import annotations
 
@@ -40,7 +40,7 @@ async def next_leader(
     begins_empty: bool = False,
     **options: str,
 ) -> tuple[JobManager, JobPersistence]:
-    """A JobManager that has taken over, without TaskManagers."""
+    """Start a JobManager that takes over leadership and has no TaskManagers."""
     store = JobStore(LocalFiles(), str(directory / "ha"))
     kept = JobPersistence(store, store.lead())
     options.setdefault("execution_checkpointing_dir", str(directory / "checkpoints"))
@@ -59,7 +59,7 @@ async def next_leader(
 
 
 async def leave(job_manager: JobManager) -> None:
-    """Its process ends; what it has begun to write is written."""
+    """Simulate the exit of a JobManager process, but let its pending writes complete."""
     job_manager.abandon()
     await job_manager.close(grace_s=5)
 
@@ -128,7 +128,7 @@ def test_a_job_finds_its_checkpoints_whatever_the_next_one_is_told(tmp_path: Pat
         while not (tmp_path / "a" / JOB / "leader-2").exists():
             await asyncio.sleep(0.001)
         assert (second.job_status(JOB), second.jobs()[0].restarts) == (JobStatus.RUNNING, 1)
-        assert await second.submit(job, {}) == JOB  # a client that had no answer
+        assert await second.submit(job, {}) == JOB  # A client retries after a lost response.
         await leave(second)
 
     asyncio.run(scenario())
@@ -242,7 +242,7 @@ def test_checkpoints_go_whose_job_ended_just_before_its_job_manager(tmp_path: Pa
 
 
 def test_a_job_that_was_refused_late_does_not_come_back(tmp_path: Path) -> None:
-    """Two `flow apply` at once: while one job is being kept, the other one is."""
+    """Two concurrent `flow apply` calls persist their jobs at the same time."""
 
     async def scenario() -> None:
         first, _ = await next_leader(tmp_path)

@@ -29,7 +29,7 @@ APPLIED_JOB = {APPLIED: json.dumps({"directory": "shop", "name": "ledger"})}
 
 
 class Job:
-    """A job named "ledger" in an application of its own."""
+    """A job named "ledger" that runs in its own YARN application."""
 
     def __init__(self, yarn: Yarn, options: dict[str, str], savepoint: str) -> None:
         self._yarn = yarn

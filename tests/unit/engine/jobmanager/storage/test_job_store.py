@@ -1,4 +1,4 @@
-"""Jobs that outlive their JobManager, on a real disk."""
+"""Tests of `JobStore`, which persists jobs across JobManager failovers, on a real disk."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""States in arrays, and the tables behind them."""
+"""Tests for aggregate state stored in arrays and for the backing state tables."""
 
 from __future__ import annotations
 
@@ -87,7 +87,7 @@ def test_numbers_of_exchanges_stand_for_keys() -> None:
     seen = 0
     for length in (1, 5, 3000, 1, 700, 20, 5000):
         for producer in producers:
-            # Some texts are too long for words of 64 bits; new ones come all the time.
+            # Some strings do not fit in 64-bit words, and new keys keep appearing.
             keys = ["k" * rng.randrange(20) + str(rng.randrange(length)) for _ in range(length)]
             columns = pa.record_batch({"k": keys, "v": pa.array([rng.randrange(9) for _ in keys])})
             shares = dict(producer.split(RecordBatch.from_columns(columns, type_info)))

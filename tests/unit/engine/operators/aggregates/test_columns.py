@@ -60,7 +60,10 @@ def test_final_aggregates_are_the_same_on_both_faces(aggregates, keys) -> None:
 @pytest.mark.parametrize("keys", [300, 5000])
 @pytest.mark.parametrize("kinds", [["sum"], ["min"], ["avg"], ["count"], ["max", "avg"]], ids=str)
 def test_many_keys_some_with_many_records(kinds, keys) -> None:
-    """Few keys' records are added key by key, many keys' beside each other: the same bits."""
+    """Results are bit-identical whether keys are aggregated one at a time or together.
+
+    The engine aggregates key by key if there are few keys, and across keys if there are many.
+    """
     rng = random.Random(keys)
     kind = Types.TUPLE([Types.BOOLEAN(), Types.INT(), Types.DOUBLE()])
     spec = AggregateSpec(aggregates=tuple(FieldAggregate(kind=one, field=2) for one in kinds))
@@ -118,13 +121,13 @@ def test_columns_that_only_rows_can_aggregate() -> None:
 
 @pytest.mark.parametrize("width", [1, 2])
 def test_sums_in_arrays_are_in_snapshots(width: int) -> None:
-    """Large batches of columns, then rows, with a snapshot between any two."""
+    """Mix large columnar batches with small batches, and restore a snapshot after each."""
     kind = Types.TUPLE([Types.STRING()] * width + [Types.LONG()])
     rng, expected, sums = random.Random(width), [], dict[tuple, int]()
     spec = AggregateSpec(aggregates=(FieldAggregate(kind="sum", field=width),))
     with OperatorHarness(spec, keys=(FieldKey(tuple(range(width))),)) as harness:
         for count in (3000, 3000, 5, 10, 4000, 2500):
-            # Of 0 too, which is a sum like others.
+            # The sums of some keys stay 0, which must be stored like any other sum.
             part = [(*(rng.choice("abcdefg") for _ in range(width)), 0) for _ in range(count)]
             part = [(*one[:-1], rng.randrange(9) if one[0] != "a" else 0) for one in part]
             batch = RecordBatch.from_rows(part, type_info=kind)

@@ -51,7 +51,7 @@ def test_a_function_that_changes_its_argument_does_not_change_what_was_emitted()
 
 
 def test_rows_made_without_names_get_those_of_the_stream() -> None:
-    """However records are cut: the function reads its own results by name."""
+    """The function can read its own results by field name, regardless of batching."""
     kind = Types.ROW_NAMED(["id", "total"], [Types.STRING(), Types.LONG()])
     records = [Row(id="ab"[index % 2], total=1) for index in range(9)]
     emitted = check_operator(

@@ -1,4 +1,4 @@
-"""Built-in aggregates of fields whose type was declared, near the limits of these types."""
+"""Tests for built-in aggregates of typed fields, with values near the limits of each type."""
 
 from __future__ import annotations
 
@@ -40,19 +40,19 @@ KEY = FieldKey((0,))
 
 @pytest.fixture(autouse=True)
 def small_batches_on_columns(monkeypatch: pytest.MonkeyPatch) -> None:
-    """The way of large batches, with few records; the operator looks at the limit at each call."""
+    """Vectorize small batches too. The operator reads the threshold on every call."""
     monkeypatch.setattr(running_aggregates, "COLUMN_ROWS_MIN", 3)
 
 
 def wrapped(number: int, bits: int) -> int:
-    """What so many bits hold of a number."""
+    """Wrap `number` around to a signed integer of width `bits`."""
     half = 1 << (bits - 1)
     return (number + half) % (2 * half) - half
 
 
 def expected(kind: str, values: list[int], bits: int) -> Any:
     if kind == "avg":
-        return sum(values) / len(values)  # of the true total
+        return sum(values) / len(values)  # the total does not wrap around
     if kind == "sum":
         return wrapped(sum(values), bits)
     return {"min": min, "max": max, "count": len}[kind](values)
@@ -60,7 +60,7 @@ def expected(kind: str, values: list[int], bits: int) -> Any:
 
 @st.composite
 def extremes(draw: st.DrawFn) -> tuple[int, list[tuple[str, int]]]:
-    """A size in bits, and records with numbers at the limits of that size."""
+    """Draw a bit width and records with values that tend toward the limits of that width."""
     bits = draw(st.sampled_from(list(INTEGERS)))
     greatest = (1 << (bits - 1)) - 1
     near = st.sampled_from([-greatest - 1, -greatest, -1, 0, 1, greatest - 1, greatest])
@@ -69,7 +69,7 @@ def extremes(draw: st.DrawFn) -> tuple[int, list[tuple[str, int]]]:
 
 
 def running(records: list[tuple[str, int]]) -> Iterator[tuple[str, list[int]]]:
-    """After each record: its key, and the key's values so far."""
+    """Yield the key of each record and the values of that key so far."""
     values = defaultdict(list)
     for key, value in records:
         values[key].append(value)
@@ -134,7 +134,7 @@ WINDOWS = {
 @given(given=extremes(), seed=st.integers(0, 999))
 @pytest.mark.slow
 def test_windows(windows, kinds, given, seed) -> None:
-    """All records in one window (of the sliding ones in two), among watermarks."""
+    """All records fall into one window (two if sliding) and are interleaved with watermarks."""
     bits, records = given
     spec = WindowSpec(
         **WINDOWS[windows], aggregation=tuple(FieldAggregate(kind=one, field=1) for one in kinds)
@@ -176,7 +176,7 @@ def test_integers_of_no_declared_type_have_no_limit() -> None:
 
 
 def faces(spec: Any, rows: list[Any], kind: Any, key: Any = KEY) -> list[list[Any]]:
-    """What comes of three batches of rows, of columns, and of both in turns."""
+    """Return the output of four runs of three batches: rows, columns and both alternations."""
     answers = []
     for columns in ((), (0, 1, 2), (1,), (0, 2)):
         with OperatorHarness(spec, keys=(key,)) as harness:
@@ -211,7 +211,7 @@ def test_floats_of_32_bits(aggregates) -> None:
 
 
 def test_results_say_their_type_on_both_faces() -> None:
-    """So that sums of them wrap around alike, however large their batches were."""
+    """Downstream sums need the type to wrap around consistently, regardless of batch size."""
     kind = Types.ROW_NAMED(["word", "n"], [Types.STRING(), Types.INT()])
     several = Types.TUPLE([Types.STRING(), Types.INT(), Types.DOUBLE(), Types.LONG()])
     columns = pa.RecordBatch.from_pydict({"word": ["a"] * 9, "n": pa.array(range(9), pa.int32())})
@@ -239,7 +239,7 @@ def test_results_say_their_type_on_both_faces() -> None:
 
 
 def test_unsigned_columns_are_of_the_next_larger_type() -> None:
-    """Flink has no unsigned integers: a column of 8 bits holds SHORTs here."""
+    """Flink has no unsigned integers, so a uint8 column is treated as SHORT."""
     kind = Types.TUPLE([Types.STRING(), Types.SHORT()])
     spec = AggregateSpec(aggregates=(FieldAggregate(kind="sum", field=1),))
     columns = pa.RecordBatch.from_pydict({"f0": ["a"] * 4, "f1": pa.array([200] * 4, pa.uint8())})
@@ -283,7 +283,7 @@ def test_a_record_without_a_number_is_named(windows, kind) -> None:
     assert "('a', None)" in str(failed.value.detail)
 
 
-#: Values of several types; what has no sum or average is left out of these.
+#: Sample values by type. The test skips sum and avg for types that do not support them.
 VALUES: dict[str, tuple[Any, list[Any]]] = {
     "string": (Types.STRING(), ["", "a", "ä"]),
     "boolean": (Types.BOOLEAN(), [True, False]),

@@ -28,7 +28,7 @@ def spec(*aggregates: tuple[str, int | str | None]) -> AggregateSpec:
 
 
 def expected(kind: str, field: int, records: list[tuple]) -> list[tuple]:
-    """What Flink says, record by record."""
+    """Return the result that Flink emits for each record."""
     first: dict = {}
     value: dict = {}
     best: dict = {}
@@ -193,7 +193,10 @@ def test_a_field_that_is_no_number_is_named() -> None:
     ids=lambda one: str(one)[:20],
 )
 def test_what_columns_hold_in_another_form(kind: Any, values: list[Any], count: int) -> None:
-    """As the key, as a field of the first record; a batch of columns, then one of rows."""
+    """Use the type in the key and in a field copied from the first record.
+
+    A columnar batch is followed by a row batch.
+    """
     types = Types.TUPLE([kind, Types.LONG(), kind])
     rows = [(values[n % 2], 1, values[n % 3 % 2]) for n in range(count)]
     for key in ((0,), (0, 2), (1, 2)):

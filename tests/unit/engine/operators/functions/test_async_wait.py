@@ -14,7 +14,7 @@ from flowyarn.testing import OperatorHarness, Script, check_operator
 
 
 async def shuffled(value: int) -> list[int]:
-    """Takes longer for some records than for others."""
+    """Complete after a delay that depends on the record."""
     for _ in range(value % 5):
         await asyncio.sleep(0)
     return [value, -value] if value % 3 else []
@@ -93,7 +93,7 @@ def test_barriers_pass_while_the_outside_is_slow() -> None:
     first.process_elements(1, 2, timestamps=[10, 20])
     first.chain.process_watermark(20)
     assert operator.full and not first.chain.suspended
-    first.chain.process_batch(RecordBatch.from_rows([4]))  # what is on its way it still takes
+    first.chain.process_batch(RecordBatch.from_rows([4]))  # accepted although full
     first.chain.process_status(True)
     snapshot = first.snapshot()
     first.chain.close()

@@ -1,4 +1,4 @@
-"""map, filter and reduce on columns: the records that the functions themselves give."""
+"""Tests that vectorized map, filter and reduce match calling the function on each record."""
 
 from __future__ import annotations
 
@@ -34,7 +34,7 @@ readings = st.lists(
 
 @pytest.fixture(autouse=True)
 def small_batches(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Few records and keys are worth it here."""
+    """Lower the thresholds so that batches with few records and keys are vectorized."""
     monkeypatch.setattr(column_functions, "ROWS_MIN", 1)
     monkeypatch.setattr(reduce_columns, "ROWS_MIN", 1)
     monkeypatch.setattr(reduce_columns, "_KEYS_MIN", 2)
@@ -144,7 +144,7 @@ REDUCES = [
 @settings(max_examples=30, deadline=None)
 @given(records=readings, seed=st.integers(0, 500))
 def test_reduce_on_columns(index: int, records: list, seed: int) -> None:
-    """Rows and columns in turns, and snapshots between any two batches."""
+    """Alternate row and columnar batches, with snapshots between batches."""
     check_operator(
         lambda room: OperatorHarness(
             ReduceSpec(function=REDUCES[index]), keys=(lambda r: r[0],), room=room
@@ -191,7 +191,7 @@ def ignore_coverage_tracer(monkeypatch: pytest.MonkeyPatch) -> None:
 
 @pytest.fixture
 def counted(monkeypatch: pytest.MonkeyPatch) -> Iterator[list[int]]:
-    """How many records were worked on as columns."""
+    """Collect the number of vectorized records for each call of `ColumnFunction.mapped`."""
     counts: list[int] = []
     mapped = column_functions.ColumnFunction.mapped
 
@@ -309,7 +309,7 @@ def test_reduce_keeps_to_columns_and_gives_its_state_back(monkeypatch: pytest.Mo
     ]
     assert columns(harness, [("a", 1, 0.0), ("d", 1, 0.0)])[5:] == [("a", 9, 1.25), ("d", 1, 0.0)]
     assert made == [True, True]
-    harness.process_element(("a", 1, 1.0))  # a row: the state is in the table again
+    harness.process_element(("a", 1, 1.0))  # a row moves the state back to the table
     assert harness.records[7:] == [("a", 10, 2.25)]
     assert columns(harness, [("a", 1, 0.0), ("b", 1, 0.0)])[8:] == [("a", 11, 2.25), ("b", 3, 0.5)]
     assert made == [True, True, True]

@@ -1,4 +1,4 @@
-"""Records on which a function fails are left out, with their time, whatever calls the function."""
+"""Tests that function operators dead-letter failing records and track their timestamps."""
 
 from __future__ import annotations
 

@@ -32,7 +32,7 @@ TAG = OutputTag("odd", Types.LONG())
 
 
 class Everything(KeyedProcessFunction):
-    """Uses every kind of state and both kinds of timers."""
+    """Uses value, list, map and reducing state, and both kinds of timers."""
 
     def open(self, runtime_context) -> None:
         self.count = runtime_context.get_state(ValueStateDescriptor("count", Types.LONG()))
@@ -51,7 +51,7 @@ class Everything(KeyedProcessFunction):
         self.by_value.put(value[1], (self.by_value.get(value[1]) or 0) + 1)
         self.total.add(value[1])
         timers = ctx.timer_service()
-        # (A timer in the past fires at the next watermark, whichever that is after a restore.)
+        # Avoid timers in the past. They fire at the next watermark, which a restore can change.
         if ctx.timestamp() is not None and ctx.timestamp() + 5 > timers.current_watermark():
             timers.register_event_time_timer(ctx.timestamp() + 5)
         if value[1] % 3 == 0:
@@ -160,7 +160,7 @@ def test_when_a_batch_ends_every_timer_fires_and_none_is_set_any_more() -> None:
 
 
 class Recent(KeyedProcessFunction):
-    """Says what a key has spent in the last 50 ms; a timer takes each payment back."""
+    """Emits each key's total spending in the last 50 ms. A timer expires each payment."""
 
     def open(self, runtime_context):
         self.spent = runtime_context.get_state(ValueStateDescriptor("spent", Types.LONG()))

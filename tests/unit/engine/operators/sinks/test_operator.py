@@ -10,7 +10,7 @@ from flowyarn_engine.operators.sinks import operator as sink_operator
 from flowyarn_engine.operators.sinks.operator import COMMITTABLES_STATE, LAST, MORE, OF_STATE
 from flowyarn_engine.state.snapshot import items_of
 
-#: What the outside world has seen; by class, for the sink is pickled.
+#: The external effects of the sinks. This list is global because sinks are pickled.
 world = []
 
 
@@ -84,7 +84,7 @@ def harness_of(sink, **options):
 
 
 def committables_of(snapshot):
-    """What the task's side takes from a snapshot for the coordinator."""
+    """Return the committables that the task extracts from a snapshot for the coordinator."""
     pieces = [one for pieces in snapshot.values() for one in pieces]
     return [
         item for one in pieces if one.state.name == COMMITTABLES_STATE for item in items_of(one)
@@ -92,7 +92,7 @@ def committables_of(snapshot):
 
 
 def names(committables):
-    """The records in committables, and those in state that the coordinator is to know."""
+    """Return the records in committables and in writer state reported to the coordinator."""
     known = [one.removeprefix(OF_STATE) for one in committables if one.startswith(OF_STATE)]
     rest = [one for one in committables if not one.startswith(OF_STATE)]
     return [pickle.loads(one)[0] for one in rest], [
@@ -130,7 +130,7 @@ def test_the_end_of_the_input_waits_for_a_checkpoint():
     harness.process_elements("a")
     harness.snapshot()
     harness.end_input()
-    harness.notify_complete()  # of before the end
+    harness.notify_complete()  # this checkpoint precedes the end of input
     assert harness.events == []
     snapshot = harness.snapshot()
     assert names(committables_of(snapshot)) == (["a"], [])
@@ -169,7 +169,7 @@ def test_without_checkpoints_all_is_sent_at_the_end(monkeypatch):
 
 
 def endless(refuse=0, **options):
-    """A harness of a stream without an end."""
+    """Return a harness for an unbounded stream."""
     return harness_of(TwoPhase(refuse), bounded=False, **options)
 
 

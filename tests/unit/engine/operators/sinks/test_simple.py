@@ -108,7 +108,7 @@ def test_a_callable_as_sink():
 
 
 class Collected:
-    """The JobMaster's and the client's side."""
+    """Simulates the JobMaster and the client that fetch collected records."""
 
     def __init__(self, harness):
         self.harness = harness

@@ -14,7 +14,7 @@ from flowyarn_engine.operators.sources.legacy import Handoff
 
 
 def run(harness):
-    """Poll to the end, as the task does."""
+    """Poll the source until it ends, as a task does."""
     while True:
         status = harness.chain.poll(100)
         if status == PollStatus.END:
@@ -123,7 +123,7 @@ def test_a_function_that_ignores_cancel_is_interrupted(monkeypatch, limit):
 
 
 class Counting(SourceFunction):
-    """Changes its position and emits under the lock, in two steps each."""
+    """Emits its position twice and then increments it, all under the checkpoint lock."""
 
     position = 0
 
@@ -163,7 +163,7 @@ def test_a_barrier_falls_between_two_locked_blocks(monkeypatch):
 
 
 class Locked(RichSourceFunction):
-    """Emits before and after a rest, all under the lock."""
+    """Emits before and after a pause while holding the checkpoint lock."""
 
     def open(self, runtime_context):
         self.rests, self.goes_on = threading.Event(), threading.Event()
@@ -179,7 +179,7 @@ class Locked(RichSourceFunction):
 
 @pytest.fixture
 def locked():
-    """The harness of a function that has the lock, and is waited for by a barrier."""
+    """Yield a harness and its function, which holds the lock that a barrier is waiting for."""
     with harness_of(Locked()) as harness:
         function = harness.chain.source.spec.function
         assert function.rests.wait(DEADLINE_S)
@@ -227,7 +227,7 @@ def subtask_of(index, parallelism, work):
 
 
 def states_after(*works):
-    """The state of subtasks that ran so far."""
+    """Run one subtask per function and return the state of each subtask."""
     states = []
     for index, work in enumerate(works):
         with subtask_of(index, len(works), work) as harness:

@@ -1,4 +1,4 @@
-"""The source operator, with its coordinator beside it."""
+"""Tests for the source operator together with its coordinator."""
 
 import pickle
 from dataclasses import replace
@@ -61,7 +61,7 @@ class CoordinatorContext:
 
 
 class Job:
-    """Source subtasks and their coordinator, joined by their events."""
+    """Source subtasks and their coordinator, connected by operator events."""
 
     def __init__(self, source, parallelism=1, strategy=None, *, shared=None, name="0", **options):
         self.spec = SourceSpec(source=source, watermark_strategy=strategy)
@@ -134,7 +134,7 @@ def test_restored_after_any_poll(source, before):
     snapshot = job.subtasks[0].snapshot()
     enumerator = job.coordinator.snapshot(1)
     emitted = job.records
-    job.poll(rows=3)  # lost with the failure
+    job.poll(rows=3)  # discarded by the restore
     job.coordinator = job.make_coordinator()
     job.coordinator.start(enumerator)
     job.subtasks[0] = job.start(0, snapshot)
@@ -183,7 +183,7 @@ class Reader(SourceReaderBase):
 
 
 class BlocksSource(Source):
-    """Every split is a list of blocks of timestamps; all are read at the same time."""
+    """A source that reads all splits concurrently. A split is a list of timestamp blocks."""
 
     def __init__(self, *splits):
         self.splits = splits
@@ -219,16 +219,16 @@ def test_the_watermark_is_that_of_the_slowest_split():
     assert harness.watermarks == [49]
     job.poll()
     harness.advance_time(200)
-    assert harness.watermarks == [49]  # the first split went on, the second did not
+    assert harness.watermarks == [49]  # only the first split advanced
     job.run()
     assert harness.watermarks == [49]
     harness.advance_time(400)
-    assert harness.watermarks == [49, 69]  # of the last split, when none has followed for a while
+    assert harness.watermarks == [49, 69]  # the last split's, as no new split arrived
     assert [one.timestamp for one in harness.emitted if one.kind == "record"] == harness.records
 
 
 class OneByOne(BlocksSource):
-    """The same, but a split after the other."""
+    """A `BlocksSource` that reads its splits sequentially."""
 
     def create_reader(self, context):
         return Reader(context)
@@ -265,7 +265,7 @@ def test_an_idle_split_is_not_waited_for():
     job.poll()
     job.poll()
     harness.advance_time(400)
-    job.poll()  # the first split
+    job.poll()  # reads the first split
     harness.advance_time(600)
     assert harness.records == [100, 50, 200]
     assert harness.watermarks == [49, 199]
@@ -278,7 +278,7 @@ def test_a_reader_without_splits_becomes_idle_too():
     harness = job.subtasks[0]
     harness.advance_time(1000)
     assert [(one.kind, one.value) for one in harness.emitted] == [("status", True)]
-    job.poll()  # is given its split
+    job.poll()  # the reader receives its split
     assert [one.value for one in harness.emitted] == [True, 100, False]
 
 
@@ -318,13 +318,13 @@ def test_no_watermarks_in_batch_mode():
 
 
 def aligned(drift_ms, **idleness):
-    """Sources of one group; each reports, and is told its limit, every 10 ms."""
+    """Return a strategy that aligns sources in one group, with a 10 ms update interval."""
     drift, interval = Duration.of_millis(drift_ms), Duration.of_millis(10)
     return ascending(**idleness).with_watermark_alignment("group", drift, interval)
 
 
 def let_time_pass(*jobs, by_ms=10):
-    """Readers report, coordinators compare, readers hear of it."""
+    """Advance time and run one round of watermark alignment between readers and coordinators."""
     for job in jobs:
         for harness in job.subtasks:
             harness.advance_time(by_ms)
@@ -337,7 +337,7 @@ def let_time_pass(*jobs, by_ms=10):
 
 
 def poll_all(job):
-    """Poll until there is nothing now."""
+    """Poll until no more records are available, and return the last status."""
     while (status := job.poll(rows=1)) == PollStatus.MORE:
         pass
     return status
@@ -403,7 +403,7 @@ def test_splits_of_one_reader_wait_for_each_other():
     records = job.records
     assert sorted(records) == sorted([*quick, *steady])
     for index, record in enumerate(records):
-        if record % 100 == 0 and record not in records[:index]:  # of the quick one
+        if record % 100 == 0 and record not in records[:index]:  # from the fast split
             behind = [one for one in records[:index] if one % 100]
             assert record - max(behind, default=0) <= 150 + 100 + 20
 
@@ -428,11 +428,11 @@ def test_a_reader_that_comes_late_is_told_how_far_it_may_go():
     assert job.context.sent == [(1, events.encode_time(events.LIMIT, 14))]
 
 
-# ------------------------------------------------------------------- contracts, spelled out
+# ------------------------------------------------------------------------------- source interfaces
 
 
 class TalkingSource(Source):
-    """A source whose reader and enumerator speak of their own; no splits."""
+    """A source without splits whose reader and enumerator exchange custom events."""
 
     def create_enumerator(self, context, restored=None):
         return TalkingEnumerator(context)
@@ -507,7 +507,7 @@ def test_events_and_asynchronous_work_of_a_source():
 def test_a_reader_has_a_side_output_and_metrics():
     class Reader(TalkingReader):
         def start(self):
-            """There is nobody to talk to."""
+            """Do not send the initial event."""
 
         def poll_next(self, max_rows):
             polls = self.context.metric_group.counter("polls")
@@ -525,13 +525,13 @@ def test_a_reader_has_a_side_output_and_metrics():
     assert job.subtasks[0].side_output("bad") == [3, 4]
 
 
-# ------------------------------------------------------------- watermarks that the enumerator leads
+# --------------------------------------------------------------------------- enumerator watermarks
 
 DELAY_MS = 10
 
 
 class TableSource(BlocksSource):
-    """A table that grows when a test says so; a file is a list of blocks of times."""
+    """A source for a table that grows with `commit`. A file is a list of timestamp blocks."""
 
     def __init__(self, by_time, is_bounded=False):
         self.by_time = by_time
@@ -559,7 +559,7 @@ class FileReader(SourceReaderBase):
         return Split(replace(split, position=split.position or split.constants["blocks"]))
 
 
-#: The files of the table, commit by commit; and what lets each enumerator look at them.
+#: The table's files by commit, and one callback per enumerator that discovers them.
 COMMITS, LOOKS = [], []
 
 
@@ -589,7 +589,7 @@ def delayed():
 
 
 def settle(job):
-    """Read all that there is."""
+    """Discover and read all committed files."""
     LOOKS[-1]()
     for _ in range(3 * sum(map(len, COMMITS)) * 5 + 5):
         for index in range(len(job.subtasks)):
@@ -597,7 +597,7 @@ def settle(job):
 
 
 def late_records(harness):
-    """Those of a reader that came behind a watermark of its own."""
+    """Return the records that a reader emitted at or below its own current watermark."""
     watermark, late = NO_TIMESTAMP, []
     for one in harness.emitted:
         if one.kind == "watermark":
@@ -610,7 +610,7 @@ def late_records(harness):
 @pytest.mark.parametrize("by_time", [False, True])
 @pytest.mark.parametrize("seed", range(40))
 def test_no_row_of_a_table_is_late_whoever_reads_which_file(table, seed, by_time):
-    """The files of a commit overlap by far more than the delay; commits do by no more than that."""
+    """Files within a commit overlap far more than the delay. Commits overlap at most the delay."""
     rng, times, records = Random(seed), [0], []
     job = Job(TableSource(by_time), rng.randint(1, 3), delayed())
 
@@ -624,14 +624,15 @@ def test_no_row_of_a_table_is_late_whoever_reads_which_file(table, seed, by_time
         commit(*files)
 
     def restart():
-        job.deliver()  # what the coordinator has sent before its cut arrives before the readers'
+        # events sent before the coordinator's snapshot precede the readers' snapshots
+        job.deliver()
         state = job.coordinator.snapshot(1)
         pieces = [piece for one in job.subtasks for piece in one.snapshot()["0" * 32]]
         assert not any(map(late_records, job.subtasks))
         records.extend(job.records)
         job.coordinator = job.make_coordinator()
         job.coordinator.start(state)
-        # One reader gets the splits of all, in any order, as after a change of the parallelism.
+        # Restore all splits to one reader in random order, as after rescaling.
         rng.shuffle(pieces)
         job.subtasks = [
             job.start(index, None if index else {"0" * 32: pieces})
@@ -650,7 +651,7 @@ def test_no_row_of_a_table_is_late_whoever_reads_which_file(table, seed, by_time
     settle(job)
     assert sorted(records + job.records) == sorted(times[1:])
     assert not any(map(late_records, job.subtasks))
-    # Readers without a file hold nothing back.
+    # Readers without a file do not hold back the watermark.
     assert {one.watermarks[-1] for one in job.subtasks} == {times[-1] - DELAY_MS - 1}
 
 

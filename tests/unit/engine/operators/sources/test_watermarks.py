@@ -1,4 +1,4 @@
-"""Watermarks of several splits: however they are read, none makes a record of another one late."""
+"""Tests that no split's watermark makes records of another split late, in any read order."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ from flowyarn_engine.operators.sources.watermarks import SplitWatermarks
 
 
 class Itself(BatchTimestampExtractor):
-    """Each record is its time; None has none."""
+    """Uses each record as its own timestamp. A None record has no timestamp."""
 
     fields = frozenset({0})
 
@@ -27,10 +27,10 @@ class Itself(BatchTimestampExtractor):
 
 
 class Source:
-    """Reads splits as it is told, and looks whether records are late.
+    """Reads splits on demand and asserts that no record is late.
 
     Attributes:
-        watermark: the last one that was said.
+        watermark: The last emitted watermark.
     """
 
     def __init__(self, splits: int, *, each_record: bool = False, idle_ms: int = 0) -> None:
@@ -90,7 +90,7 @@ def test_no_record_is_late_that_is_in_order_within_its_split(
 
 @pytest.mark.parametrize("each_record", [False, True])
 def test_splits_that_are_empty_or_fall_silent_are_left_out_after_a_while(each_record: bool) -> None:
-    source = Source(3, each_record=each_record, idle_ms=1000)  # nothing is in the third one
+    source = Source(3, each_record=each_record, idle_ms=1000)  # the third split is empty
     source.read(0, 100)
     source.read(1, 50, None)
     source.wait()

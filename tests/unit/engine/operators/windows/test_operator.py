@@ -135,7 +135,7 @@ CONTENTS = [
 
 @pytest.mark.parametrize("assigner", ASSIGNERS, ids=repr)
 @pytest.mark.parametrize("contents", range(len(CONTENTS)))
-@settings(max_examples=6, deadline=None)  # times 80: assigners, contents, backends
+@settings(max_examples=6, deadline=None)  # per combination of assigner, contents and backend
 @given(records=events, seed=st.integers(0, 500), lateness=st.sampled_from([0, 6]))
 def test_event_time_windows_however_records_are_cut(
     assigner, contents, records, seed, lateness
@@ -147,18 +147,18 @@ def test_event_time_windows_however_records_are_cut(
         timed(records),
         seed,
         side_outputs=["late"],
-        # The order of windows that end at one time is not promised.
+        # The order of windows with the same end time is not guaranteed.
         compare=lambda emitted: sorted(emitted, key=repr),
     )
 
 
 class Plainly(EventTimeTrigger):
-    """The usual trigger under another name: such windows go the general way."""
+    """A subclass of the default trigger that forces the general window implementation."""
 
 
 @pytest.mark.parametrize("assigner", ASSIGNERS[:3], ids=repr)
 @pytest.mark.parametrize("contents", range(len(CONTENTS)))
-@settings(max_examples=5, deadline=None)  # times 60
+@settings(max_examples=5, deadline=None)  # per combination; there are 60
 @given(records=events, lateness=st.sampled_from([0, 6]), columns=st.booleans())
 @pytest.mark.slow
 def test_aligned_windows_are_windows(assigner, contents, records, lateness, columns) -> None:
@@ -178,7 +178,7 @@ def test_windows_of_panes_are_windows(function, records, lateness) -> None:
 
 
 def check_general_way(assigner, contents, records, lateness, columns) -> None:
-    """Compare the results with those of windows that go the general way."""
+    """Assert that the results match those of the general window implementation."""
     answers = []
     for trigger in (Plainly(), EventTimeTrigger()):
         emitted = check_operator(
@@ -337,7 +337,7 @@ def test_sessions_merge(records, assigner) -> None:
 
 
 def test_sessions_that_wait_are_left_alone(monkeypatch: pytest.MonkeyPatch) -> None:
-    """A fast source is far ahead of its watermarks: then a key has many sessions."""
+    """A key has many pending sessions when a fast source is far ahead of its watermarks."""
     timers = []
     set_timer = SessionWindows._set_timer
     monkeypatch.setattr(SessionWindows, "_set_timer", lambda *a: timers.append(a) or set_timer(*a))
@@ -352,14 +352,14 @@ def test_sessions_that_wait_are_left_alone(monkeypatch: pytest.MonkeyPatch) -> N
 
 @pytest.mark.parametrize("contents", [0, 4, 8])
 def test_staggered_windows_fire_by_their_own_ends(contents: int) -> None:
-    """Which aggregates would otherwise compute for all keys and windows at once."""
+    """Without staggering, built-in aggregates are computed for all keys and windows at once."""
     ten_ms = Time.milliseconds(10)
     assigner = TumblingEventTimeWindows.of(ten_ms, window_stagger=WindowStagger.NATURAL)
     with windows(assigner, clock=ManualClock(1234), **CONTENTS[contents]) as harness:
         for stamp in (3, 5, 13, 14):
             harness.process_element(("a", 1), stamp)
         harness.process_watermark(12)
-        assert len(harness.records) == 1  # of the window up to 4
+        assert len(harness.records) == 1  # from the window that ends at 4
         harness.process_watermark(13)
         assert len(harness.records) == 2
 
@@ -526,7 +526,7 @@ def test_global_windows_with_an_evictor() -> None:
 
 
 class Running(ProcessWindowFunction):
-    """Yields the same list again and again."""
+    """Mutates and yields the same list for every element."""
 
     def process(self, key, context, elements):
         made = [context.window().start, 0]
@@ -551,7 +551,7 @@ def test_a_function_may_change_what_it_gave_with_an_evictor_too() -> None:
 
 
 class SumInOneList(Sum):
-    """Fills the same list anew for each result."""
+    """Reuses the same list for every result."""
 
     def __init__(self) -> None:
         self.result = [0]
@@ -648,7 +648,7 @@ def test_a_window_of_everything_may_fire_when_the_stream_ends() -> None:
 
 
 class Shrinking(EventTimeSessionWindows):
-    """Makes of any two windows one that ends with the first."""
+    """Merges all windows into a single window that has the earliest end time."""
 
     def merge_windows(self, windows, callback):
         merged = sorted(windows, key=lambda window: window.end)
@@ -665,7 +665,7 @@ def test_windows_cannot_become_late_by_merging() -> None:
 
 
 class Slow(ProcessingTimeSessionWindows):
-    """Time passes while it works."""
+    """Advances the clock while it assigns windows."""
 
     def assign_windows(self, element, timestamp, context):
         assigned = super().assign_windows(element, timestamp, context)
@@ -730,7 +730,7 @@ def test_count_windows_slide_as_in_flink_java(aggregation, records) -> None:
 
 @pytest.mark.parametrize("again", [False, True])
 def test_parts_of_a_window_that_fired_and_that_did_not_become_one(again: bool) -> None:
-    """Subtasks may cut at different watermarks; what one of them emitted does not come again."""
+    """Subtasks may take snapshots at different watermarks. Emitted results must not be repeated."""
 
     def subtask(index: int, parallelism: int) -> OperatorHarness:
         spec = WindowSpec(assigner=ASSIGNERS[0], aggregation=add, allowed_lateness_ms=6)
@@ -745,7 +745,7 @@ def test_parts_of_a_window_that_fired_and_that_did_not_become_one(again: bool) -
             parts.append(part.snapshot())
     whole = {operator: [*pieces, *parts[1][operator]] for operator, pieces in parts[0].items()}
     with subtask(0, 1).open(whole) as harness:
-        if again:  # before time came as far as it was
+        if again:  # before the watermark has caught up with its previous value
             harness.restore(harness.snapshot())
         harness.process_element(("c", 1), 4)
         if again:
@@ -842,7 +842,7 @@ def test_restored_windows_are_those_of_the_program_or_refused(before, now, messa
 
 
 class PlainCount(CountTrigger):
-    """Does the same, but is not known to."""
+    """Behaves like `CountTrigger`, but forces the general window implementation."""
 
 
 @pytest.mark.parametrize("backend", ["hashmap", "rocksdb"])
@@ -850,7 +850,7 @@ class PlainCount(CountTrigger):
 @pytest.mark.parametrize("spec", CONTENTS, ids=lambda spec: "-".join(spec))
 @pytest.mark.slow
 def test_windows_change_between_the_general_and_plain_operators(backend, assigner, spec) -> None:
-    """As when their trigger changes; the plain ones keep them in forms of their own."""
+    """A trigger change can cause this. Specialized implementations have their own state formats."""
     counted = isinstance(assigner, CountTumblingWindowAssigner)
     trigger = PlainCount(3) if counted else Plainly()
     lateness = {} if counted else {"allowed_lateness_ms": 8}
@@ -884,7 +884,7 @@ def test_windows_change_between_the_general_and_plain_operators(backend, assigne
 
 
 class PlainProcessingTime(ProcessingTimeTrigger):
-    """Does the same, but is not known to."""
+    """Behaves like `ProcessingTimeTrigger`, but forces the general window implementation."""
 
 
 @pytest.mark.parametrize("assigner", [TumblingProcessingTimeWindows, ProcessingTimeSessionWindows])

@@ -1,4 +1,4 @@
-"""Lists and maps on RocksDB against plain ones, with a cache so small that everything moves."""
+"""Tests that compare RocksDB list and map state with Python models, using a tiny cache."""
 
 from __future__ import annotations
 
@@ -56,7 +56,7 @@ def test_maps_are_dicts(one: RocksDBStateBackend, seed: int) -> None:
             assert state.get(part) == entries.get(part)
             assert state.contains(part) == (part in entries)
         elif step < 0.65 and part in entries:
-            state.get(part).append(number)  # in place, as on the other backend
+            state.get(part).append(number)  # in-place mutation, as with the hashmap backend
             entries[part].append(number)
         elif step < 0.68:
             state.clear()
@@ -105,7 +105,7 @@ def test_lists_are_lists(one: RocksDBStateBackend, seed: int) -> None:
         elif step < 0.7:
             for element in state.get():
                 if isinstance(element, list):
-                    element.append(0)  # in place, as on the other backend
+                    element.append(0)  # in-place mutation, as with the hashmap backend
             for element in values:
                 if isinstance(element, list):
                     element.append(0)

@@ -1,4 +1,4 @@
-"""Directories of databases go with their processes."""
+"""Tests that database directories are removed after their process ends."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ def test_what_a_killed_process_left_is_removed(tmp_path: Path) -> None:
             left = DatabaseDirectory(base)
             left.path.joinpath("db").write_bytes(b"rows")
         finally:
-            os._exit(0)  # as if it were killed: nothing is cleaned up
+            os._exit(0)  # simulate a kill by skipping cleanup
     os.waitpid(child, 0)
     being_made = tmp_path / "flowyarn-rocksdb-new"
     being_made.mkdir()

@@ -1,4 +1,4 @@
-"""A database that goes on from its files, here or there, whole or in parts."""
+"""Tests for restoring from RocksDB file snapshots, across backends and with rescaling."""
 
 from __future__ import annotations
 
@@ -33,7 +33,7 @@ def rocks(directory: Path, key_groups: range | None = None) -> RocksDBStateBacke
 
 
 class States:
-    """All kinds of state, and timers, of one backend."""
+    """Value, list and map state and a timer queue on one backend."""
 
     def __init__(self, backend: KeyedStateBackend) -> None:
         self.backend = backend
@@ -53,7 +53,7 @@ class States:
             self.timers.add(rng.randrange(10_000), key)
 
     def content(self) -> list[Any]:
-        """Everything, by key."""
+        """Return the value, list and map state of every key, indexed by key."""
         found = []
         for self.backend.key in range(KEYS):
             mapped = sorted(self.mapped.items())
@@ -62,7 +62,7 @@ class States:
 
 
 def restored(backend: KeyedStateBackend, *snapshots: list[Piece]) -> States:
-    # The files of all databases come first, as from `placement`.
+    # Restore the files of all databases first, in the order that `placement` uses.
     pieces = sorted((one for snapshot in snapshots for one in snapshot), key=lambda p: not p.files)
     for piece in pieces:
         backend.restore(piece)
@@ -82,7 +82,7 @@ def test_either_backend_goes_on_from_files(tmp_path: Path, other: Any) -> None:
     one.change(rng, 2_000)
     pieces = list(one.backend.snapshot(as_files=True))
     expected = one.content()
-    one.change(rng, 500)  # what comes later is not in it
+    one.change(rng, 500)  # later changes must not affect the snapshot
     two = restored(other(tmp_path), pieces)
     assert two.content() == expected
     for again in (two, restored(rocks(tmp_path), list(two.backend.snapshot(as_files=True)))):
@@ -94,7 +94,7 @@ def test_either_backend_goes_on_from_files(tmp_path: Path, other: Any) -> None:
 
 
 def joined(parts: dict[range, States]) -> list[Any]:
-    """The content of all keys, each from the part that has its key group."""
+    """Return the state of all keys, reading each key from the part that owns its key group."""
     contents = {groups: part.content() for groups, part in parts.items()}
     group = next(iter(parts.values())).backend.key_group
     return [
@@ -177,7 +177,7 @@ def test_windows_beyond_the_short_numbers(tmp_path: Path, monkeypatch: pytest.Mo
     one = rocks(tmp_path)
     for start in range(9):
         one.namespace("w", start).put_all({start: "a", "b": start, (1, "c"): start})
-    states = States(one)  # their tables have long numbers too
+    states = States(one)  # these tables also get long numbers
     states.change(random.Random(6), 500)
     windows, content = windows_of(one), states.content()
     files, entries = list(one.snapshot(as_files=True)), list(one.snapshot())

@@ -87,7 +87,8 @@ def test_a_snapshot_is_written_while_state_changes(tmp_path: Path) -> None:
 def test_every_key_and_value_is_had_back_from_its_row(tmp_path: Path) -> None:
     one = rocks(tmp_path)
     state = one.get_state(ValueStateDescriptor("v", Types.PICKLED_BYTE_ARRAY()))
-    # Keys that a row's key tells, and others; values that look as if another pickle followed.
+    # Covers keys that can and cannot be decoded from the row key, and values that could be mistaken
+    # for a second pickle.
     pickled = pickle.dumps("x", 5)
     entries = {1: "a", "b": pickled, (1, "c"): 2, 2.5: pickled, b"d": [pickled]}
     for one.key, value in entries.items():
@@ -150,7 +151,7 @@ def test_windows_of_every_kind_have_an_encoding() -> None:
 
 
 def in_directories(setting: str) -> KeyedStateBackend:
-    """A backend that has opened its database below the configured directories."""
+    """Return a backend with an open database under the directories in `setting`."""
     configuration = {
         "state.backend.type": "rocksdb",
         "state.backend.rocksdb.localdir": setting,

@@ -66,7 +66,7 @@ def test_without_a_directory_there_are_no_files() -> None:
 def test_a_directory_that_vanishes_is_no_failure(
     directory: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Whoever asks may be a stranger: what goes wrong must not end the TaskManager."""
+    """The client may be unauthenticated, so an error must not terminate the TaskManager."""
 
     def rotated(self: Path, mode: str) -> None:
         raise FileNotFoundError(self)

@@ -1,4 +1,4 @@
-"""A record is one record, whatever stands in it; and nobody else can read it."""
+"""Tests for log injection protection and log file permissions."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What a slot's threads are at is told by function, and for the task that they work for."""
+"""Tests that the profiler attributes the samples of a slot's threads to functions and tasks."""
 
 from __future__ import annotations
 
@@ -24,7 +24,10 @@ TASK = TaskInfo("job", "name", "vertex", "Map", 1, 2, 128, 0, "attempt")
 
 @contextmanager
 def working(function: Callable[[threading.Event, threading.Event], None]) -> Iterator[None]:
-    """A thread of TASK's that is in a function while this lasts: it sets the first event there."""
+    """Run `function` on a thread of `TASK` for the duration of the context.
+
+    The function must set the first event on entry and return when the second event is set.
+    """
     there, leave = threading.Event(), threading.Event()
 
     def run() -> None:
@@ -47,7 +50,7 @@ def wait_here(there: threading.Event, leave: threading.Event) -> None:
 
 
 def stacks_of(profile: Profile) -> list[tuple[pb.Stack, list[pb.CodeLine]]]:
-    """What is told of TASK."""
+    """Return the stacks reported for `TASK`, each with its code lines."""
     answer = profile.told("7")
     assert answer.request_id == "7"
     return [

@@ -1,4 +1,4 @@
-"""What tasks log goes to the file of their TaskManager, in whole records, tagged."""
+"""Tests that task log records are tagged and written atomically to the TaskManager's log file."""
 
 from __future__ import annotations
 
@@ -105,7 +105,7 @@ def test_without_a_log_file_logging_is_left_as_it_is(monkeypatch: pytest.MonkeyP
 
 
 class Seen(logging.Handler):
-    """A handler of a program's, which cannot travel."""
+    """A handler in the user's program that cannot be shipped to a slot."""
 
     def __init__(self) -> None:
         super().__init__()
@@ -118,7 +118,7 @@ class Seen(logging.Handler):
 
 @pytest.fixture
 def seen() -> Iterator[Seen]:
-    """The handler of the program's logger "flow_shop"."""
+    """A handler attached to the program's "flow_shop" logger."""
     handler, logger = Seen(), logging.getLogger("flow_shop")
     logger.addHandler(handler)
     yield handler
@@ -127,7 +127,7 @@ def seen() -> Iterator[Seen]:
 
 def test_what_a_slot_logs_is_handled_by_the_program(seen: Seen) -> None:
     sent: list[pb.FromSlot] = []
-    logger = logging.Logger("flow_shop.cart")  # in the slot, with its parent
+    logger = logging.Logger("flow_shop.cart")  # the slot's logger and its parent
     logger.parent = logging.Logger("flow_shop")
     for one in (logger, logger.parent):
         one.addHandler(SendingHandler(sent.append))
@@ -156,7 +156,7 @@ def test_a_filter_that_fails_stops_nothing(seen: Seen, capsys: pytest.CaptureFix
 
 @pytest.fixture
 def fresh(monkeypatch: pytest.MonkeyPatch) -> logging.RootLogger:
-    """The loggers of a process that has just begun."""
+    """The root logger of a newly started process."""
     root = logging.RootLogger(logging.WARNING)
     manager = logging.Manager(root)
     monkeypatch.setattr(logging, "root", root)
@@ -182,7 +182,7 @@ def test_on_a_cluster_levels_hold_that_the_program_has_set(
 ) -> None:
     shop = LoggerSettings(logging.DEBUG, propagate=False, disabled=False, handled=True)
     root = LoggerSettings(said, propagate=True, disabled=False, handled=True)
-    fresh.setLevel(logging.INFO)  # the cluster's
+    fresh.setLevel(logging.INFO)  # the cluster's log level
     task_logging.follow({"": root, "flow_shop": shop, "flowyarn_engine": shop}, None)
     made = logging.getLogger("flow_shop")
     assert (made.level, made.propagate, made.handlers) == (logging.DEBUG, True, [])

@@ -24,7 +24,7 @@ def raised(call: object, *arguments: object) -> BaseException:
 def test_a_failure_tells_class_text_task_and_the_users_lines() -> None:
     error = raised(users_function, 0)
     assert error.__traceback__ is not None
-    error.__traceback__ = error.__traceback__.tb_next  # the frame of `raised`
+    error.__traceback__ = error.__traceback__.tb_next  # skip the frame of `raised`
     failure = failure_of(error, task="Map (1/2)#0", operator="Map")
     assert failure.error_class == "ZeroDivisionError"
     assert failure.message == "division by zero"
@@ -40,7 +40,7 @@ def test_none_in_place_of_a_record_is_blamed_on_the_function_before() -> None:
 
     error = raised(first, None)
     assert error.__traceback__ is not None
-    error.__traceback__ = error.__traceback__.tb_next  # the frame of `raised`
+    error.__traceback__ = error.__traceback__.tb_next  # skip the frame of `raised`
     assert "is a `return` missing" in failure_of(error, operator="Map").hint
     error = raised(first, 1)
     assert failure_of(error, operator="Map").hint == ""
@@ -184,7 +184,7 @@ def test_text_that_is_no_utf8_is_spelled_out() -> None:
     def reads(name: str) -> None:
         raise ValueError(f"no readings in {name}")
 
-    failure = failure_of(raised(reads, "caf\udce9"), operator="Map")  # as os.listdir gives it
+    failure = failure_of(raised(reads, "caf\udce9"), operator="Map")  # as os.listdir returns it
     assert failure.message == r"no readings in caf\udce9"
     assert failure.traceback.endswith(r"caf\udce9" + "\n")
 

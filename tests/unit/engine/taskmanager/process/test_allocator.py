@@ -1,4 +1,4 @@
-"""The allocator's settings reach the processes that run tasks."""
+"""Tests that the allocator settings take effect in the processes that run tasks."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ import pytest
 
 from flowyarn_engine.taskmanager.process import allocator
 
-#: Allocates and frees blocks of 4 MiB and prints how many page faults that took.
+#: Repeatedly allocates and frees 4 MiB, then prints the number of page faults.
 CHURN = """
 import ctypes, resource
 libc = ctypes.CDLL(None)

@@ -155,7 +155,7 @@ def test_what_went_wrong_is_said_in_json(
 
 class _NoPrctl:
     def prctl(self, *_: int) -> None:
-        """The test is not to die with its parent."""
+        """Do nothing, so that the test process is not killed when its parent exits."""
 
 
 def test_requirements_that_pip_cannot_install(
@@ -179,7 +179,7 @@ def test_requirements_that_pip_cannot_install(
 def test_requirements_are_installed_once(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("XDG_CACHE_HOME", str(tmp_path))
     pip = tmp_path / "python"
-    # Makes the directory after --target, and leaves a trace.
+    # The fake pip logs its arguments and creates the --target directory.
     pip.write_text(
         f'#!/bin/sh\necho "$@" >> {tmp_path}/calls\n'
         'while [ "$1" != --target ]; do shift; done\nmkdir "$2"; touch "$2/wanted.py"\n'

@@ -15,7 +15,7 @@ from flowyarn_engine.taskmanager.process.job_environments import JobEnvironments
 
 
 class Builder:
-    """Makes directories in no time; a file in each says from what."""
+    """A fake builder that records requests and creates a `python` symlink for each archive."""
 
     def __init__(self) -> None:
         self.built: list[BuildRequest] = []
@@ -95,7 +95,7 @@ def test_requirements_are_installed_with_the_jobs_interpreter(
         (built,) = builder.built
         assert built["python"] == "/usr/bin/python3"
         assert [one["sha256"] for one in built["requirements"]] == ["1", "2"]
-        environments.release(local)  # they stay
+        environments.release(local)  # installed packages are not removed
 
     check(tmp_path, monkeypatch, test)
 

@@ -29,7 +29,7 @@ def test_what_any_thread_has_started_counts() -> None:
     def start() -> None:
         with subprocess.Popen(["cat"], stdin=subprocess.PIPE) as process:
             started.put(process)
-            process.wait()  # the thread lives, and its process is listed as its own
+            process.wait()  # keep the thread alive so that the process is listed as its child
 
     thread = threading.Thread(target=start)
     thread.start()

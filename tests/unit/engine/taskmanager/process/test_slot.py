@@ -1,4 +1,4 @@
-"""Which thread of a slot runs a task, and that one may wait while the others work."""
+"""Tests for how a slot assigns tasks to threads, and that the threads block independently."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ JOB = pb.JobInformation(job_id="job", name="name")
 
 
 class Opening(MapFunction):
-    """Does something in `open`; `close` notes on which thread."""
+    """Runs `action` in `open` and records the thread that calls `close`."""
 
     closed_on: dict[str, str] = {}
 
@@ -44,7 +44,7 @@ class Opening(MapFunction):
 
 
 class Harness:
-    """A slot; `run` ends when each of its tasks has reported the state that it is to reach."""
+    """A slot whose `run` method returns once every task has reported its target state."""
 
     def __init__(self) -> None:
         start = pb.StartSlot(slot_id="slot", job=JOB, in_process=True)
@@ -59,7 +59,7 @@ class Harness:
         self.on_state: Callable[[str, str], None] = lambda task, state: None
 
     def add(self, name: str, pipeline: int, action: Callable[[], Any], until: str) -> None:
-        """A task whose function does that when it is opened."""
+        """Add a task that calls `action` in `open` and has the target state `until`."""
         self.blobs[name] = Opening(name, action)
         self.until[name] = until
         deployment = self.deploy.tasks.add(attempt=pb.ExecutionAttempt(id=name))
@@ -96,7 +96,7 @@ class Harness:
 
 
 class Stored:
-    """Stands for a function while it is pickled: those here hold locks."""
+    """A picklable placeholder for a test function, which may hold unpicklable locks."""
 
     functions: dict[str, Opening] = {}
 
@@ -140,7 +140,9 @@ def test_the_first_pipeline_has_the_main_thread_and_others_one_each(harness: Har
 def test_a_function_that_waits_holds_up_its_own_pipeline_only(
     harness: Harness, waiting: int, other: int
 ) -> None:
-    """It waits for what a function of the other one does: on one thread that would never end."""
+    """One function waits for a function in the other pipeline, which would deadlock on one
+    thread.
+    """
     done, came = threading.Event(), []
     harness.add(
         "first", 0, [lambda: came.append(done.wait(DEADLINE_S)), done.set][waiting], "RUNNING"
@@ -178,9 +180,9 @@ def test_what_fails_on_a_thread_is_told_and_the_others_go_on(harness: Harness) -
     reason="needs Python 3.12 or a run without --coverage",
 )
 def test_a_function_that_cannot_be_interrupted_does_not_hold_up_the_end(harness: Harness) -> None:
-    """In the user's own process it cannot be killed: its thread is left behind."""
+    """The function cannot be killed inside the user's process, so its thread is abandoned."""
     sender, receiver = socket.socketpair()
-    # The first byte proves that the function is in the system call, where nothing interrupts it.
+    # Receiving the first byte proves that the function is in the uninterruptible system call.
     harness.add("blocks", 1, lambda: sender.sendall(bytes(16 << 20)), "INITIALIZING")
     harness.add("runs", 0, lambda: receiver.recv(1), "RUNNING")
     harness.deploy.tasks.reverse()
@@ -193,7 +195,7 @@ def test_a_function_that_cannot_be_interrupted_does_not_hold_up_the_end(harness:
 def test_a_mistake_on_a_thread_ends_the_slot(
     harness: Harness, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """The job would wait for ever for tasks that nobody runs any more."""
+    """Otherwise, the job would wait indefinitely for tasks whose thread has died."""
     harness.add("here", 1, lambda: None, "FINISHED")
     harness.add("there", 2, lambda: None, "FINISHED")
     turn = TaskLoop._turn

@@ -1,4 +1,4 @@
-"""A slot process as the TaskManager sees it; the test is the process."""
+"""Tests for the TaskManager's handle on a slot process. The test acts as the process."""
 
 from __future__ import annotations
 
@@ -46,7 +46,7 @@ def test_messages_come_in_order_and_then_the_end() -> None:
             pair.process.sendall(encode(pb.FromSlot(ready=pb.SlotReady(pid=pid))))
         pair.process.close()
         await asyncio.sleep(0.01)
-        assert not pair.end.done()  # how it ended is not known yet
+        assert not pair.end.done()  # the exit status is not known yet
         pair.slot.exited(9)
         assert await pair.end == "killed by SIGKILL"
         assert [message.ready.pid for message in pair.said] == [1, 2, 3]
@@ -77,7 +77,7 @@ def test_what_a_full_socket_does_not_take_is_sent_later() -> None:
         assert all(message.operator_event.payload == payload for message in got)
         pair.slot.exited(0)
         assert await pair.end == "exit code 0"
-        pair.slot.send(pb.ToSlot())  # dropped: it has ended
+        pair.slot.send(pb.ToSlot())  # dropped because the process has exited
 
     run(test)
 

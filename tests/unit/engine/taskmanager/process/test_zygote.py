@@ -18,7 +18,7 @@ def test_a_fork_that_fails_is_told_and_the_zygote_goes_on(monkeypatch: pytest.Mo
     ours, theirs = socket.socketpair(socket.AF_UNIX, socket.SOCK_SEQPACKET)
     with ours, theirs:
         zygote = Zygote(theirs)
-        for number, descriptors in ((1, [0, 1, 2]), (2, [0])):  # (2): there was no room for more
+        for number, descriptors in ((1, [0, 1, 2]), (2, [0])):  # 2: descriptor limit reached
             request = json.dumps({"fork": number, "kind": "slot"}).encode()
             socket.send_fds(ours, [request], descriptors)
             assert zygote._request()

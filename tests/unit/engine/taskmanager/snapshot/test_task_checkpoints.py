@@ -1,4 +1,4 @@
-"""Tasks with real operators that are cut anywhere, and go on from there as new ones."""
+"""Tests that snapshot tasks with real operators at arbitrary points and restore them."""
 
 from __future__ import annotations
 
@@ -57,7 +57,7 @@ BARRIER = Barrier(1, 0)
 
 
 class Played:
-    """A task with checkpoints, and what it said of them."""
+    """A task with checkpointing enabled, and the messages that it has sent."""
 
     def __init__(
         self,
@@ -88,7 +88,7 @@ class Played:
         self.task.barriers = self.checkpoints
 
     def run(self, rng: random.Random | None = None) -> Outcome:
-        """Run until there is nothing to do; with outputs that are full now and then."""
+        """Run until the task is idle or done. With `rng`, the output is full at random times."""
         if rng is not None:
             self.partition.fills = lambda: rng.random() < 0.5
         while True:
@@ -110,7 +110,7 @@ class Played:
         return last.checkpoint_acknowledged
 
     def declined(self) -> pb.Failure:
-        """Write until the checkpoint is declined; why it is."""
+        """Write until the checkpoint is declined, and return the reason."""
         while not self.said:
             if not self.checkpoints.write() and not self.said:
                 assert self.woken.wait(DEADLINE_S)
@@ -121,7 +121,7 @@ class Played:
 
 
 def restore_of(acknowledged: pb.CheckpointAcknowledged, directory: str = "") -> TaskRestore:
-    """What the same subtask begins with after a failure."""
+    """Return the `TaskRestore` that the same subtask would receive after a failure."""
     restore = TaskRestore(checkpoint_id=acknowledged.checkpoint_id, directory=directory)
     for operator_id, subtask in snapshot_of(acknowledged).items():
         metadata = OperatorMetadata(parallelism=1, max_parallelism=128, subtasks=[subtask])
@@ -149,11 +149,11 @@ def timed(*records_: tuple[Any, int]) -> RecordBatch:
     return RecordBatch.from_rows(values, array("q", [time for _, time in records_]))
 
 
-# ------------------------------------------------------------------- the same, with and without
+# ----------------------------------------------------------- same results with and without restore
 
 
 class RunningTotal(KeyedProcessFunction):
-    """A state that is a list, changed in place; a timer for each key."""
+    """Uses list state that is modified in place, and registers timers for each key."""
 
     def open(self, runtime_context: Any) -> None:
         self.seen = runtime_context.get_list_state(ListStateDescriptor("seen", Types.LONG()))
@@ -170,7 +170,7 @@ class RunningTotal(KeyedProcessFunction):
 
 
 class Sides(KeyedCoProcessFunction):
-    """Sums each input; says so when time has come, so that the order of inputs is all the same."""
+    """Sums each input and emits the sums from a timer, so the order of inputs does not matter."""
 
     def open(self, runtime_context: Any) -> None:
         self.sums = runtime_context.get_state(
@@ -216,7 +216,7 @@ CASES: dict[str, tuple[OperatorSpec | Sequence[OperatorSpec], dict[str, Any]]] =
 
 
 def stream(rng: random.Random) -> list[Element]:
-    """Records with watermarks between them, some of them late."""
+    """Return random records, some of them late, interleaved with watermarks."""
     elements: list[Element] = []
     for number in range(12):
         stamps = [number * 5 + rng.randrange(-12, 5) for _ in range(rng.randrange(1, 5))]
@@ -249,7 +249,7 @@ def test_what_is_cut_anywhere_and_restored_gives_what_an_unbroken_run_gives(case
         gate.elements.extend((0, element) for element in elements[cut:])
         second.run(rng)
         again = records(out[: out.index(BARRIER)]) + records(second.partition.out)
-        if case == "windows":  # when one fires, its keys come in any order
+        if case == "windows":  # a firing window emits its keys in any order
             again.sort()
             expected.sort()
         assert again == expected, f"seed {seed}, cut at {cut}"
@@ -297,7 +297,7 @@ def test_at_least_once_nobody_waits() -> None:
 
 
 def shared_by(acknowledged: pb.CheckpointAcknowledged) -> set[str]:
-    """The shared files that a task's part in a checkpoint refers to."""
+    """Return the shared files that a task's snapshot references."""
     (subtask,) = snapshot_of(acknowledged).values()
     return {file for section in subtask.sections for file in section.shared}
 
@@ -418,7 +418,7 @@ def test_an_operator_that_waits_for_a_checkpoint_gets_it_though_data_is_before_t
     assert flat(played.partition.out) == [1, BARRIER, 2]
 
 
-# ----------------------------------------------------------------------- what is given up, or fails
+# ------------------------------------------------------------------ aborted and failed checkpoints
 
 
 def test_an_aborted_checkpoint_lets_its_channels_go_and_the_next_one_comes() -> None:
@@ -497,7 +497,7 @@ def test_what_is_half_written_is_dropped_with_its_checkpoint(tmp_path: Path) -> 
 
 
 class Keeps(KeyedProcessFunction):
-    """Keeps a lock in its state, for one key."""
+    """Stores an unpicklable lock in the state of one key."""
 
     def open(self, runtime_context: Any) -> None:
         descriptor = ValueStateDescriptor("kept", Types.PICKLED_BYTE_ARRAY())
@@ -515,7 +515,7 @@ def test_state_that_cannot_be_pickled_declines_and_the_task_goes_on(read_first: 
     gate.elements += [(0, timed((7, 1), (1, 1))), (0, BARRIER)]
     while not played.checkpoints.writes:
         played.task.run_slice(-1)
-    if read_first:  # whoever reads the value makes it be written first
+    if read_first:  # reading the value forces it to be serialized first
         gate.elements.append((0, timed((8, 1))))
         played.task.run_slice(FOR_EVER)
     reason = played.declined()
@@ -718,7 +718,7 @@ def test_slow_storage_holds_up_neither_records_nor_memory(
     assert records(second.partition.out) == [(5, 10, [5, 5])], "as it was at the barrier"
 
 
-# ------------------------------------------------------------------------ a job that is to stop
+# ----------------------------------------------------------------------------- stop with savepoint
 
 STOP, DRAIN = Barrier(1, 0, stop=True), Barrier(1, 0, drain=True)
 
@@ -762,7 +762,7 @@ def test_who_goes_on_from_a_drained_task_has_its_state_and_new_input() -> None:
     assert records(second.partition.out) == [(1, 2, [1, 1])]
 
 
-# ---------------------------------------------------------------------------------- the end of data
+# ------------------------------------------------------------------------------------- end of data
 
 
 def test_a_task_stays_after_its_data_and_answers_barriers_until_it_is_closed() -> None:
@@ -815,7 +815,7 @@ def test_without_checkpoints_it_is_closed_at_once() -> None:
     assert partition.out == [Watermark(MAX_WATERMARK), EndOfInput()]
 
 
-# ------------------------------------------------------------------------------------ what it tells
+# -------------------------------------------------------------------------------------- statistics
 
 
 def test_statistics_say_where_the_time_went(monkeypatch: pytest.MonkeyPatch) -> None:

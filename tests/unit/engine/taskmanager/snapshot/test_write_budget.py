@@ -6,7 +6,10 @@ from flowyarn_engine.taskmanager.snapshot.write_budget import WriteBudget
 
 
 def written_ms(writing: WriteBudget, begin_ms: float, length_ms: float, piece_ms: float) -> float:
-    """How much of a busy time is given to pieces; records take 2 ms between them."""
+    """Return the milliseconds that a busy thread spends writing snapshot pieces.
+
+    Processing records takes 2 ms between rounds of writing.
+    """
     now_ms, written = begin_ms, 0.0
     while now_ms < begin_ms + length_ms:
         until_ms = writing.begin(now_ms, busy=True)

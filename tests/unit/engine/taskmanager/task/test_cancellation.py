@@ -92,7 +92,7 @@ def test_the_signal_reaches_the_main_thread_and_is_put_back() -> None:
 
 
 def test_on_other_threads_user_code_is_interrupted_and_what_follows_is_not() -> None:
-    """However near to its end: user code is left at any time while it is being cancelled."""
+    """User code can return at any point during cancellation, even just before the interrupt."""
     interrupted_after: list[int] = []
 
     def work(guard: ThreadGuard, started: threading.Event) -> None:

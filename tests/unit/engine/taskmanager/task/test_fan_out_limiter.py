@@ -5,7 +5,7 @@ from tests.unit.engine.taskmanager.tasks import Partition, rows
 
 
 def fed(outflow: FanOutLimiter, partition: Partition, wanted: int, per_row: float) -> int:
-    """Ask how many rows to feed, and emit that many times `per_row` records."""
+    """Emit `per_row` records for each row that the limiter allows, and return the row count."""
     count = outflow.rows(wanted)
     partition.emit(rows(*range(round(count * per_row))))
     outflow.measured(count)

@@ -20,7 +20,7 @@ def operator(calls: bool = True, only_reads: bool = False) -> Any:
 
 
 def singly(caution: SingleRecordBudget, seconds: float = 1e-6, most: int = 10_000) -> int:
-    """How many quick records come alone from now on."""
+    """Return how many records are processed one at a time before the budget runs out."""
     count = 0
     while caution.has_budget and count < most:
         caution.on_call(1, seconds)

@@ -1,4 +1,4 @@
-"""One task with real operators, on channels that are filled and read by hand."""
+"""Tests for a single task with real operators on fake input and output channels."""
 
 from __future__ import annotations
 
@@ -135,7 +135,7 @@ def test_two_inputs_reach_their_functions() -> None:
 
 
 def test_what_comes_on_one_input_does_not_wait_for_all_that_came_on_the_other() -> None:
-    """A slow function gets a few rows at once; the others of their batch may take minutes."""
+    """A slow function receives a few rows at a time, so the rest of a batch may take minutes."""
     function = SimpleNamespace(map1=lambda value: value, map2=lambda value: f"rule {value}")
     gate = Gate(0, 1)
     size = BatchSize(rows_max=1)
@@ -199,7 +199,7 @@ def test_errors_of_user_code_come_out_and_name_the_operator() -> None:
 
 
 def test_a_watermark_that_waited_is_progress_too() -> None:
-    """A watermark moves no records; what stands behind it must not wait for somebody to wake us."""
+    """A watermark emits no records, but the records after it must not wait for a wake-up."""
     gate = Gate(0)
     size = BatchSize(target_s=1e6)
     for _ in range(3):
@@ -216,7 +216,7 @@ def test_a_watermark_that_waited_is_progress_too() -> None:
 
 
 def slices(task: Task, partition: Partition) -> list[Any]:
-    """What each slice gave, until there is nothing to do."""
+    """Run the task until it is idle, and return the output of each slice."""
     given: list[Any] = []
     while task.run_slice(FOR_EVER) is not Outcome.IDLE:
         given.append(flat(partition.out))
@@ -236,7 +236,7 @@ def test_what_a_cautious_task_gave_leaves_before_the_next_call() -> None:
     gate.elements.append((0, rows(1, 2)))
     spec = FlatMapSpec(function=twice)
     task, partition = make_task(spec, gate, caution=SingleRecordBudget(FOR_EVER, FOR_EVER))
-    task.chain.operators["vertex"].function = twice  # the one that is seen from here
+    task.chain.operators["vertex"].function = twice  # replace the unpickled copy to observe calls
     assert task.run_slice(FOR_EVER) is Outcome.MORE
     assert (flat(partition.out), calls) == ([1], [1])
     partition.out.clear()
@@ -244,7 +244,7 @@ def test_what_a_cautious_task_gave_leaves_before_the_next_call() -> None:
 
 
 def test_results_that_nobody_reads_are_progress_too() -> None:
-    """A cautious task stops behind each result: it must not take that for waiting."""
+    """In single-record mode, a task pauses after each result and must not treat that as idle."""
 
     class Tell(ProcessFunction):
         def process_element(self, value: int, ctx: Any) -> Iterator[Any]:
@@ -273,7 +273,9 @@ class Burst(SourceFunction):
 
 
 def test_a_source_with_nothing_more_is_not_idle_before_its_chain_is() -> None:
-    """Columns become rows in pieces: the rest of a burst does not wait for the next one."""
+    """Columns are converted to rows in chunks. The rest of a burst must not wait for the next
+    burst.
+    """
     operators = (
         LegacySourceSpec(function=Burst()),
         MapBatchesSpec(function=lambda batch: batch),

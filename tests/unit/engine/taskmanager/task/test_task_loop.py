@@ -1,4 +1,4 @@
-"""The loop with real tasks, on the test's own thread; control messages as from outside."""
+"""Tests that run `TaskLoop` with real tasks on the test thread and inject control messages."""
 
 from __future__ import annotations
 
@@ -29,12 +29,14 @@ from flowyarn_engine.taskmanager.task.task_factory import TaskFactory
 from flowyarn_engine.taskmanager.task.task_loop import TaskLoop
 
 JOB = pb.JobInformation(job_id="job", name="name")
-#: Nobody is cautious with such functions.
+#: Functions with these facts never run in single-record mode.
 QUICK = FunctionFacts(only_reads=True)
 
 
 class Harness:
-    """A loop, and what it said. `on_state` is called with each state that it reports."""
+    """A `TaskLoop` and the messages that it has sent. `on_state` maps reported states to
+    callbacks.
+    """
 
     def __init__(self, *specs: OperatorSpec | None, checkpointed: bool = False) -> None:
         self.said_all: list[pb.FromSlot] = []
@@ -75,7 +77,7 @@ class Harness:
         return [message for message in self.said_all if message.WhichOneof("message") == kind]
 
     def deploy(self) -> None:
-        """A source, or a task whose only producer is a channel that nobody fills."""
+        """Deploy a source task if checkpointing is enabled, or else a task with an empty input."""
         deployment = pb.TaskDeployment(attempt=pb.ExecutionAttempt(id="attempt"))
         deployment.vertex.name = "Map"
         for index, name in enumerate(self._blobs):
@@ -121,7 +123,7 @@ class Waits(ClosingMap):
 
     def open(self, runtime_context: Any) -> None:
         Waits.cancel.pop()()
-        raise TaskCancelled  # the signal's handler does
+        raise TaskCancelled  # simulates the signal handler
 
 
 def test_a_cancelled_task_says_where_its_function_was_interrupted() -> None:
@@ -197,7 +199,7 @@ def test_the_end_of_its_input_finishes_it() -> None:
 
 
 class Recorded(MapFunction, CheckpointListener):
-    """Remembers records and news of checkpoints."""
+    """Records its input values and checkpoint notifications."""
 
     heard: list[Any] = []
 
@@ -213,7 +215,7 @@ class Recorded(MapFunction, CheckpointListener):
 
 
 def split_after(checkpoint_id: int) -> pb.ToSlot:
-    """The event that brings a source its only split."""
+    """Return the event that assigns a source its only split after the given checkpoint."""
     split = CollectionSource([]).serialize_splits([PositionedSplit("collection", position=0)])
     payload = source_events.encode(source_events.ADD_SPLITS, split)
     event = pb.OperatorEvent(operator_id="op", payload=payload, after_checkpoint=checkpoint_id)
@@ -221,7 +223,10 @@ def split_after(checkpoint_id: int) -> pb.ToSlot:
 
 
 def checkpointed_source(answers: dict[str, list[pb.ToSlot]]) -> Harness:
-    """A source with checkpoints; `answers` are the master's, by the kind of what the task says."""
+    """Run a source with checkpointing enabled.
+
+    `answers` maps each kind of message from the task to the JobManager's replies.
+    """
     Recorded.heard.clear()
     harness = Harness(
         SourceSpec(source=CollectionSource("abc")), MapSpec(function=Recorded()), checkpointed=True
@@ -275,7 +280,7 @@ def test_it_comes_too_when_the_checkpoint_was_given_up() -> None:
 
 
 def test_what_waits_for_a_task_is_given_one_by_one_as_long_as_it_has_room() -> None:
-    """Two timers were due while an output was full; what the first one makes fills it again."""
+    """Two timers became due while the output was full, and the first timer fills it again."""
     harness = Harness(MapSpec(function=lambda value: value))
     harness.deploy()
     harness.loop._turn()
@@ -294,7 +299,7 @@ def test_what_waits_for_a_task_is_given_one_by_one_as_long_as_it_has_room() -> N
 
 
 def test_a_timer_is_due_when_its_millisecond_is_over_and_hears_how_late_it_is() -> None:
-    """So records of that millisecond are in time, and all that is due fires at once."""
+    """Records in that millisecond are therefore on time, and all due timers fire together."""
     harness = Harness(MapSpec(function=lambda value: value))
     harness.deploy()
     harness.loop._turn()
@@ -318,7 +323,7 @@ def test_a_timer_is_due_when_its_millisecond_is_over_and_hears_how_late_it_is() 
 
 
 def test_what_would_fall_due_in_the_next_slice_leaves_before_it() -> None:
-    """A function that sleeps half a second must not keep its results for another half."""
+    """A function that sleeps for 0.5 s must not delay its results by another 0.5 s."""
     harness = Harness(MapSpec(function=lambda value: value))
     harness.deploy()
     harness.loop._turn()

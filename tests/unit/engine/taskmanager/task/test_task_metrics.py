@@ -1,4 +1,4 @@
-"""What a task reports: its totals, their rates, and those of each operator of its chain."""
+"""Tests for task metrics: totals, rates and the metrics of each chained operator."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ INFO = TaskInfo("j", "j", "v", "v", 0, 1, 128, 0, "a")
 
 
 class Counted:
-    """As much of a task as is counted: a source with a sink behind it."""
+    """A fake task with only the attributes that metrics need: a source chained to a sink."""
 
     def __init__(self) -> None:
         self.gate = None
@@ -72,7 +72,7 @@ def test_rates_are_means_over_the_last_minute() -> None:
     reporter = TaskMetricsReporter(INFO, clock_s=lambda: now)
     for second in range(1, 200):
         now = float(second)
-        # Busy for 100 seconds; then it waits for room.
+        # Busy for 100 seconds, then backpressured.
         task.times.busy = min(now, 100.0)
         task.times.back_pressured = now - task.times.busy
         values = dict(reporter.collect(task, 0).values)  # type: ignore[arg-type]

@@ -58,10 +58,10 @@ def test_a_channel_that_wakes_counts_when_it_has_caught_up() -> None:
     valve.status(1, True)
     assert valve.watermark(0, 10) == 10
     assert valve.status(1, False) == Progress()
-    assert valve.watermark(1, 4) is None  # behind: it does not hold channel 0 back
+    assert valve.watermark(1, 4) is None  # lagging, so it does not hold back channel 0
     assert valve.watermark(0, 11) == 11
     assert valve.watermark(1, 11) is None  # caught up
-    assert valve.watermark(0, 20) is None  # and now it counts
+    assert valve.watermark(0, 20) is None  # channel 1 now holds back the watermark
     assert valve.watermark(1, 15) == 15
 
 
@@ -72,7 +72,7 @@ def test_an_input_that_wakes_is_waited_for() -> None:
     assert valve.status(1, True) == Progress(watermark=10)
     assert valve.status(1, False) == Progress()
     assert valve.watermark(1, 4) is None
-    assert valve.watermark(0, 20) is None  # input 0 is at 12: what comes on input 1 is not late
+    assert valve.watermark(0, 20) is None  # input 0 is at 12; records on input 1 are not late
     assert valve.watermark(1, 11) == 11
     assert valve.watermark(1, 50) == 12
     assert valve.end(2) == Progress(watermark=20)

@@ -1,4 +1,4 @@
-"""Lines out of bytes, and the times at their beginnings."""
+"""Tests for splitting bytes into log lines and parsing their leading timestamps."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""All files as one: whole lines, each once, whatever happens to the files meanwhile."""
+"""Tests that the merged log view yields each whole line exactly once while files change."""
 
 from __future__ import annotations
 
@@ -21,13 +21,13 @@ def stamp(second: int, text: str) -> str:
 
 @dataclass
 class Machine:
-    """Processes' files in memory; a source of logs."""
+    """A log source that stores the log files of processes in memory."""
 
     files: dict[tuple[str, str], bytes] = field(default_factory=dict)
     complete: set[str] = field(default_factory=set)
     silent: set[str] = field(default_factory=set)
     ended: bool = False
-    #: Bytes that a read gives before it breaks off.
+    #: Number of bytes that a read returns before it fails.
     breaks_after: int | None = None
     reads: list[tuple[str, int]] = field(default_factory=list)
 
@@ -57,7 +57,7 @@ class Machine:
 
 
 class Follower:
-    """Follows a machine, on which something happens between two looks."""
+    """A helper that follows a machine's logs and runs one action between consecutive polls."""
 
     def __init__(self, machine: Machine) -> None:
         self.machine = machine
@@ -85,7 +85,7 @@ def test_files_are_merged_by_time_each_in_its_own_order() -> None:
     machine = Machine()
     machine.write("a", "a.log", f"{stamp(1, 'one')}\n{stamp(3, 'three')}\n  trace\n{stamp(5, 'x')}")
     machine.write("b", "b.log", f"{stamp(2, 'two')}\n{stamp(4, 'four')}\n")
-    machine.write("b", "b.out", "printed\n")  # no time at all: when the file was written to last
+    machine.write("b", "b.out", "printed\n")  # no timestamp: uses the file's modification time
     assert [text.rpartition(" ")[2] for text in texts(machine)] == [
         *("one", "two", "three", "trace", "four", "x", "printed")
     ]
@@ -160,7 +160,7 @@ def test_grep_shows_messages_whole(pattern: str) -> None:
     machine, trace = Machine(), ["Traceback", "  line 7, in f", "ValueError: no"]
     machine.write("a", "a.log", f"{stamp(1, 'other')}\n  and more\n")
     machine.write("a", "a.log", "\n".join([stamp(2, "[4f2a] failed"), *trace, stamp(3, "x"), ""]))
-    machine.write("a", "a.out", "printed\nline 7\n")  # here each line is by itself
+    machine.write("a", "a.out", "printed\nline 7\n")  # each line is a separate message
     shown = texts(machine, grep=(re.compile(pattern),))
     printed = ["line 7"] if pattern == "line 7" else []
     assert shown == [stamp(2, "[4f2a] failed"), *trace, *printed]
@@ -194,7 +194,7 @@ def test_following_ends_when_all_has_been_shown() -> None:
         lambda: None,
         lambda: machine.write("b", "y.log", "other\n"),
     )
-    assert got == ["one", "half", "other", "two"]  # "two" never got its newline
+    assert got == ["one", "half", "other", "two"]  # "two" has no trailing newline
 
 
 def test_nothing_is_asked_for_where_nothing_was_added() -> None:
@@ -202,7 +202,7 @@ def test_nothing_is_asked_for_where_nothing_was_added() -> None:
     machine.write("a", "x.log", "one\nhalf")
     follower = Follower(machine)
     follower.texts(*[lambda: None] * 5)
-    assert len(machine.reads) == 2  # at first, and when the half line is all there will be
+    assert len(machine.reads) == 2  # the initial read, and a final read of the partial line
 
 
 def test_a_process_that_ends_shows_its_last_words() -> None:
@@ -258,7 +258,7 @@ def test_rotation_loses_and_doubles_nothing() -> None:
     machine.write("a", "x.log", "1\n2\n")
 
     def rotate(*lines: str) -> None:
-        for line in lines:  # written before anybody looked
+        for line in lines:  # written before the next poll
             machine.write("a", "x.log", line)
         for count in (3, 2, 1):
             older = ("a", f"x.log.{count - 1}" if count > 1 else "x.log")
@@ -342,7 +342,7 @@ def test_every_line_exactly_once_whatever_happens(seed: int) -> None:
             for _ in range(chance.randint(0, 5)):
                 lines.append(f"{name} line {len(lines)} {'é' * chance.randint(0, 9)}")
                 data += lines[-1].encode() + b"\n"
-            cut_at = chance.randint(0, len(data))  # half lines, half characters
+            cut_at = chance.randint(0, len(data))  # may split lines and characters
             machine.write(name, "x.log", data[:cut_at])
             pending[name] = data[cut_at:]
 

@@ -24,7 +24,7 @@ def test_what_was_packed_comes_out(tmp_path: Path) -> None:
     written = write_archive(members(), tmp_path / "a.tar.gz", progress.append)
     out = tmp_path / "out"
     out.mkdir()
-    # As YARN unpacks it.
+    # Unpack the archive the same way as YARN.
     command = ["tar", "-xzvf", tmp_path / "a.tar.gz", "-C", out]
     names = subprocess.run(command, capture_output=True, text=True, check=True).stdout.split()
     assert names == ["a/empty", "a/large", "b/link", "b/run"]

@@ -12,12 +12,12 @@ from flowyarn.client.packaging.bytecode import cache_name, compiled
 
 
 def run(code: bytes, source: Path, monkeypatch: pytest.MonkeyPatch) -> int:
-    """Import a module by its byte code alone; its VALUE."""
+    """Import a module from its bytecode alone and return its `VALUE`."""
     monkeypatch.setattr(sys, "path", [str(source.parent), *sys.path])
     target = Path(importlib.util.cache_from_source(str(source)))
     target.parent.mkdir(exist_ok=True)
     target.write_bytes(code)
-    # The source says something else now, which nobody looks at.
+    # Change the source to prove that the import does not read it.
     source.write_text("VALUE = 'the source'")
     spec = importlib.util.spec_from_file_location("compiled_module", source)
     assert spec is not None

@@ -12,7 +12,7 @@ from flowyarn.client.packaging.import_hooks import program_travels_by_value_if_h
 
 
 class Hook(importlib.abc.MetaPathFinder):
-    """Finds `hooked_module` where nobody else would look."""
+    """An import hook that finds `hooked_module` outside `sys.path`."""
 
     def __init__(self, file):
         self.file = file
@@ -38,7 +38,7 @@ def test_what_a_hook_found_travels_by_value(double):
         shipped = cloudpickle.dumps(double)
     by_name = cloudpickle.dumps(double)
     del sys.modules["hooked_module"]
-    sys.meta_path.pop(0)  # as in a task
+    sys.meta_path.pop(0)  # A task process does not have the hook.
     assert pickle.loads(shipped)(4) == 8
     with pytest.raises(ModuleNotFoundError):
         pickle.loads(by_name)

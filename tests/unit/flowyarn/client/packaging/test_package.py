@@ -19,7 +19,7 @@ from flowyarn.errors import ProgramError
 
 @pytest.fixture(autouse=True)
 def no_modules(monkeypatch):
-    """The program is pytest here, whose modules are our tests."""
+    """Disable module discovery, which would package the test modules under pytest."""
     monkeypatch.setattr(packaging, "program_modules", lambda known: ({}, []))
     monkeypatch.setattr(packaging, "import_roots", list)
 
@@ -77,7 +77,7 @@ def test_a_directories_zip_depends_on_its_contents_only(directory):
 
 
 class Store:
-    """A FileStore that remembers what was kept."""
+    """An in-memory `FileStore`."""
 
     def __init__(self):
         self.files = {}
@@ -101,7 +101,7 @@ def test_what_is_large_is_kept_in_a_store_where_there_is_one(tmp_path, monkeypat
     installed = tmp_path / "installed"
     installed.mkdir()
     monkeypatch.setattr(packaging, "install_requirements", lambda *_: installed)
-    url = f"local://{elsewhere}"  # not uploaded: it is where the nodes can read it
+    url = f"local://{elsewhere}"  # Not uploaded, because the nodes can read this path.
     store = Store()
     pipeline = Pipeline(
         name="job",
@@ -125,7 +125,7 @@ def test_what_is_large_is_kept_in_a_store_where_there_is_one(tmp_path, monkeypat
 
 
 def test_what_is_kept_on_the_cluster_already_is_only_named():
-    """As main() of a program in application mode has them; nothing is read or installed there."""
+    """In application mode, `main()` receives these URLs and must not read or install them."""
     archive, packages = (f"hdfs://nobody/envs/{digit * 64}.tar.gz" for digit in "12")
     pipeline = Pipeline(
         name="job",

@@ -13,7 +13,7 @@ from flowyarn.client.packaging.program_modules import import_roots, program_modu
 
 @pytest.fixture
 def write(tmp_path, monkeypatch):
-    """Writes files; forgets in the end what was imported of them."""
+    """Yield a function that writes importable files, and unload new modules afterward."""
     before = set(sys.modules)
     monkeypatch.setitem(sys.modules, "__main__", SimpleNamespace(__file__=str(tmp_path / "job.py")))
 
@@ -30,7 +30,10 @@ def write(tmp_path, monkeypatch):
 
 
 def found_in(directory, known=()):
-    """The names of what travels and lies below a directory (this test's own module travels too)."""
+    """Return the names of the shipped files under `directory`.
+
+    The filter excludes this test module, which is also shipped.
+    """
     files = program_modules(known)[0]
     return sorted(name for name, path in files.items() if path.is_relative_to(directory))
 

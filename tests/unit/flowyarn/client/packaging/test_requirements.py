@@ -28,7 +28,7 @@ def cache(tmp_path, monkeypatch):
 
 @pytest.fixture
 def packages(tmp_path):
-    """A directory with one package to install, and a requirements.txt that wants it."""
+    """Create a directory with one wheel, and a requirements.txt that requires it."""
     directory = tmp_path / "packages"
     directory.mkdir()
     make_package(directory, "1.0", "x = 42")
@@ -37,7 +37,7 @@ def packages(tmp_path):
 
 
 def make_package(directory, version, code):
-    """A wheel of flowtest."""
+    """Write a wheel for the `flowtest` package."""
     about = f"flowtest-{version}.dist-info"
     with zipfile.ZipFile(directory / f"flowtest-{version}-py3-none-any.whl", "w") as wheel:
         wheel.writestr("flowtest.py", code)
@@ -61,7 +61,7 @@ def test_they_are_installed_once(tmp_path, packages, capfd):
 
 @pytest.mark.slow
 def test_they_are_no_modules_of_the_program(tmp_path, packages, monkeypatch):
-    """Those travel without what lies beside a package, as numpy's own libraries do."""
+    """Program modules are shipped without sibling files, such as NumPy's shared libraries."""
     found = install_requirements(str(tmp_path / "requirements.txt"), str(packages))
     monkeypatch.syspath_prepend(str(found))
     monkeypatch.delitem(sys.modules, "flowtest", raising=False)
@@ -127,7 +127,7 @@ def test_other_constraints_are_other_requirements(tmp_path, packages):
 
 
 class Store:
-    """A FileStore that remembers what was kept."""
+    """An in-memory `FileStore`."""
 
     def __init__(self):
         self.files = {}
@@ -169,5 +169,5 @@ def test_what_was_installed_is_packed_once_with_byte_code(tmp_path):
     ]
     (directory / "module.py").write_text("never looked at again")
     assert keep_requirements(directory, store) == sha256
-    store.files.clear()  # somebody has removed it
+    store.files.clear()  # Simulate deletion of the archive from the store.
     assert keep_requirements(directory, store) != sha256

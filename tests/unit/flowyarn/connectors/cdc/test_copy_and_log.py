@@ -1,4 +1,7 @@
-"""A table that changes while it is copied: whatever fails, and when, its stream adds up to it."""
+"""Tests for a CDC source whose table changes during the initial snapshot.
+
+The materialized changelog must equal the table, regardless of when failures occur.
+"""
 
 import time
 from collections import Counter
@@ -20,7 +23,7 @@ GONE = (RowKind.UPDATE_BEFORE, RowKind.DELETE)
 
 
 def balance(records):
-    """How often each row is there."""
+    """Materialize a changelog and return the net count of each row."""
     rows = Counter()
     for row in records:
         rows[tuple(row)] += -1 if row.get_row_kind() in GONE else 1

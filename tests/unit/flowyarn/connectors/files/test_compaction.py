@@ -1,4 +1,4 @@
-"""Small files become one, whatever step is the last one before a crash."""
+"""Tests for compaction of small files, including recovery from a crash at any point."""
 
 from __future__ import annotations
 
@@ -26,7 +26,7 @@ CONCAT = FileCompactor.concat_file_compactor()
 
 
 class Killed(BaseException):
-    """The process is gone: nothing of it is caught."""
+    """A simulated process kill, which `except Exception` does not catch."""
 
 
 class FirstLetter(BucketAssigner):
@@ -51,7 +51,7 @@ def sink_of(path, wanted, compactor=CONCAT):
 
 
 def prepared(sink, writer_context, *checkpoints):
-    """What two subtasks have for some checkpoints, each of which is a list of records."""
+    """Return the committables of two subtasks, given a list of records per checkpoint."""
     committables = []
     for subtask in (0, 1):
         context = writer_context(subtask, 2, f"attempt{subtask}", checkpointed=True)
@@ -66,7 +66,7 @@ def prepared(sink, writer_context, *checkpoints):
 
 
 def shown(directory):
-    """The lines of what a reader of the directory sees, file by file."""
+    """Return the path and lines of each file that is visible to readers of `directory`."""
     return [(info.path, _read(info.path).split()) for info in fs.list_files(str(directory))]
 
 
@@ -123,7 +123,7 @@ def test_files_wait_for_others(wanted, at, waits):
 
 
 class Disk:
-    """The calls that change files. At the nth the process dies: nothing is done from then on."""
+    """A fault injector for file system writes. All calls after the first `left` raise `Killed`."""
 
     CALLS = ("create", "rename", "remove", "sync", "write_all")
 
@@ -161,7 +161,7 @@ def test_killed_at_every_step(tmp_path, writer_context, monkeypatch, where):
                 died = False
             except Killed:
                 died = True
-            # The next committer has other groups to make, and may die as well.
+            # The next committer groups the files differently and may also crash.
             disk.left = step // 2
             after = sink_of(directory, strategy(checkpoints=3))
             try:
@@ -182,7 +182,7 @@ def test_killed_at_every_step(tmp_path, writer_context, monkeypatch, where):
 
 
 def test_records_that_lie_alone_are_followed_by_clean_up(tmp_path, writer_context, monkeypatch):
-    """The restored checkpoint may know nothing of files that were joined after it."""
+    """The restored checkpoint may not reference files that were compacted after it."""
     sink = sink_of(tmp_path, strategy(checkpoints=1))
     committables = prepared(sink, writer_context, ["a1"])
     with monkeypatch.context() as patch:

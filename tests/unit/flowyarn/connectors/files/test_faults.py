@@ -1,6 +1,4 @@
-"""Disks that are full, directories that are closed, files that go away: each error names the
-file.
-"""
+"""Tests that errors for full disks, denied permissions and deleted files include the path."""
 
 from __future__ import annotations
 
@@ -32,7 +30,7 @@ def sink_of(name, directory):
 
 @pytest.fixture
 def small_disk():
-    """No file may be larger than this: what is written beyond it fails as on a full disk."""
+    """Simulate a full disk by limiting the file size to 100,000 bytes."""
     limits = resource.getrlimit(resource.RLIMIT_FSIZE)
     resource.setrlimit(resource.RLIMIT_FSIZE, (100_000, limits[1]))
     yield
@@ -42,7 +40,7 @@ def small_disk():
 @pytest.mark.parametrize("name", CASES)
 def test_a_full_disk(name, tmp_path, writer_context, small_disk, monkeypatch):
     for module in (column_files, parquet):
-        monkeypatch.setattr(module, "ROW_GROUP_ROWS", 1000)  # else they wait for so many
+        monkeypatch.setattr(module, "ROW_GROUP_ROWS", 1000)  # Writers buffer a whole row group.
     writer = sink_of(name, tmp_path / "out").create_writer(writer_context())
     digits = random.Random(1)
     with pytest.raises(OutputError, match=f"writing {tmp_path}/out/.*/part-.* failed: File too"):
@@ -56,7 +54,7 @@ def test_a_full_disk(name, tmp_path, writer_context, small_disk, monkeypatch):
 
 @pytest.fixture
 def closed(tmp_path):
-    """A directory that others may not open; we are somebody else."""
+    """Yield a directory that only root can open, and run the test as an unprivileged user."""
     if os.geteuid() != 0:
         pytest.skip("needs root")
     (tmp_path / "closed" / "in").mkdir(parents=True)

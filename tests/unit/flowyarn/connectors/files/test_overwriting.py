@@ -1,4 +1,4 @@
-"""INSERT OVERWRITE: what takes the place of old files."""
+"""Tests for replacing existing files with INSERT OVERWRITE."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Columns that are in the names of directories."""
+"""Tests for partition columns, which are encoded in directory names."""
 
 from __future__ import annotations
 

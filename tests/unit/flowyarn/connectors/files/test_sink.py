@@ -81,14 +81,14 @@ def test_rolls_by_size_and_time(tmp_path, writer_context):
     sink = sink_of(tmp_path, with_rolling_policy=policy, with_bucket_check_interval=100)
     context = writer_context()
     writer = sink.create_writer(context)
-    writer.write_batch(batch("abc"), 0)  # full
+    writer.write_batch(batch("abc"), 0)  # Fills the file.
     writer.write_batch(batch("d"), 0)
     for _ in range(4):
         context.advance(100)
-    writer.write_batch(batch("e"), 0)  # still active
+    writer.write_batch(batch("e"), 0)  # The file is still active.
     for _ in range(5):
         context.advance(100)
-    writer.write_batch(batch("f"), 0)  # the one before was inactive for 500 ms
+    writer.write_batch(batch("f"), 0)  # The previous file was inactive for 500 ms.
     writer.flush(False)
     commit(sink, writer)
     assert [file.read_text() for file in visible(tmp_path)] == ["abc\n", "d\ne\n"]
@@ -188,7 +188,7 @@ def test_what_a_checkpoint_knows_outlives_the_writer(tmp_path, writer_context):
     writer.write_batch(batch("kept"), 0)
     writer.flush(False)
     state = writer.snapshot_state(1)
-    writer.write_batch(batch("lost"), 0)  # the file is full
+    writer.write_batch(batch("lost"), 0)  # Fills the file.
     writer.write_batch(batch("lost"), 0)
     assert len(all_files(tmp_path)) == 2
     writer.close()
@@ -329,7 +329,7 @@ def test_bulk_formats(tmp_path, writer_context):
 
 
 def test_a_parquet_file_that_is_given_up_ends_without_a_word(tmp_path, writer_context, monkeypatch):
-    """pyarrow's writer wants to write its end when it is freed."""
+    """The pyarrow writer tries to write the footer when it is garbage collected."""
     said = []
     monkeypatch.setattr(sys, "unraisablehook", said.append)
     kind = Types.ROW_NAMED(["n"], [Types.LONG()])

@@ -1,4 +1,4 @@
-"""What the Metastore says of tables, and what is asked of it."""
+"""Tests for Hive Metastore types, table metadata and partition filters."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Lines of Hive's text files as columns, beside what Hive makes of them."""
+"""Tests that Hive text files are parsed into the same column values as in Hive."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ from flowyarn.records.data_types import RowField
 
 
 def read(lines: str, *types: str, layout: TextLayout | None = None) -> list[list[Any]]:
-    """The columns of lines in which `|` stands between values."""
+    """Parse lines into columns, using `|` as the default field delimiter."""
     layout = layout or TextLayout(("|", *SEPARATORS[1:]))
     fields = []
     for index, text in enumerate(types):

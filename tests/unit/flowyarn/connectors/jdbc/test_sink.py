@@ -1,4 +1,4 @@
-"""The JDBC sink on SQLite: what is written, when, and again."""
+"""Tests of the JDBC sink on SQLite: batching, flushing, retries and validation."""
 
 from __future__ import annotations
 
@@ -30,7 +30,7 @@ INSERT = "INSERT INTO t VALUES (?, ?)"
 
 
 class Context:
-    """A `SinkWriterContext` whose timers ring when they are told to."""
+    """A fake `SinkWriterContext` whose timers the test fires manually."""
 
     def __init__(self, at_once: bool = False) -> None:
         self.at_once = at_once
@@ -43,7 +43,7 @@ class Context:
 
 
 class Table:
-    """A table of SQLite's, and writers to it."""
+    """A SQLite table with a factory for writers."""
 
     def __init__(self, path: Path) -> None:
         self.connection = sqlite3.connect(path, timeout=0.01, isolation_level=None)
@@ -98,7 +98,6 @@ def test_columns_are_written_as_rows_are(table: Table) -> None:
 
 
 def test_records_are_written_as_they_were(table: Table) -> None:
-    """Though somebody changes them while they wait."""
     writer, record = table.writer(Context()), Row(1, "1")
     writer.write_batch(RecordBatch.from_rows([record], type_info=PAIR), NO_TIMESTAMP)
     record[0] = 2

@@ -30,7 +30,7 @@ KIND = Types.ROW_NAMED(
 
 @pytest.fixture
 def builder(tmp_path: Path) -> JdbcSourceBuilder:
-    """Reads a table of numbers, as integers and texts."""
+    """Return a source builder for a SQLite table of numbers, stored as integers and strings."""
     path = tmp_path / "numbers.db"
     with sqlite3.connect(path) as connection:
         connection.execute("CREATE TABLE numbers (id, half, even, name)")
@@ -60,7 +60,8 @@ def test_values_become_those_of_the_declared_type(
         (Types.BOOLEAN(), b"\x00", False),
         (Types.BOOLEAN(), 1, True),
         (Types.LONG(), Decimal("5"), 5),
-        (Types.LONG(), Decimal("5.5"), Decimal("5.5")),  # which is an error then
+        # Left unconverted, which causes an error later.
+        (Types.LONG(), Decimal("5.5"), Decimal("5.5")),
         (Types.DOUBLE(), Decimal("5.5"), 5.5),
         (Types.STRING(), UUID(int=1), "00000000-0000-0000-0000-000000000001"),
         (Types.SQL_TIME(), timedelta(hours=1, seconds=2), time(1, 0, 2)),

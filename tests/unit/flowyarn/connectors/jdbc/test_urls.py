@@ -9,7 +9,7 @@ from flowyarn.errors import ConfigurationError, OutputError
 
 
 def url_of(url: str, user: str | None = None, password: str | None = None) -> str:
-    """What SQLAlchemy is given."""
+    """Return the URL that is passed to SQLAlchemy."""
     options = JdbcConnectionOptions(url, user_name=user, password=password)
     database = Database(options, OutputError)
     return database._sqlalchemy_url().render_as_string(hide_password=False)

@@ -1,4 +1,4 @@
-"""The enumerator, over a cluster that is a dict."""
+"""Tests of the Kafka split enumerator against an in-memory fake cluster."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ from flowyarn.errors import InputError
 
 
 class Cluster:
-    """Partitions with their first and next offsets; what a group has committed."""
+    """A fake cluster with earliest, latest and committed offsets per partition."""
 
     def __init__(self, **partitions: tuple[int, int]) -> None:
         self.offsets = {partition(name): one for name, one in partitions.items()}
@@ -76,7 +76,7 @@ class Context:
 
 
 def partition(name: str) -> KafkaTopicPartition:
-    """`a0` is partition 0 of topic a."""
+    """Parse a short name such as `a0`, which means partition 0 of topic `a`."""
     return KafkaTopicPartition(name[:-1], int(name[-1]))
 
 
@@ -131,7 +131,7 @@ def test_partitions_found_later_begin_at_their_first_record_also_after_a_restart
     cluster.offsets[partition("a1")] = 0, 5
     context.look()
     cluster.error = InputError("not there")
-    context.look()  # readers go on
+    context.look()  # A failed periodic discovery does not fail the job.
     assert context.given == {"a-0": 9, "a-1": 0}
 
     state = made.snapshot_state(1)
@@ -142,7 +142,7 @@ def test_partitions_found_later_begin_at_their_first_record_also_after_a_restart
     join(context, made, 0, 1)
     assert context.look is not None
     context.look()
-    assert context.given == {"a-2": 0}  # the readers have the others
+    assert context.given == {"a-2": 0}  # The readers restore the other splits.
 
 
 def test_a_pattern_is_for_whole_names_and_not_for_kafkas_own_topics() -> None:

@@ -1,4 +1,4 @@
-"""Java's properties in librdkafka's spelling."""
+"""Tests of the translation of Java client properties to librdkafka properties."""
 
 from __future__ import annotations
 
@@ -37,7 +37,7 @@ SCRAM = 'org.apache.kafka.common.security.scram.ScramLoginModule required userna
             {
                 "security.protocol": "SASL_SSL",
                 "sasl.kerberos.service.name": "kafka",
-                "sasl.kerberos.kinit.cmd": "true",  # there is a ticket already
+                "sasl.kerberos.kinit.cmd": "true",  # A ticket already exists.
             },
         ),
         (

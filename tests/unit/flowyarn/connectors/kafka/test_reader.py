@@ -1,4 +1,4 @@
-"""The reader, over a fetcher without a thread."""
+"""Tests of the Kafka source reader with a fake fetcher that has no thread."""
 
 from __future__ import annotations
 
@@ -65,7 +65,7 @@ class Message:
 
 
 class Fetcher:
-    """Gives what is put into `fetched`; remembers what it was asked for."""
+    """A fake fetcher that returns the messages in `fetched` and records calls in `asked`."""
 
     commits_succeeded, commits_failed = 3, 1
 
@@ -134,7 +134,7 @@ def metrics_of(reader: KafkaReader) -> dict[str, float]:
 
 
 def taken(polled: Any) -> Any:
-    """(partition, rows), with "end" behind the last ones."""
+    """Convert a `SplitBatch` to `(partition, *rows)`, plus "end" if the split is finished."""
     if not isinstance(polled, SplitBatch):
         return polled
     rows = [] if polled.batch is None else polled.batch.rows()
@@ -143,7 +143,7 @@ def taken(polled: Any) -> Any:
 
 def test_the_state_is_the_offset_after_what_was_emitted() -> None:
     reader, fetcher = reader_of(KafkaPartitionSplit("t", 0, 5))
-    fetcher.fetched = [messages(0, 5, 6, 9)]  # transactions leave gaps
+    fetcher.fetched = [messages(0, 5, 6, 9)]  # Transactions leave gaps in the offsets.
     assert taken(reader.poll_next(2)) == ("0", "5", "6")
     assert reader.snapshot_state(1) == [KafkaPartitionSplit("t", 0, 7)]
     polled = reader.poll_next(2)
@@ -194,7 +194,7 @@ def test_offsets_are_committed_when_a_checkpoint_is_complete() -> None:
     reader.poll_next(9)
     reader.snapshot_state(2)
     reader.notify_checkpoint_complete(2)
-    reader.notify_checkpoint_complete(1)  # older than what is known already
+    reader.notify_checkpoint_complete(1)  # Subsumed by checkpoint 2.
     commits = [one for one in fetcher.asked if one[0] == "commit"]
     assert commits == [("commit", {("t", 0): 2, ("t", 1): 1})]
 
@@ -266,7 +266,7 @@ def test_errors_of_the_users_schema_keep_their_class() -> None:
 
 
 class Whole(KafkaRecordDeserializationSchema):
-    """One of the user's, which raises what Python raises."""
+    """A user-defined schema that raises a built-in exception at offset 1."""
 
     def deserialize(self, record: KafkaRecord) -> Any:
         return {"a": 1 // (record.offset - 1)}
@@ -314,7 +314,7 @@ def test_how_far_it_is_can_be_seen() -> None:
     reader.poll_next(1)
     assert metrics_of(reader) == {
         "numRecordsInErrors": 0,
-        "pendingRecords": 4,  # two at hand, two in Kafka
+        "pendingRecords": 4,  # Two buffered, two still in Kafka.
         "KafkaSourceReader.commitsSucceeded": 3,
         "KafkaSourceReader.commitsFailed": 1,
         "KafkaSourceReader.topic:t.partition:0.currentOffset": 90,
@@ -323,7 +323,8 @@ def test_how_far_it_is_can_be_seen() -> None:
         "KafkaSourceReader.topic:t.partition:1.committedOffset": -1,
     }
     reader.poll_next(9)
-    fetcher.fetched = [[Message(0, 100, error="_PARTITION_EOF")]]  # two marks of transactions
+    # Offsets 98 and 99 are transaction markers.
+    fetcher.fetched = [[Message(0, 100, error="_PARTITION_EOF")]]
     reader.poll_next(9)
     assert metrics_of(reader)["pendingRecords"] == 0
     assert reader.snapshot_state(1)[0].offset == 100

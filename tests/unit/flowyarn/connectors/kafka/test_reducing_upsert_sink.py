@@ -1,4 +1,4 @@
-"""Changes of a row that are held back for a while."""
+"""Tests of `ReducingUpsertSink`, which buffers changes and writes the last row per key."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from flowyarn.datastream.operator_specs import SinkSpec
 from flowyarn.io.base import Sink, SinkWriter, SinkWriterContext, WriteContext
 from flowyarn.testing import OperatorHarness
 
-#: What was written; by module, for the sink is pickled.
+#: The written records. This is a module global because the sink is pickled.
 written: list[Any] = []
 
 

@@ -1,4 +1,4 @@
-"""The Kafka sink without a broker: configuration, messages, and the life of transactions."""
+"""Tests of the Kafka sink without a broker: configuration, messages and transactions."""
 
 from __future__ import annotations
 
@@ -138,7 +138,7 @@ def test_the_old_producer_is_the_same_sink(semantic: Semantic) -> None:
 
 
 class Outlet:
-    """Stands for a producer."""
+    """A fake producer."""
 
     def __init__(self, kafka: Kafka, name: str) -> None:
         self.kafka, self.name = kafka, name
@@ -165,7 +165,7 @@ class Outlet:
 
 
 class Kafka:
-    """The states of transactional ids; also the client that asks for them."""
+    """A fake cluster that tracks transactional ID states and acts as the transaction client."""
 
     def __init__(self) -> None:
         self.states: dict[str, TransactionState] = {}
@@ -217,12 +217,12 @@ def write(writer: TransactionWriter, *rows: str) -> list[Transaction]:
 
 def test_each_transaction_has_a_producer_and_ids_are_used_again(kafka: Kafka) -> None:
     writer = writer_of(kafka)
-    assert write(writer) == []  # an empty one cannot be committed
+    assert write(writer) == []  # An empty transaction cannot be committed.
     [first] = write(writer, "a", "b")
     assert first == Transaction("mine-0a-12ef12ef12ef12ef-1-0", 1, 0, 0, ("orders",), 2)
     [second] = write(writer, "c")
     assert second.id == "mine-0a-12ef12ef12ef12ef-1-1"
-    wait(writer._maker._coming)  # its id was chosen while the first was open
+    wait(writer._maker._coming)  # The next ID is chosen while the first transaction is open.
     kafka.change(first.id, "CompleteCommit")
     [third], [fourth] = write(writer, "d"), write(writer, "e")
     assert third.id == "mine-0a-12ef12ef12ef12ef-1-2"

@@ -1,4 +1,4 @@
-"""What the builders refuse, and what they make of properties."""
+"""Tests of argument and property validation in the Kafka source builders."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Who commits Kafka's transactions, against all answers that brokers gave (3.9 and 4.4)."""
+"""Tests of Kafka transaction commits against all responses observed from brokers 3.9 and 4.4."""
 
 from __future__ import annotations
 
@@ -24,7 +24,10 @@ STATE = TransactionState("Ongoing", 7, 3, timeout_of(5, 900_000))
 
 
 class Brokers:
-    """Gives answers in turn; the last for ever. An exception among them is raised."""
+    """Fake brokers that return responses in order and repeat the last one indefinitely.
+
+    A response that is an exception is raised.
+    """
 
     def __init__(
         self, *answers: int | Exception, states: dict[str, TransactionState] | None = None
@@ -57,7 +60,7 @@ class Brokers:
 
 
 def client(brokers: Brokers) -> TransactionClient:
-    """Its pauses take no time, but the clock goes on."""
+    """Return a client whose sleeps advance a fake clock instead of blocking."""
     passed = [0.0]
 
     def sleep(seconds: float) -> None:
@@ -73,7 +76,7 @@ def test_a_commit_is_asked_for_until_it_is_done(answers: list[int | Exception]) 
     brokers = Brokers(*answers)
     client(brokers).commit(ONE)
     assert len(brokers.asked) == len(answers)
-    # Whoever does not know the transaction may have been in charge of it before.
+    # Codes 14 to 16 mean that the coordinator may have changed, so the client reconnects.
     assert brokers.closed == len({14, 15, 16} & {one for one in answers if one in (14, 15, 16)})
 
 
@@ -92,7 +95,7 @@ def test_an_aborted_transaction_is_lost(answer: int, state: str | None) -> None:
     [
         replace(STATE, state="CompleteCommit"),
         replace(STATE, state="Ongoing", timeout_ms=timeout_of(6, 900_000)),
-        replace(STATE, state="Empty", timeout_ms=106),  # used again, and cleared
+        replace(STATE, state="Empty", timeout_ms=106),  # The ID was reused, then cleared.
         replace(STATE, state="CompleteAbort", timeout_ms=timeout_of(0, 900_000)),
     ],
 )
@@ -128,7 +131,7 @@ def test_only_what_this_sink_left_open_is_cleared() -> None:
         "orders-0a-12ef-0-3": STATE,
         "orders-0a-12ef-1-0": replace(STATE, state="Empty"),
         "orders-0a-12ef-1-1": replace(STATE, state="CompleteCommit"),
-        "orders-0a-99ff-1-1": replace(STATE, state="Empty", timeout_ms=105),  # was cleared before
+        "orders-0a-99ff-1-1": replace(STATE, state="Empty", timeout_ms=105),  # Already cleared.
         "orders-eu-0a-12ef-0-3": STATE,
         "orders-0b-12ef-0-3": STATE,
         "orders-0a": STATE,
@@ -136,7 +139,8 @@ def test_only_what_this_sink_left_open_is_cleared() -> None:
     }
     brokers = Brokers(0, states=written)
     assert client(brokers).clear("orders", "0a", lambda _: False) == 2
-    # The generation stays: a commit that is repeated must not be taken for another one's.
+    # The generation is preserved, so that a repeated commit is not mistaken for that of another
+    # transaction.
     assert brokers.taken == {"orders-0a-12ef-0-3": 105, "orders-0a-12ef-1-0": 105}
 
 

@@ -1,4 +1,4 @@
-"""From a configuration to pods."""
+"""Tests of the pod specifications that are built from a configuration."""
 
 from __future__ import annotations
 

@@ -16,7 +16,7 @@ JOB = JobID("0123456789abcdef" * 2)
 
 
 class Job(JobClient):
-    """A job whose result is there, or is the error that it is given."""
+    """A fake client of a job that has already finished, or has failed with `error`."""
 
     def __init__(self, error=None):
         self.error = error
@@ -115,7 +115,7 @@ def test_a_job_whose_records_are_waited_for_tells_of_restarts(monkeypatch, capsy
             return JobProgress(JobStatus.RUNNING, 5, (), "", 1, (Restart("ValueError", 0, 7),))
 
         def collect(self, operator_id):
-            for _ in range(2):  # when it is asked again, the first answer was told
+            for _ in range(2):  # The second poll means that the first result was printed.
                 assert asked.acquire(timeout=DEADLINE_S)
             yield operator_id
 

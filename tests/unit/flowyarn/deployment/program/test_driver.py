@@ -14,7 +14,7 @@ from flowyarn.errors import JobFailedError, ProgramError
 
 @pytest.fixture
 def ended(monkeypatch):
-    """Run the driver's main around a program that does what it is given; the exit code."""
+    """Return a function that runs a program under `driver.main` and returns the exit code."""
     run = ProgramRun(
         context=ContextEnvironment(), kind="file", target="job.py", search_paths=(), arguments=()
     )
@@ -121,7 +121,7 @@ def test_our_own_traceback_with_v(ended, capsys):
 
 
 def test_a_reader_that_leaves_is_no_error(ended, capsys, monkeypatch):
-    """`flow run job.py | head`."""
+    """Simulate `flow run job.py | head`."""
     reading, writing = os.pipe()
     with os.fdopen(writing, "w") as output:
         monkeypatch.setattr(sys, "__stdout__", output)

@@ -23,7 +23,7 @@ number = 1
 
 @pytest.fixture
 def jobs(tmp_path, monkeypatch):
-    """A package `flowjobs.nested` that can be imported."""
+    """Create the importable package `flowjobs` with the modules `nested` and `broken`."""
     package = tmp_path / "flowjobs"
     package.mkdir()
     (package / "__init__.py").touch()

@@ -33,7 +33,7 @@ def test_an_import_is_not_interrupted_where_it_holds_a_lock(monkeypatch):
     )
     handler._handle(signal.SIGINT, locking)
     assert timers == [(signal.pthread_kill, (threading.main_thread().ident, signal.SIGINT))]
-    with pytest.raises(KeyboardInterrupt):  # it has gone on meanwhile
+    with pytest.raises(KeyboardInterrupt):  # The main thread has left the import by now.
         handler._handle(signal.SIGINT, None)
 
 

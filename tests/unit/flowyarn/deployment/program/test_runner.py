@@ -15,7 +15,7 @@ SHOW = "import sys\nout.append((__name__, sys.argv, sys.path[0]))\n"
 
 @pytest.fixture(autouse=True)
 def unchanged(monkeypatch):
-    """A program changes its process; the tests' is put back."""
+    """Restore `sys.argv`, `sys.path` and `__main__`, which starting a program modifies."""
     monkeypatch.setattr(sys, "argv", list(sys.argv))
     monkeypatch.setattr(sys, "path", list(sys.path))
     monkeypatch.setitem(sys.modules, "__main__", sys.modules["__main__"])

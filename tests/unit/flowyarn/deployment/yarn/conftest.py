@@ -11,8 +11,11 @@ from flowyarn.deployment.yarn.hadoop import HadoopConfiguration
 
 
 class Yarn:
-    """A web server that answers as a ResourceManager: path below /ws/v1/cluster -> JSON, text as it
-    is, or a status; `bodies` are what stands beside that, where it is not YARN itself that says no.
+    """A fake ResourceManager REST server.
+
+    `answers` maps a path below `/ws/v1/cluster` to a JSON value, raw bytes or an HTTP status code.
+    For a status code, `bodies` can replace YARN's error body to simulate an error that does not
+    originate in YARN.
     """
 
     def __init__(self) -> None:
@@ -64,7 +67,7 @@ def yarn() -> Iterator[Yarn]:
 
 @pytest.fixture
 def hadoop(yarn: Yarn, tmp_path: Path) -> HadoopConfiguration:
-    """Of a cluster whose default file system is a directory here."""
+    """Return a Hadoop configuration whose default file system is a local directory."""
     values = {
         "fs.defaultFS": f"local://{tmp_path}",
         "yarn.resourcemanager.webapp.address": yarn.address,

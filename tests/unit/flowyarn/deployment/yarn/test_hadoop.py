@@ -99,7 +99,7 @@ def test_tools(tmp_path: Path) -> None:
 
 
 def test_skein_hears_that_it_is_given_up_soon(tmp_path: Path) -> None:
-    """And so sends its heartbeats, with requests for containers, twice a second."""
+    """The short expiry makes skein send heartbeats, with container requests, twice a second."""
     given = {"yarn.resourcemanager.hostname": "rm", "a": "${b}"}
     hadoop = _configuration(tmp_path, yarn_site=given)
     site = tmp_path / "other"

@@ -18,7 +18,7 @@ VALUES = {"yarn.application.queue": "root"}
 
 
 class Driver:
-    """Submits while somebody presses Ctrl-C."""
+    """A fake skein driver that receives SIGINT during submission."""
 
     def started(self) -> None:
         pass
@@ -47,7 +47,7 @@ def _yarn_at_hand(yarn: Any, hadoop: HadoopConfiguration, monkeypatch: pytest.Mo
 def test_what_nobody_waits_for_any_more_ends_before_the_process_does(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    """It may be in hdfs-native, where the end of Python is that of the process: by an abort."""
+    """The process aborts if Python shuts down while the upload is inside hdfs-native."""
     ended: list[str] = []
 
     def upload(files: object, base: str, configuration: object, report: Report) -> None:
@@ -94,10 +94,10 @@ def test_directories_of_applications_that_were_killed_are_removed(
     left = sorted(str(one.relative_to(home)) for one in home.glob("*/application*"))
     assert left == [
         ".flowyarn/application_1_0002",
-        ".flowyarn/application_1_0003",  # it may run on another YARN cluster
+        ".flowyarn/application_1_0003",  # May be running on another YARN cluster.
         ".skein/application_1_0002",
         ".skein/application_1_0003",
-        ".skein/application_1_0004",  # another program has submitted it
+        ".skein/application_1_0004",  # Submitted by another program.
     ]
 
 

@@ -1,4 +1,4 @@
-"""Names of principals on a cluster, by Hadoop's rules."""
+"""Tests for mapping Kerberos principals to user names with Hadoop's `auth_to_local` rules."""
 
 from __future__ import annotations
 

@@ -97,7 +97,7 @@ def test_queues_of_the_fair_scheduler(yarn: Any, hadoop: HadoopConfiguration) ->
 
 
 def test_a_fail_over(yarn: Any, hadoop: HadoopConfiguration) -> None:
-    """One that is down is skipped, and asked last from then on."""
+    """An unreachable ResourceManager is skipped, and later requests try it last."""
     yarn.answers["/metrics"] = METRICS
     manager = ResourceManager(pair(hadoop, yarn.address))
     assert manager.metrics()["totalMB"] == 10000
@@ -126,7 +126,7 @@ def test_a_pair_of_which_none_is_active_is_waited_for(
 def test_nodes_that_register_again_are_waited_for(
     yarn: Any, hadoop: HadoopConfiguration, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    """As with a ResourceManager that has just taken over."""
+    """NodeManagers register again after a ResourceManager failover."""
     yarn.answers["/nodes"] = {"nodes": {"node": [{"nodeHostName": "h", "state": "LOST"}]}}
 
     def sleep(seconds: float) -> None:
@@ -151,7 +151,7 @@ def test_a_pair_is_not_waited_for_without_end(yarn: Any, hadoop: HadoopConfigura
 
 
 def pair(hadoop: HadoopConfiguration, address: str) -> HadoopConfiguration:
-    """The configuration of a cluster with a ResourceManager that is down and one at the address."""
+    """Return an HA configuration with one unreachable ResourceManager and one at `address`."""
     values = {
         "yarn.resourcemanager.ha.enabled": "true",
         "yarn.resourcemanager.ha.rm-ids": "a,b",

@@ -41,7 +41,7 @@ def test_a_session_is_attended_while_yarn_does_not_tell_of_it(
 
 @pytest.mark.parametrize("how", [signal.SIGINT, signal.SIGTERM, signal.SIGHUP])
 def test_a_signal_ends_the_session(monkeypatch: pytest.MonkeyPatch, how: signal.Signals) -> None:
-    """(That a real one ends: tests/e2e/test_yarn_session.py.)"""
+    """Uses a fake cluster; tests/e2e/test_yarn_session.py stops a real session."""
     done: list[object] = []
 
     class Cluster:
@@ -51,10 +51,10 @@ def test_a_signal_ends_the_session(monkeypatch: pytest.MonkeyPatch, how: signal.
             done.append("stopped")
 
         def report(self) -> None:
-            """It is gone."""
+            """Return None, as for an application that no longer exists."""
 
     monkeypatch.setattr(session, "let_go_of_terminal", done.append)
-    before = signal.signal(how, signal.SIG_DFL)  # whoever runs the tests may ignore it
+    before = signal.signal(how, signal.SIG_DFL)  # The test runner may be ignoring this signal.
     try:
         assert session.attend(Cluster(), lambda: signal.raise_signal(how)) == 0  # type: ignore[arg-type]
         assert signal.getsignal(how) is signal.SIG_DFL

@@ -46,7 +46,7 @@ pytestmark = pytest.mark.filterwarnings("ignore::pytest.PytestUnraisableExceptio
 
 @pytest.fixture(autouse=True)
 def _closed_here() -> Iterator[None]:
-    """skein leaves its pipe and its log open where the JVM does not start."""
+    """Garbage-collect the pipe and log file that skein leaks if the JVM fails to start."""
     yield
     for thread in threading.enumerate():
         if thread.name == "flowyarn-skein":
@@ -135,7 +135,7 @@ def test_the_jar_that_is_uploaded_leads_to_skeins(tmp_path: Path) -> None:
     assert path.stat().st_size < 1_000
     with zipfile.ZipFile(path) as jar:
         lines = jar.read("META-INF/MANIFEST.MF").decode().splitlines()
-    assert max(map(len, lines)) <= 70  # Java takes 72 bytes with the end of the line
+    assert max(map(len, lines)) <= 70  # Java allows 72 bytes, including the line ending.
     unfolded = "\n".join(lines).replace("\n ", "").splitlines()
     assert unfolded == ["Manifest-Version: 1.0", f"Class-Path: {classes().as_uri()}"]
     assert classes().stat().st_size > 1_000_000

@@ -104,9 +104,10 @@ def test_more_than_a_queue_ever_has_is_not_waited_for() -> None:
     assert beyond_queue(2, started, small, WANTED) == (
         "all of them need 7168 MiB, and queue default has 6144 MiB at most"
     )
-    assert not beyond_queue(1, started, small, WANTED)  # one has its container, and starts
+    assert not beyond_queue(1, started, small, WANTED)  # A TaskManager is still starting.
     assert not beyond_queue(2, started, replace(small, free_mib=2048), WANTED)
-    assert not beyond_queue(2, started, replace(small, limit_mib=7168), WANTED)  # others may end
+    # Other apps may end.
+    assert not beyond_queue(2, started, replace(small, limit_mib=7168), WANTED)
     assert not beyond_queue(2, started, QUEUE, WANTED)
     assert not beyond_queue(2, started, None, WANTED)
 
@@ -128,7 +129,7 @@ def test_a_line_is_drawn_on_a_terminal_only() -> None:
         for text in ("1 of 12", "1 of 12", "10 of 12", "two"):
             line.say(text)
         line.clear()
-    assert plain.getvalue() == "1 of 12\ntwo\n"  # a log is no place for a count
+    assert plain.getvalue() == "1 of 12\ntwo\n"  # Counter updates are not logged.
     assert terminal.getvalue() == "\r\x1b[K1 of 12\r\x1b[K10 of 12\r\x1b[Ktwo\r\x1b[K"
 
 
@@ -168,7 +169,7 @@ def test_memory_grows_with_the_slots_unless_somebody_says_how_much() -> None:
     ten = {"taskmanager.numberOfTaskSlots": "10"}
     wanted = ClusterSpecification.from_configuration(Configuration(ten))
     assert wanted.task_manager_mib == 256 + 10 * 384
-    assert wanted.fitted(3000, 0).task_manager_mib == 3000  # nobody asked for more
+    assert wanted.fitted(3000, 0).task_manager_mib == 3000  # A default size may be reduced.
     ten["taskmanager.memory.process.size"] = "4g"
     with pytest.raises(NoResourceError, match="4096 MiB, which the TaskManager"):
         ClusterSpecification.from_configuration(Configuration(ten)).fitted(3000, 0)

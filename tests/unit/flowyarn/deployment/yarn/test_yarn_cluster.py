@@ -45,7 +45,7 @@ def at(rest: str, attempt: int = 1) -> JobManagerAddress:
 
 
 class JobManager:
-    """Answers /v1/jobs/<id>/... with what a test says, or with the next thing of a list."""
+    """A fake JobManager REST server that serves `answers`, keyed by the path below `/v1`."""
 
     def __init__(self) -> None:
         self.answers: dict[str, Any] = {}
@@ -128,7 +128,7 @@ def test_what_a_killed_application_left_is_removed(cluster: YarnCluster, tmp_pat
     assert not skein.exists() and cluster.directory.read_address() is None
 
 
-# ------------------------------------------------------------------------------ jobs on it
+# -------------------------------------------------------------------------------------- Job client
 
 
 def client_of(cluster: YarnCluster, url: str) -> YarnJobClient:
@@ -182,7 +182,7 @@ def test_an_application_that_ended_without_a_result(cluster: YarnCluster, yarn: 
 
 
 def test_an_application_that_yarn_has_forgotten(cluster: YarnCluster, yarn: Any) -> None:
-    """The ResourceManager was started anew, without its memory."""
+    """Simulate a ResourceManager that restarted without recovering its state."""
     client = client_of(cluster, "http://127.0.0.1:1")
     del yarn.answers[f"/apps/{ID}"]
     with pytest.raises(ClusterError, match=f"^YARN knows no {ID}"):
@@ -195,7 +195,7 @@ def test_a_job_manager_that_stays_away_is_given_up(cluster: YarnCluster) -> None
         client.get_job_execution_result().result(DEADLINE_S)
 
 
-# ------------------------------------------------------------------------------- coming up
+# --------------------------------------------------------------------------------- Cluster startup
 
 WANTED = ClusterSpecification(
     job_manager_mib=1024,
@@ -276,7 +276,7 @@ def test_an_application_that_ends_at_once(
 
 
 def test_the_last_words_of_a_job_manager(cluster: YarnCluster, yarn: Any) -> None:
-    """Of the first log that has any; NodeManagers put a header before a file, a remark behind."""
+    """The first non-empty log is used, without the header and footer that NodeManagers add."""
     container = "container_1_0001_01_000001"
     app = {**RUNNING, "state": "FAILED", "diagnostics": "it broke"}
     logs = f"http://{yarn.address}/node/containerlogs/{container}/me"

@@ -1,4 +1,4 @@
-"""Messages of Avro as rows, whatever their writers called and typed their fields."""
+"""Tests for decoding Avro messages as rows when the writer's field names or types differ."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ from flowyarn.records.data_types import DataType, DataTypes, RowField
 
 
 class Registry:
-    """Knows one schema."""
+    """A fake schema registry with a single schema."""
 
     def __init__(self, kind: Any) -> None:
         fields = [{"name": "x", "type": kind}]
@@ -35,7 +35,7 @@ class Registry:
 
 
 def read(kind: Any, value: Any, column: DataType, name: str = "x") -> Any:
-    """What a column has of a value that was written with another type."""
+    """Encode `value` with the Avro type `kind` and decode it as the type `column`."""
     registry = Registry(kind)
     reading = AvroRowDecoder([RowField(name, column)], registry)  # type: ignore[arg-type]
     reading.open()

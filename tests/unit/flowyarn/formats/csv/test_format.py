@@ -219,7 +219,7 @@ FIELDS = st.text(st.sampled_from('ab,"\n\\'), max_size=6)
     restore=st.sampled_from([None, 1, 2]),
 )
 def test_what_python_writes_is_read(tmp_path_factory, drive, rows, block, restore):
-    # Arrow skips empty lines; Python writes none, for it quotes a single empty field.
+    # Arrow skips empty lines. Python never writes any, because it quotes a single empty field.
     path = tmp_path_factory.mktemp("any") / "a.csv"
     with path.open("w", newline="") as file:
         python_csv.writer(file, lineterminator="\n").writerows(rows)
@@ -358,7 +358,7 @@ def test_rows_without_quotes():
     assert list(schema.deserialize(b'"a",1')) == ['"a"', 1]
 
 
-#: Texts of one value, some of them odd.
+#: Raw field values, including edge cases.
 VALUES = (
     *(
         "1",
@@ -394,7 +394,7 @@ VALUES = (
 
 
 def _outcome(read):
-    """The records, with their types; None where they cannot be read."""
+    """Return the rows as lists of (type, value) pairs, or None if they cannot be parsed."""
     try:
         return [[(type(one), one if one == one else "NaN") for one in row] for row in read()]
     except InputError:

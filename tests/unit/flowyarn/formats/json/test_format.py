@@ -55,7 +55,7 @@ def test_there_and_back(name):
     assert reader(type_info).get_produced_type() == type_info
 
 
-#: Texts of one value, some of them odd; a record has one of them in each field.
+#: JSON fragments to use as field values, including edge cases and invalid JSON.
 VALUES = (
     *("1", "-0", "1.0", "1e2", "2147483648", "9223372036854775808", "0.1", "1e400", "NaN"),
     *('"1"', '"1.5"', '"true"', '"ä"', r'"\u00e4\n"', r'"\ud800"', '"a\tb"', '""', '"2020-01-01"'),
@@ -71,7 +71,7 @@ FIELDS = {
 
 
 def outcome(read):
-    """The records, with their types; None where they cannot be read."""
+    """Return the rows as lists of (type, value) pairs, or None if reading fails."""
     try:
         return [[(type(one), one if one == one else "NaN") for one in row] for row in read()]
     except InputError:
@@ -121,7 +121,7 @@ class Loud(str):
         return self.upper()
 
 
-#: Values of a field; some of them are nothing for columns, and some are nothing for JSON.
+#: Field values, including some that cannot be vectorized or represented in JSON.
 WRITTEN = (
     *(1, -0.0, 1e22, 0.1, float("nan"), float("inf"), 10**30, True, None, "", "a\nb", "\x00\x7f"),
     *('"\\', "\u2028ä%s", "\ud800", Loud("a"), Decimal("0.25"), datetime.date(2020, 2, 29), b"a"),
@@ -129,7 +129,7 @@ WRITTEN = (
 
 
 def written(write):
-    """The texts, or what is said against the records."""
+    """Return the serialized messages, or the error message if serialization fails."""
     try:
         return write()
     except (TypeError, ValueError) as error:

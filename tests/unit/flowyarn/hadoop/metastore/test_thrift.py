@@ -1,4 +1,4 @@
-"""Thrift's binary protocol: what is sent, and what is made of answers."""
+"""Tests for encoding calls and decoding replies in the Thrift binary protocol."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ from flowyarn.hadoop.metastore.types import Column, Storage, Table
 
 
 class _Answering:
-    """A connection to a server that always answers the same, in pieces of one byte."""
+    """A fake connection that returns a fixed reply, one byte at a time."""
 
     def __init__(self, kind: int, fields: bytes) -> None:
         self.sent = b""
@@ -33,7 +33,7 @@ def _text(number: int, text: bytes) -> bytes:
 
 @dataclass
 class _Older(Struct):
-    """A table as a client knows it that knows little."""
+    """A table struct from an older client that knows only the name field."""
 
     name: str | None = numbered(1, TEXT)
 

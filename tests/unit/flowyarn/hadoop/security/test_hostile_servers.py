@@ -1,6 +1,6 @@
-"""The SASL handshakes with the Metastore and the NameNode, against servers that cheat.
+"""Tests for the Metastore and NameNode SASL handshakes against malicious servers.
 
-The tests with a real Metastore, NameNode and KDC show that honest servers are accepted.
+The tests with a real Metastore, NameNode and KDC verify that legitimate servers are accepted.
 """
 
 from __future__ import annotations
@@ -108,7 +108,7 @@ def test_digest_rejects_a_downgrade(protection: str) -> None:
 
 
 class Context:
-    """Stands for GSS-API. Only the token `AP-REP` authenticates the server."""
+    """A fake GSS-API context. Only the token `AP-REP` authenticates the server."""
 
     def __init__(self, service: str, keytab: Any) -> None:
         self.established = False

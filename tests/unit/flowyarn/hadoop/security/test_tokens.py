@@ -1,4 +1,4 @@
-"""Files of delegation tokens, in Hadoop's form."""
+"""Tests for delegation token files in Hadoop's format."""
 
 from __future__ import annotations
 
@@ -6,8 +6,9 @@ import pytest
 
 from flowyarn.hadoop.security.tokens import HDFS_KIND, Credentials, Token, addresses
 
-# As Hadoop lays it out: version, count; then length and bytes of alias, identifier, password, kind
-# and service (150 is more than a byte holds); and in the end that there are no secrets.
+# Hadoop's layout: the version and the token count, then the length-prefixed alias, identifier,
+# password, kind and service, and finally a secret count of 0. The identifier's length, 150, needs a
+# multi-byte encoding.
 IDENTIFIER = b"\0\5alice" + b"." * 143
 WRITTEN = (
     b"HDTS\0\1"

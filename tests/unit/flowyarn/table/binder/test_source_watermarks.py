@@ -1,4 +1,4 @@
-"""A table's watermarks are made by its source, of what its definition computes."""
+"""Tests that a table's source generates watermarks from the expressions in its DDL."""
 
 from __future__ import annotations
 
@@ -37,7 +37,7 @@ def doubled(number: int | None) -> int | None:
 
 
 def strategy_of(time: str, watermark: str = "ts", options: str = CONNECTORS["files"]) -> Any:
-    """The strategy of a source whose columns are id, ms and text."""
+    """Return the watermark strategy of a source with the columns `id`, `ms` and `text`."""
     tables = StreamTableEnvironment.create()
     tables.create_temporary_function("doubled", doubled)
     tables.execute_sql(f"""CREATE TABLE t (id INT, ms BIGINT, text STRING, ts AS {time},

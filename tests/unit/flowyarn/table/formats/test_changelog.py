@@ -1,4 +1,4 @@
-"""What watchers of databases write, and what we write like them."""
+"""Tests for reading and writing change data capture (CDC) formats."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ UPDATE = [("-U", 1, None), ("+U", 1, "b")]
 
 
 def changes(name: str, message: Any, ignores: bool = False, **options: str) -> list[Any]:
-    """Their short names, and the rows."""
+    """Deserialize a message into tuples of the short row kind and the field values."""
     if ignores:
         options["ignore-parse-errors"] = "true"
     reading = message_format(FormatDescriptor(name)).reading(options, FIELDS)

@@ -1,4 +1,4 @@
-"""What becomes of the values that users' functions return."""
+"""Tests for converting UDF return values to the declared result type."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ TOKYO = datetime.timezone(datetime.timedelta(hours=9))
 @pytest.mark.parametrize(
     ("kind", "value", "result"),
     [
-        # As C in PyFlink's coders has it, which was asked.
+        # The expected values were checked against PyFlink's C coders.
         ("BIGINT", 2.9, 2),
         ("BIGINT", -2.9, -2),
         ("INT", True, 1),

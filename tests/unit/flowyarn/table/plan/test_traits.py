@@ -1,4 +1,4 @@
-"""What relations promise of their records, and what tables with a primary key make of it."""
+"""Tests for relation traits and their use in planning sinks with a primary key."""
 
 from __future__ import annotations
 
@@ -36,7 +36,7 @@ def tables() -> StreamTableEnvironment:
 @pytest.mark.parametrize(
     ("query", "order", "keys"),
     [
-        ("SELECT id, k FROM t", "{}", ""),  # rows come, and stay
+        ("SELECT id, k FROM t", "{}", ""),  # insert-only
         (f"SELECT n, k FROM {COUNTS}", "{1}", "{1}"),
         (f"SELECT n FROM {COUNTS}", "", ""),
         (f"SELECT k, k AS again, n FROM {COUNTS}", "{0}, {1}", "{0}, {1}"),
@@ -48,7 +48,7 @@ def tables() -> StreamTableEnvironment:
         (f"SELECT a.k, b.k FROM {COUNTS} a JOIN {COUNTS} b ON a.k = b.k", "{0}, {1}", "{0}, {1}"),
         (f"SELECT a.k, b.k FROM {COUNTS} a LEFT JOIN {COUNTS} b ON a.k = b.k", "{0}", "{0}"),
         (f"SELECT a.k, b.k FROM {COUNTS} a RIGHT JOIN {COUNTS} b ON a.k = b.k", "{1}", "{1}"),
-        # NULL may be a key's value, or stand for a row that is not there.
+        # NULL is ambiguous: it can be a key value or the padding for a missing row.
         (f"SELECT a.k, b.k FROM {COUNTS} a FULL JOIN {COUNTS} b ON a.k = b.k", "{0, 1}", ""),
         (f"SELECT a.k, b.k FROM {KNOWN} a FULL JOIN {KNOWN} b ON a.k = b.k", "{0, 1}", "{0, 1}"),
         (f"SELECT a.k, b.k FROM {COUNTS} a JOIN {COUNTS} b ON a.n = b.n", "", "{0, 1}"),
@@ -89,7 +89,7 @@ def test_rows_that_wait_for_a_time_are_late_by_others(
     [
         ("SELECT 'all', COUNT(*) FROM t", [0], False, {0}),
         (f"SELECT k, n FROM {COUNTS}", [0], False, {0}),
-        (f"SELECT k, n FROM {COUNTS}", [0, 1], False, {0, 1}),  # the old n is taken back
+        (f"SELECT k, n FROM {COUNTS}", [0, 1], False, {0, 1}),  # the old n is retracted
         (f"SELECT k, n FROM {COUNTS}", [1], True, {1}),
         (f"SELECT id, k FROM {BEST}", [0, 1], False, {0, 1}),
         (f"SELECT id, k FROM {BEST}", [0], True, {0}),
@@ -126,7 +126,7 @@ def test_each_relation_states_its_own_traits() -> None:
     ],
 )
 def test_no_row_is_dealt_out(tables: StreamTableEnvironment, query: str) -> None:
-    """Changes that go to another subtask than those before them overtake them."""
+    """A change that is sent to a different subtask can overtake earlier changes."""
     plan = tables.sql_query(query).explain(ExplainDetail.JSON_EXECUTION_PLAN)
     nodes = json.loads(plan.partition("== Physical Execution Plan ==")[2])["nodes"]
     for node in nodes:

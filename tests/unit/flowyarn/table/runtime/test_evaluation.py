@@ -1,4 +1,4 @@
-"""Columns give what rows give: a query's result does not depend on how records come."""
+"""Tests that vectorized and row-by-row evaluation produce the same results."""
 
 from __future__ import annotations
 
@@ -32,7 +32,7 @@ TYPES = {
 }
 RELATION = LogicalValues(tuple([RowField(*one) for one in TYPES.items()]), ())
 
-#: Expressions that have a form on columns.
+#: Expressions that have a vectorized implementation.
 ON_COLUMNS = [
     "i + 1", "i * CAST(0.908 AS DOUBLE)", "l > CAST('3' AS INT)",
     "i * i", "i - l", "l / 7", "i / l", "d * 2", "d / i", "i + d", "l + 0.5e0",
@@ -75,7 +75,7 @@ FILTERS = {
 
 
 def outcome(make) -> str:
-    """The values, or that there are none."""
+    """Return the repr of the result, or the type name of the arithmetic error raised."""
     try:
         return repr(make())
     except ArithmeticError as error:
@@ -95,7 +95,7 @@ def test_columns_give_what_rows_give(rows: list[tuple]) -> None:
 def check(text: str, calculation: Calculation, rows: list[tuple], batch: pa.RecordBatch) -> None:
     found = calculation.of_columns(batch)
     if found is None:
-        return  # the rows are asked then
+        return  # evaluation falls back to rows
     made, kept = found
     if calculation.passes is not None:
         expected_kept = [bool(one) for one in calculation.passes(rows)]

@@ -1,4 +1,4 @@
-"""What lookups remember."""
+"""Tests for lookup caching and retries."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ Record = tuple[Any, ...]
 
 
 class Asked:
-    """A table in which only even keys have rows."""
+    """A lookup table that records the requested keys and has rows only for even keys."""
 
     def __init__(self, cache: LookupCache) -> None:
         self.cache = cache

@@ -1,4 +1,4 @@
-"""The operators of queries, however records are cut into batches, with restores and rescaling."""
+"""Tests for SQL operators under arbitrary batching, restores and rescaling."""
 
 from __future__ import annotations
 
@@ -32,7 +32,9 @@ TYPES = Types.ROW_NAMED(["k", "v", "ts"], [Types.STRING(), Types.LONG(), Types.S
 
 
 def environment() -> StreamTableEnvironment:
-    """Tables `a` and `b` of new rows with event time, and `c` whose rows change."""
+    """Create an environment with insert-only event-time tables `a` and `b` and updating table
+    `c`.
+    """
     tables = StreamTableEnvironment.create()
     row = Row("", 0, EPOCH)
     schema = Schema.new_builder().column("k", DataTypes.STRING()).column("v", DataTypes.BIGINT())
@@ -51,7 +53,7 @@ TABLES = environment()
 
 
 def operator(query: str, name: str) -> Callable[..., OperatorHarness]:
-    """Makes harnesses of the operator of that name in a query's job."""
+    """Return a harness factory for the named operator in the query's job."""
     stream = TABLES._session.translation().stream(TABLES.sql_query(query)._relation)
     step = stream._transformation
     while not step.name.startswith(name):
@@ -70,7 +72,7 @@ def operator(query: str, name: str) -> Callable[..., OperatorHarness]:
 
 
 def as_given(script: Script, make: Callable[..., OperatorHarness]) -> Script:
-    """Rows of a table as the projections before an operator make them."""
+    """Apply the projections upstream of the operator to the script's records."""
     rows: list[Any] = left(script)
     for one in make.calculations:  # type: ignore[attr-defined]
         rows = one.project(rows)
@@ -82,7 +84,7 @@ def as_given(script: Script, make: Callable[..., OperatorHarness]) -> Script:
 
 
 def table_of(emitted: list[Emitted]) -> Counter[tuple[Any, ...]]:
-    """The rows that are there after all changes."""
+    """Return the rows that remain after applying all changes."""
     rows: Counter[tuple[Any, ...]] = Counter()
     for one in emitted:
         if one.kind == "record":
@@ -97,7 +99,7 @@ records = st.lists(
 
 
 def new_rows(records: list[tuple[Any, ...]], inputs: int = 1, kinds: bool = False) -> Script:
-    """Rows in event time, of one or two inputs, with watermarks between."""
+    """Build a script of event-time rows and periodic watermarks for one or two inputs."""
     script, latest = Script(), 0
     for number, (key, value, at_ms) in enumerate(records):
         latest = max(latest, at_ms)
@@ -109,7 +111,7 @@ def new_rows(records: list[tuple[Any, ...]], inputs: int = 1, kinds: bool = Fals
 
 
 def changes(records: list[tuple[Any, ...]], inputs: int = 1) -> Script:
-    """Rows that come, and some of them go again."""
+    """Build a script that inserts rows and later deletes some of them."""
     script = Script()
     there: list[list[tuple[Any, ...]]] = [[], []]
     for number, (key, value, draw) in enumerate(records):
@@ -127,7 +129,7 @@ def changes(records: list[tuple[Any, ...]], inputs: int = 1) -> Script:
 AGGREGATES = "COUNT(*), COUNT(v), SUM(v), MIN(v), MAX(v), AVG(v), COUNT(DISTINCT v)"
 
 
-#: From how many records of a batch on GROUP BY tells changes together, and the state's backend.
+#: Pairs of the minimum batch size at which GROUP BY merges changes, and the state backend.
 GROUPED = [(128, "hashmap"), (1, "hashmap"), (1, "rocksdb")]
 
 
@@ -137,7 +139,7 @@ GROUPED = [(128, "hashmap"), (1, "hashmap"), (1, "rocksdb")]
 def test_groups(together_min: int, backend: str, records: list[tuple[Any, ...]], seed: int) -> None:
     make = operator(f"SELECT k, {AGGREGATES} FROM c GROUP BY k", "GroupAggregate")
     on_backend = partial(make, configuration={"state.backend.type": backend})
-    rescaled = check.RESCALED_SHARE if together_min > 1 else 0  # which compares single changes
+    rescaled = check.RESCALED_SHARE if together_min > 1 else 0  # compares individual changes
     with (
         patch.object(aggregation, "_TOGETHER_MIN", together_min),
         patch.object(check, "RESCALED_SHARE", rescaled),
@@ -199,7 +201,7 @@ def test_groups_that_nobody_uses_are_forgotten(backend: str) -> None:
 
 
 def left(script: Script) -> list[tuple[Any, ...]]:
-    """The records of a script."""
+    """Return the records of a script."""
     return [value for kind, value, _, _ in script.steps if kind == "record"]
 
 
@@ -230,7 +232,7 @@ def test_tables_that_change(
 
 
 def with_nan(script: Script) -> Script:
-    """Numbers of which the greatest is NaN, another one each time."""
+    """Convert the values to floats, replacing the largest with a new NaN object each time."""
     made = Script()
     for kind, (key, value, *others), timestamp, side in script.steps:
         number = float("nan") if value == 4 else value if value is None else float(value)
@@ -239,7 +241,7 @@ def with_nan(script: Script) -> Script:
 
 
 def as_texts(emitted: list[Emitted]) -> Counter[tuple[Any, ...]]:
-    """The table that is left, with values that equal themselves."""
+    """Return the final table with values as strings, so that NaN compares equal to itself."""
     rows = [(*map(str, one.value[:-1]), one.value[-1]) for one in emitted if one.kind == "record"]
     return table_of([Emitted("record", one) for one in rows])
 
@@ -304,13 +306,13 @@ def test_joins_of_tables_that_change(kind: str, records: list[tuple[Any, ...]], 
 
 
 def matches(row: tuple[Any, ...], others: list[tuple[Any, ...]], after: bool = False) -> bool:
-    """Whether a row has a partner."""
+    """Return whether `row` has a matching row in `others`."""
     pairs = [(other, row) if after else (row, other) for other in others]
     return any(a[0] == b[0] and None not in (a[1], b[1]) and a[1] <= b[1] for a, b in pairs)
 
 
 def with_keys(script: Script) -> Script:
-    """Rows as a join gets them: their key stands behind the columns."""
+    """Insert the join key after the columns of each row, as the join operator expects."""
     made = Script()
     for kind, value, timestamp, side in script.steps:
         made.steps.append((kind, (*value[:-1], value[0], value[-1]), timestamp, side))
@@ -410,7 +412,7 @@ def test_window_joins(kind: str, backend: str, records: list[tuple[Any, ...]], s
 
 
 def rows_of(emitted: list[Emitted]) -> Counter[tuple[Any, ...]]:
-    """The rows that were emitted."""
+    """Return the emitted rows with their counts."""
     return Counter([one.value for one in emitted if one.kind == "record"])
 
 

@@ -25,7 +25,7 @@ LATEST = """(SELECT id, customer, price FROM (
 @pytest.mark.parametrize(
     ("query", "key", "expected"),
     [
-        ("SELECT id, price FROM orders", [0], True),  # rows do not change
+        ("SELECT id, price FROM orders", [0], True),  # insert-only
         ("SELECT customer, COUNT(*) FROM orders GROUP BY customer", [0], True),
         ("SELECT CAST(customer AS BIGINT), COUNT(*) FROM orders GROUP BY customer", [0], True),
         ("SELECT MOD(customer, 9), COUNT(*) FROM orders GROUP BY customer", [0], False),

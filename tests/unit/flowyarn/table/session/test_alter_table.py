@@ -1,4 +1,4 @@
-"""ALTER, and SHOW with conditions."""
+"""Tests for ALTER statements and filtered SHOW statements."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Which fields of a stream a table's columns are."""
+"""Tests for mapping the fields of a stream to table columns."""
 
 import pytest
 
@@ -33,7 +33,7 @@ def columns(fields, *given):
         ([col("x"), col("y")], ["x a", "y b"]),
         ([col("x"), col("y"), col("z").rowtime], ["x a", "y b", "z $timestamp"]),
         ([col("x"), col("y"), col("z"), col("t").rowtime], ["x a", "y b", "z ts", "t $timestamp"]),
-        # The name of a time alone does not say that fields are found by name.
+        # A matching time attribute name alone does not enable mapping by name.
         ([col("x"), col("ts").rowtime], None),
         ([col("x"), col("y"), col("ts").rowtime], ["x a", "y b", "ts $timestamp"]),
     ],

@@ -1,4 +1,4 @@
-"""How a jobs.yaml is read, and what is said of one that is wrong."""
+"""Tests for parsing jobs.yaml and reporting its errors."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What `flow apply` decides to do, by what the directory has and what the cluster runs."""
+"""Tests for the actions that `flow apply` plans from the desired and the observed jobs."""
 
 from __future__ import annotations
 

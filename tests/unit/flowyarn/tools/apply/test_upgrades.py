@@ -1,4 +1,4 @@
-"""`flow apply` while things go wrong: the old version goes on, and nothing is forgotten."""
+"""Tests that a failed `flow apply` resumes the old version and loses no state."""
 
 from __future__ import annotations
 
@@ -26,7 +26,7 @@ SPEC = JobSpec(name="job", program="job.py")
 
 
 class Cluster:
-    """Answers as a JobManager whose jobs never complete a checkpoint."""
+    """A fake JobManager whose jobs never complete a checkpoint."""
 
     def __init__(self) -> None:
         self.submitted: list[JobGraph] = []
@@ -126,7 +126,7 @@ def test_a_command_that_is_ended_during_the_stop_starts_the_old_version_again() 
 
 
 def test_a_job_that_never_came_up_is_still_where_it_began() -> None:
-    """Whoever ended `flow apply` by force, or a cluster that died, must not cost the state."""
+    """Killing `flow apply` or a cluster crash must not lose the state."""
     cluster = Cluster()
     upgrades_of(cluster)._submit(submission(), "/savepoint-1")
     cluster.states[cluster.submitted[0].job_id] = "CANCELED"

@@ -1,4 +1,4 @@
-"""Rows of a new version against those of the old one: noise is no change."""
+"""Tests for diffing the output of two job versions while ignoring nondeterministic rows."""
 
 from __future__ import annotations
 

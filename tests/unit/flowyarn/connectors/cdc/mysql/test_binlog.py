@@ -1,4 +1,4 @@
-"""What is read of real logs: `tests/support/mysql_values.py` has recorded them."""
+"""Tests for parsing real binlogs recorded by `tests/support/mysql_values.py`."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ from flowyarn.connectors.cdc.mysql.transactions import Position, TransactionRead
 from flowyarn.errors import InputLostError
 
 TESTDATA = Path(__file__).parent / "testdata"
-#: Numbers of collations that the recorded table has.
+#: Character sets of the recorded table, by collation ID.
 CHARSETS = {
     **dict.fromkeys((45, 255), "utf8mb4"),
     **dict.fromkeys((54, 101), "utf16"),
@@ -26,7 +26,7 @@ CHARSETS = {
 
 
 class Described:
-    """Knows the columns of the recorded table."""
+    """A fake catalog that returns the columns of the recorded table."""
 
     def __init__(self, declared: Sequence[str]) -> None:
         self.declared = declared
@@ -36,7 +36,7 @@ class Described:
 
 
 def _column(name: str, declaration: str) -> Column:
-    """As `information_schema.columns` has it."""
+    """Build a column as `information_schema.columns` describes it."""
     declaration = declaration.replace("BOOLEAN", "TINYINT(1)").replace("ENUM(", "enum(")
     data_type = declaration.split("(")[0].split()[0].lower()
     is_text = data_type in ("char", "varchar", "text", "mediumtext", "enum", "set")
@@ -57,7 +57,7 @@ def reader(
     name: str,
     position: Position,
     columns: Sequence[str] | None = None,
-    ignores_truncate: bool = True,  # the recorded logs begin with a DROP TABLE IF EXISTS
+    ignores_truncate: bool = True,  # The recorded logs start with DROP TABLE IF EXISTS.
 ) -> TransactionReader:
     is_mysql = "mysql" in name
     declared = [declaration for declaration, _ in mysql_values.columns(is_mysql)]
@@ -88,7 +88,7 @@ def test_all_types(name: str) -> None:
 
 @pytest.mark.parametrize("name", LOGS)
 def test_a_position_is_gone_on_from(name: str) -> None:
-    """Wherever reading stops, nothing is lost and nothing comes twice."""
+    """No change is lost or duplicated, regardless of where reading stops."""
     every = list(events(name))
     log, changes = reader(name, BEGIN), list[Change]()
     stops = []
@@ -105,7 +105,7 @@ def test_a_position_is_gone_on_from(name: str) -> None:
 
 
 def _place(every: Sequence[bytes], position: Position) -> int:
-    """The first event that the server sends."""
+    """Return the index of the first event that the server sends from `position`."""
     for index, event in enumerate(every):
         header = binlog.read_header(event)
         is_sent_always = header.event_type in (binlog.ROTATE, binlog.FORMAT_DESCRIPTION)
@@ -140,7 +140,7 @@ def test_a_commit_has_its_place_and_gtid() -> None:
 
 
 def _statement(text: str, schema: str = "flow") -> bytes:
-    """A QUERY event."""
+    """Build a QUERY event."""
     body = bytes(8) + bytes([len(schema), 0, 0, 0, 0]) + schema.encode() + b"\0" + text.encode()
     header = bytes(4) + bytes([binlog.QUERY]) + bytes(4)
     size = binlog.HEADER_BYTES + len(body)

@@ -1,4 +1,4 @@
-"""The connector `mysql-cdc`, and `MySqlSource`."""
+"""Tests for the `mysql-cdc` connector and `MySqlSource`."""
 
 from __future__ import annotations
 

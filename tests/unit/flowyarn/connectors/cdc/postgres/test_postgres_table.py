@@ -1,4 +1,4 @@
-"""The connector `postgres-cdc`, and `PostgresIncrementalSource`."""
+"""Tests for the `postgres-cdc` connector and `PostgresIncrementalSource`."""
 
 from __future__ import annotations
 

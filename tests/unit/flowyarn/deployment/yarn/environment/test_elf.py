@@ -34,7 +34,7 @@ def test_it_runs_and_looks_there(tmp_path: Path) -> None:
     assert subprocess.run([program, tmp_path], capture_output=True).stdout == b"bin\nlib\n"
     dynamic = read_dynamic(program)
     assert dynamic is not None
-    # What is found there is taken, even if it is none: the loader complains.
+    # An invalid library in the rpath makes the loader fail, which proves that it searches there.
     (tmp_path / "lib" / dynamic.needed[0]).write_bytes(b"no library")
     failed = subprocess.run([program], capture_output=True, text=True)
     assert failed.returncode != 0

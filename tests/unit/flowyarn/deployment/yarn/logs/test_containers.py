@@ -1,4 +1,4 @@
-"""What containers are, told by their ids."""
+"""Tests for deriving process roles and names from YARN container IDs."""
 
 from __future__ import annotations
 

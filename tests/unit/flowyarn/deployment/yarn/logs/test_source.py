@@ -1,4 +1,4 @@
-"""Where the logs of an application come from, whatever YARN tells of it."""
+"""Tests for locating the logs of an application whose details YARN hides."""
 
 from __future__ import annotations
 
@@ -12,12 +12,12 @@ from flowyarn.deployment.yarn.logs.source import YarnLogs
 from flowyarn.errors import ClusterError
 
 ID = "application_1_0001"
-#: As somebody hears of it who may not see it.
+#: The application report that YARN returns to a user without view permission.
 HIDDEN = {"id": ID, "user": "me", "state": "RUNNING", "startedTime": 0}
 
 
 class JobManager:
-    """The REST server of one, with a line in its log."""
+    """A fake JobManager REST client that serves a one-line log."""
 
     url = "http://master:1"
 
@@ -47,7 +47,7 @@ def test_a_hidden_application_that_has_ended_is_looked_for_on_hdfs(
     yarn.answers[f"/apps/{ID}"] = {"app": {**HIDDEN, "state": "FINISHED"}}
     logs = YarnLogs(hadoop, ID, print)
     first = logs.look()
-    assert first.settling and not first.ended  # YARN may be about to bring them there
+    assert first.settling and not first.ended  # Log aggregation may still be pending.
     monkeypatch.setattr("flowyarn.deployment.yarn.logs.source.COLLECT_TIMEOUT_S", 0.0)
     with pytest.raises(ClusterError, match="there are no logs of"):
         logs.look()

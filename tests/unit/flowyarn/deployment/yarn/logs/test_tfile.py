@@ -1,4 +1,4 @@
-"""TFiles as Hadoop writes them: chunks, blocks, compression; and what is none."""
+"""Tests for reading Hadoop TFiles: chunks, blocks, compression and invalid files."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ from flowyarn.errors import ClusterError
 
 
 def vint(number: int) -> bytes:
-    """As Hadoop's Utils.writeVLong describes it."""
+    """Encode a variable-length integer as specified by Hadoop's `Utils.writeVLong`."""
     if -32 <= number < 128:
         return struct.pack(">b", number)
     if -20 << 8 <= number < 20 << 8:
@@ -43,7 +43,7 @@ def chunks(data: bytes, size: int) -> bytes:
 def tfile(
     records: list[tuple[bytes, bytes]], *, compression: str = "none", chunk: int = 1000, block: int
 ) -> bytes:
-    """A whole file; a block ends when it has so many bytes."""
+    """Build a complete TFile, ending each block once it has at least `block` bytes."""
 
     def name(value: str) -> bytes:
         return vint(len(value)) + value.encode()

@@ -1,4 +1,4 @@
-"""What `yarn logs` writes, read back as files."""
+"""Tests for parsing the output of `yarn logs` into log files."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""A statement of the SQL gateway, while its clients cancel it, or ask twice."""
+"""Tests for SQL gateway operations under cancellation and duplicate requests."""
 
 from __future__ import annotations
 
@@ -33,7 +33,7 @@ def test_a_statement_that_was_cancelled_in_the_queue_is_not_carried_out() -> Non
 
 
 def test_a_page_that_two_requests_wait_for_is_given_to_both() -> None:
-    """A client whose request takes long may send it once more."""
+    """A client may retry a slow request."""
     goes_on = threading.Event()
 
     def rows():

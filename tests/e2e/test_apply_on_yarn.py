@@ -13,7 +13,7 @@ EXAMPLE = Path(__file__).parents[2] / "examples" / "jobs"
 
 
 @pytest.mark.timeout(1200)
-def test_a_directory_of_jobs_is_what_runs(user: User) -> None:
+def test_apply_reconciles_session_with_manifest(user: User) -> None:
     shop = user.work / "shop"
     shutil.copytree(EXAMPLE, shop, ignore=shutil.ignore_patterns("__pycache__"))
     manifest, pages = shop / "jobs.yaml", shop / "pages.py"

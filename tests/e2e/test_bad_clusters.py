@@ -84,17 +84,17 @@ def files_of(user: User) -> set[str]:
     return {file for file in (*on_hdfs, *local) if not any(part in file for part in kept)}
 
 
-def test_no_configuration_of_hadoop(user: User, command: tuple[object, ...]) -> None:
+def test_unset_hadoop_conf_dir_is_reported(user: User, command: tuple[object, ...]) -> None:
     said = refused(user, command, HADOOP_CONF_DIR=None)
     assert "HADOOP_CONF_DIR is not set" in said.splitlines()[0]
 
 
-def test_a_directory_that_is_not_there(user: User, command: tuple[object, ...]) -> None:
+def test_nonexistent_hadoop_conf_dir_is_reported(user: User, command: tuple[object, ...]) -> None:
     said = refused(user, command, HADOOP_CONF_DIR="/none/of/these")
     assert "/none/of/these" in said.splitlines()[0]
 
 
-def test_an_unknown_queue(user: User) -> None:
+def test_unknown_queue_error_lists_available_queues(user: User) -> None:
     for command in (
         ("yarn-session", "-d", "-qu", "nope"),
         ("flow", "run", "-m", "yarn-cluster", "-yqu", "nope", "count.py"),
@@ -112,7 +112,9 @@ def elsewhere(user: User, tmp_path: Path) -> Path:
     return Path(shutil.copytree(user.hadoop.conf_dir, tmp_path / "conf"))
 
 
-def test_hdfs_is_down(user: User, command: tuple[object, ...], elsewhere: Path) -> None:
+def test_unreachable_hdfs_is_reported(
+    user: User, command: tuple[object, ...], elsewhere: Path
+) -> None:
     there = user.hadoop.default_fs
     nobody = f"hdfs://127.0.0.1:{free_port()}"
     site = elsewhere / "core-site.xml"
@@ -122,7 +124,9 @@ def test_hdfs_is_down(user: User, command: tuple[object, ...], elsewhere: Path) 
     assert "Connection refused" in said
 
 
-def test_yarn_is_down(user: User, command: tuple[object, ...], elsewhere: Path) -> None:
+def test_unreachable_resource_manager_is_reported(
+    user: User, command: tuple[object, ...], elsewhere: Path
+) -> None:
     there = user.hadoop.resource_manager.removeprefix("http://")
     nobody = f"127.0.0.1:{free_port()}"
     site = elsewhere / "yarn-site.xml"
@@ -139,7 +143,7 @@ def dfsadmin(user: User, *arguments: object) -> None:
     assert ran.returncode == 0, ran.stderr
 
 
-def test_hdfs_is_in_safe_mode(user: User) -> None:
+def test_client_waits_for_hdfs_to_leave_safe_mode(user: User) -> None:
     """HDFS is in safe mode for a while after startup, so the client waits instead of failing."""
     dfsadmin(user, "-safemode", "enter")
     try:
@@ -153,13 +157,13 @@ def test_hdfs_is_in_safe_mode(user: User) -> None:
     assert started.returncode == 0, errors
 
 
-def test_a_user_without_a_home_directory(user: User, command: tuple[object, ...]) -> None:
+def test_missing_hdfs_home_directory_is_reported(user: User, command: tuple[object, ...]) -> None:
     said = refused(user, command, HADOOP_USER_NAME="newcomer")
     assert said.startswith("error: HDFS denies access to hdfs://")
     assert "\nHint: this user has no home directory on HDFS" in said
 
 
-def test_a_quota_that_is_used_up(hadoop: Hadoop, command: tuple[object, ...]) -> None:
+def test_exceeded_hdfs_name_quota_is_reported(hadoop: Hadoop, command: tuple[object, ...]) -> None:
     frugal = hadoop.user("frugal")
     write_program(frugal)
     dfsadmin(frugal, "-setQuota", 1, "/user/frugal")  # the directory itself uses up the quota
@@ -168,7 +172,7 @@ def test_a_quota_that_is_used_up(hadoop: Hadoop, command: tuple[object, ...]) ->
     assert "directory /user/frugal is exceeded: quota=1" in said
 
 
-def test_a_file_that_outgrows_a_quota(hadoop: Hadoop) -> None:
+def test_write_beyond_hdfs_space_quota_raises_quota_error(hadoop: Hadoop) -> None:
     """The first bytes allocate a block, and HDFS counts the whole block against the quota."""
     dfsadmin(hadoop.user("thrifty"), "-setSpaceQuota", "1m", "/user/thrifty")
     path = "/user/thrifty/file"
@@ -176,7 +180,7 @@ def test_a_file_that_outgrows_a_quota(hadoop: Hadoop) -> None:
         hadoop.filesystem.pipe_file(path, b"some")
 
 
-def test_a_job_manager_larger_than_the_queue(user: User) -> None:
+def test_job_manager_larger_than_queue_is_rejected(user: User) -> None:
     """The small queue can never provide 2048 MiB, so waiting would not help."""
     session = ("yarn-session", "-d", "-jm", 2048, "-tm", 512, "-qu", "small")
     said = refused(user, (*session, "-D", "yarn.deployment.timeout=10s"), timeout=200)
@@ -184,7 +188,7 @@ def test_a_job_manager_larger_than_the_queue(user: User) -> None:
     assert "queue small" in said
 
 
-def test_a_job_larger_than_the_queue(user: User) -> None:
+def test_job_larger_than_queue_fails_after_slot_request_timeout(user: User) -> None:
     """The error reports the requested and the free memory."""
     command = ("flow", "run", "-m", "yarn-cluster", "-yqu", "small", "-yjm", 768, "-ytm", 512)
     said = refused(
@@ -221,7 +225,7 @@ def stop(user: User, application_id: str) -> None:
     assert user.hadoop.wait_for_state(application_id)["finalStatus"] == "SUCCEEDED"
 
 
-def test_sessions_of_two_users(hadoop: Hadoop, user: User) -> None:
+def test_sessions_of_different_users_are_isolated(hadoop: Hadoop, user: User) -> None:
     """Users reach their latest session by default, older ones by ID, and no other user's."""
     bob = hadoop.user("bob")
     shutil.copy(user.work / "count.py", bob.work)

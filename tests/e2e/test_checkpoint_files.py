@@ -62,7 +62,7 @@ def run(program: str, *arguments: str) -> subprocess.Popen[str]:
     )
 
 
-def test_what_a_killed_leader_leaves_is_taken_over(place: Place) -> None:
+def test_new_leader_takes_over_checkpoints_of_killed_leader(place: Place) -> None:
     with run(LEADER, place.path("job")) as leader:
         assert leader.stdout
         published = [leader.stdout.readline().strip() for _ in range(3)]
@@ -83,7 +83,7 @@ def test_what_a_killed_leader_leaves_is_taken_over(place: Place) -> None:
     assert place.files.names(place.directory) == []
 
 
-def test_a_name_node_that_hangs_is_given_up_and_may_do_it_later(
+def test_calls_to_hung_name_node_time_out_but_may_complete_later(
     place: Place, hadoop: Hadoop
 ) -> None:
     port = int(hadoop.default_fs.rpartition(":")[2])
@@ -121,7 +121,7 @@ sys.exit(os.wait()[1])
 """
 
 
-def test_a_forked_process_has_a_client_of_its_own(place: Place) -> None:
+def test_forked_process_uses_its_own_hdfs_client(place: Place) -> None:
     with run(FORKS, place.directory) as program:
         assert program.wait(DEADLINE_S) == 0
     assert place.files.read(place.path("child")) == b"parent"

@@ -20,7 +20,7 @@ def company() -> Iterator[Company]:
         yield made
 
 
-def test_who_has_no_ticket_is_told_what_to_do(company: Company) -> None:
+def test_missing_kerberos_ticket_error_suggests_kinit(company: Company) -> None:
     ran = company.alice.flow(
         "list", "-yid", "application_1_0001", environ={"KRB5CCNAME": "FILE:/x"}
     )
@@ -36,7 +36,7 @@ def session(company: Company) -> Iterator[str]:
     company.alice.yarn_session("-id", application_id, stdin="stop\n")  # a test may have stopped it
 
 
-def test_a_stranger_can_do_nothing_with_a_session(company: Company, session: str) -> None:
+def test_other_user_cannot_access_session(company: Company, session: str) -> None:
     bob = company.user("bob")
     job = ("run", company.alice.work / "counting.py", company.new_directory(), 1)
     for arguments in (("list",), ("logs",), ("cancel", "0" * 32), job):
@@ -49,14 +49,16 @@ def test_a_stranger_can_do_nothing_with_a_session(company: Company, session: str
     succeeded(company.alice.flow("list", "-yid", session))
 
 
-def test_the_clusters_rules_say_how_somebody_is_called(company: Company, session: str) -> None:
+def test_auth_to_local_rules_map_principal_to_user(company: Company, session: str) -> None:
     """`hadoop.security.auth_to_local` maps a.smith@FLOW.TEST to alice."""
     smith, out = company.user("a.smith"), company.new_directory()
     succeeded(smith.flow("run", "-yid", session, company.alice.work / "counting.py", out, 5))
     assert company.written(out) == [1, 2, 3, 4, 5]
 
 
-def test_a_session_outlives_both_masters(company: Company, session: str) -> None:
+def test_session_survives_name_node_and_resource_manager_failover(
+    company: Company, session: str
+) -> None:
     """The job loses no records, and CLI commands keep working."""
     alice = company.alice
     count_while_masters_die(company, "-yid", session)
@@ -67,13 +69,13 @@ def test_a_session_outlives_both_masters(company: Company, session: str) -> None
     assert "the application ends" in ended
 
 
-def test_a_cluster_of_one_job_outlives_both_masters(company: Company) -> None:
+def test_per_job_cluster_survives_name_node_and_resource_manager_failover(company: Company) -> None:
     said = count_while_masters_die(company, "-m", "yarn-cluster", *JOB_SIZES)
     ended = succeeded(company.alice.flow("logs", "-yid", application_of(said)))
     assert "the application ends status=SUCCEEDED" in ended
 
 
-def test_main_runs_in_the_master(company: Company) -> None:
+def test_application_mode_runs_with_kerberos(company: Company) -> None:
     """main() runs in the ApplicationMaster, which has an HDFS token but no Kerberos ticket."""
     alice, out = company.alice, company.new_directory()
     started = alice.flow("run-application", *JOB_SIZES, "counting.py", out, 20, timeout=600)

@@ -74,7 +74,9 @@ def company(web_pages: str) -> Iterator[Company]:
 @pytest.mark.parametrize(
     ("has_keytab", "web_pages"), [(False, "rpc"), (True, "rpc"), (False, "web")]
 )
-def test_a_cluster_of_one_job_fills_an_iceberg_table(has_keytab: bool, company: Company) -> None:
+def test_per_job_cluster_writes_iceberg_table_with_kerberos(
+    has_keytab: bool, company: Company
+) -> None:
     """Each row is written exactly once, even though the TaskManager is killed."""
     alice, directory = company.alice, company.new_directory()
     database = f"d{directory.rpartition('/')[2]}"

@@ -59,7 +59,9 @@ def history_server(user: User, directory: str) -> Iterator[int]:
         assert server.returncode == 0, told
 
 
-def test_a_job_that_ended_with_its_cluster(user: User, directory: str, history_server: int) -> None:
+def test_archived_job_is_visible_in_cli_and_history_server(
+    user: User, directory: str, history_server: int
+) -> None:
     (user.work / "prices.py").write_text(PRICES)
     archiving = f"-Djobmanager.archive.fs.dir={directory}"
     ran = user.flow("run", archiving, "-m", "yarn-cluster", "-yjm", 768, "-ytm", 512, "prices.py")

@@ -91,7 +91,7 @@ def wheel(directory: Path, name: str, version: str, text: str) -> None:
         archive.writestr(f"{info}/RECORD", "")
 
 
-def test_nothing_is_asked_of_the_nodes(session: Session) -> None:
+def test_job_needs_no_python_installation_on_nodes(session: Session) -> None:
     body = (
         "import flowyarn, numpy, ssl; libraries = {line.split()[-1] for line in "
         "open('/proc/self/maps') if 'libssl' in line or 'libpython' in line}; "
@@ -106,7 +106,7 @@ def test_nothing_is_asked_of_the_nodes(session: Session) -> None:
     assert [one for one in files if f"/usercache/{session.user.name}/" not in one] == []
 
 
-def test_the_second_application_starts_without_an_upload(session: Session) -> None:
+def test_second_application_reuses_uploaded_environment(session: Session) -> None:
     before = session.environments()
     assert len(before) == 3  # the environment, flowyarn's sources and skein's classes
     staged = f"/user/{session.user.name}/.skein/{session.application_id}"
@@ -127,7 +127,7 @@ def test_the_second_application_starts_without_an_upload(session: Session) -> No
     assert "packing the Python environment" not in ran.stderr
 
 
-def test_requirements_that_nobody_has_installed(session: Session) -> None:
+def test_requirements_are_installed_and_cached(session: Session) -> None:
     work = session.user.work
     packages = work / "packages"
     wheel(packages, "only_there", "1.0", "def double(n): return 2 * n")
@@ -146,7 +146,7 @@ def test_requirements_that_nobody_has_installed(session: Session) -> None:
     assert session.environments() == after
 
 
-def test_requirements_of_a_program_in_the_master(session: Session) -> None:
+def test_requirements_are_available_in_application_mode(session: Session) -> None:
     """Both main() and the tasks can import the requirements, although no node has pip."""
     user = session.user
     wheel(user.work / "more", "only_here", "1.0", "def triple(n): return 3 * n")
@@ -166,7 +166,7 @@ def test_requirements_of_a_program_in_the_master(session: Session) -> None:
     assert ended["finalStatus"] == "SUCCEEDED", ended["diagnostics"]
 
 
-def test_numpy_1_and_numpy_2_at_once(session: Session, tmp_path: Path) -> None:
+def test_concurrent_jobs_use_different_numpy_versions(session: Session, tmp_path: Path) -> None:
     command = [sys.executable, "-m", "pip", "download", "-q", "--only-binary", ":all:"]
     packages = tmp_path / "packages"
     done = subprocess.run([*command, "-d", packages, "numpy==1.26.4"], capture_output=True)
@@ -180,7 +180,7 @@ def test_numpy_1_and_numpy_2_at_once(session: Session, tmp_path: Path) -> None:
         assert found(two).startswith("('2.")
 
 
-def test_an_archive_with_an_interpreter_of_its_own(session: Session) -> None:
+def test_pyexec_selects_interpreter_in_archive(session: Session) -> None:
     """A renamed copy of the client's environment simulates a conda-pack archive."""
     large = max(session.environments().items(), key=lambda one: one[1])[0]
     files = session.user.hadoop.filesystem
@@ -196,7 +196,7 @@ def test_an_archive_with_an_interpreter_of_its_own(session: Session) -> None:
     assert prefix.endswith("/mine")
 
 
-def test_an_interpreter_of_the_nodes(session: Session) -> None:
+def test_pyexec_selects_interpreter_installed_on_nodes(session: Session) -> None:
     if sys.version_info[:2] != (3, 11) or not Path("/usr/bin/python3.11").exists():
         pytest.skip("needs a system Python of the version in .venv")
     body = "import numpy, ssl; return sys.executable, os.path.dirname(ssl.__file__)"
@@ -208,7 +208,7 @@ def test_an_interpreter_of_the_nodes(session: Session) -> None:
     assert "slots cannot run with /usr/bin/no-such-python" in err
 
 
-def test_no_part_of_a_jobs_environment_is_left_on_the_nodes(session: Session) -> None:
+def test_job_environment_is_removed_from_nodes_after_job_ends(session: Session) -> None:
     with zipfile.ZipFile(session.user.work / "words.zip", "w") as archive:
         archive.writestr("words.txt", "words")
     body = "return open('data/words.txt').read(), os.path.realpath('data')"

@@ -39,7 +39,7 @@ def task_managers(company: Company, application_id: str) -> list[psutil.Process]
     return company.hadoop.processes(application_id, module)
 
 
-def test_a_session_outlives_its_tokens(company: Company) -> None:
+def test_session_survives_token_expiry_only_with_keytab(company: Company) -> None:
     """With a keytab, jobs continue, even in new containers. Otherwise the error suggests one."""
     alice = company.alice
     keytab = f"security.kerberos.login.keytab={company.home}/kerberos/alice.keytab"

@@ -180,7 +180,7 @@ def runs_on(session: Session, count: int, job_id: str) -> dict[str, psutil.Proce
     return found
 
 
-def test_a_killed_task_manager_fails_its_job_with_a_reason_and_is_replaced(
+def test_killed_task_manager_fails_job_with_reason_and_is_replaced(
     session: Session,
 ) -> None:
     job = session.run(SLEEPY, 1, 10_000)
@@ -194,7 +194,7 @@ def test_a_killed_task_manager_fails_its_job_with_a_reason_and_is_replaced(
     assert len(others) == 1
 
 
-def test_a_job_with_checkpoints_outlives_its_task_manager(session: Session) -> None:
+def test_checkpointed_job_survives_task_manager_failure(session: Session) -> None:
     files = session.hadoop.filesystem
     target = session.user.new_url()
     job = session.run(SURVIVOR, target)
@@ -216,7 +216,7 @@ def test_a_job_with_checkpoints_outlives_its_task_manager(session: Session) -> N
     assert sorted(filter(None, lines)) == sorted(expected), "each change of a count, once"
 
 
-def test_a_job_grows_is_stopped_and_goes_on_from_hdfs(session: Session) -> None:
+def test_job_rescales_stops_and_resumes_from_hdfs_savepoint(session: Session) -> None:
     files, user = session.hadoop.filesystem, session.user
     target = user.new_url()
     where = ("-yid", session.id)
@@ -242,13 +242,13 @@ def test_a_job_grows_is_stopped_and_goes_on_from_hdfs(session: Session) -> None:
     assert sorted(lines) == sorted(expected), "each change of a count, once"
 
 
-def test_a_slot_that_takes_too_much_memory_is_killed_with_the_numbers(session: Session) -> None:
+def test_slot_over_memory_limit_is_killed_and_reports_usage(session: Session) -> None:
     said = ended(session.run(GREEDY))
     assert re.search(r"its processes used \d+ MiB of memory", said), said
     assert re.search(r"a slot's share .*\d+ MiB", said), said
 
 
-def test_a_container_that_yarn_kills_for_memory_says_so_with_the_numbers(session: Session) -> None:
+def test_container_killed_by_yarn_for_memory_reports_usage(session: Session) -> None:
     job = session.run(GREEDY)
     [(name, process)] = runs_on(session, 1, submitted(job)).items()
     process.suspend()  # keep the TaskManager from enforcing the slot's memory limit
@@ -260,7 +260,7 @@ def test_a_container_that_yarn_kills_for_memory_says_so_with_the_numbers(session
     wait_until(lambda: session.task_managers().keys() - {name}, "another TaskManager")
 
 
-def test_task_managers_come_on_demand_and_idle_ones_go(session: Session) -> None:
+def test_task_managers_start_on_demand_and_are_released_when_idle(session: Session) -> None:
     job = session.run(SLEEPY, 3, 600)
     runs_on(session, 3, submitted(job))
     out, err = job.communicate(timeout=DEADLINE_S)
@@ -272,7 +272,7 @@ def test_task_managers_come_on_demand_and_idle_ones_go(session: Session) -> None
     )
 
 
-def test_after_the_application_master_is_killed_the_session_goes_on_elsewhere(
+def test_session_recovers_after_application_master_is_killed(
     hadoop: Hadoop,
 ) -> None:
     session = Session(hadoop.user(machine="again"), "-n", "1", "-s", "1")

@@ -85,7 +85,7 @@ def goes_on(writer: subprocess.Popen[str]) -> bool:
 
 
 @pytest.mark.parametrize("killed", [True, False])
-def test_what_a_checkpoint_knows_is_completed(sink: FileSink, killed: bool) -> None:
+def test_clean_up_commits_only_checkpointed_data(sink: FileSink, killed: bool) -> None:
     writer, state = start_writer(sink)
     with writer:
         try:

@@ -70,7 +70,7 @@ def shell(home: Path, line: str) -> subprocess.CompletedProcess[str]:
 
 
 @pytest.mark.extended
-def test_a_second_start_finds_all_running(home: Path) -> None:
+def test_second_start_keeps_running_daemons(home: Path) -> None:
     before = pids(home)
     again = run_tool("start", "--home", home)
     assert again.returncode == 0, again.stderr
@@ -80,7 +80,7 @@ def test_a_second_start_finds_all_running(home: Path) -> None:
 
 
 @pytest.mark.extended
-def test_start_replaces_what_died_and_nothing_else(home: Path) -> None:
+def test_start_restarts_only_dead_daemons(home: Path) -> None:
     before = pids(home)
     killed = before["nodemanager0"]
     assert killed is not None
@@ -107,7 +107,7 @@ def test_data_and_ports_survive_a_restart(home: Path) -> None:
 
 
 @pytest.mark.extended
-def test_nodes_come_and_go(home: Path) -> None:
+def test_start_adds_and_removes_nodes(home: Path) -> None:
     before = pids(home)
     assert run_tool("start", "--home", home, "--nodes", 2).returncode == 0
     assert pids(home)["nodemanager1"]
@@ -118,7 +118,7 @@ def test_nodes_come_and_go(home: Path) -> None:
 
 
 @pytest.mark.extended
-def test_stop_ends_containers_whose_node_manager_died(home: Path, tmp_path: Path) -> None:
+def test_stop_kills_containers_of_dead_node_manager(home: Path, tmp_path: Path) -> None:
     own = Hadoop(home / "conf", home / "bin", tmp_path, tmp_path)
     application_id = submit(own.user("carol"), "exec sleep 600")
     containers = wait_until(lambda: own.processes(application_id), "it runs")
@@ -132,7 +132,7 @@ def test_stop_ends_containers_whose_node_manager_died(home: Path, tmp_path: Path
     assert run_tool("start", "--home", home).returncode == 0
 
 
-def test_a_process_that_is_not_its_own_is_left_alone(tmp_path: Path) -> None:
+def test_stop_ignores_unrelated_process(tmp_path: Path) -> None:
     """A PID file may be stale, with its PID reused by another process."""
     for directory in ("run", "logs"):
         (tmp_path / directory).mkdir()
@@ -167,13 +167,13 @@ def test_a_process_that_is_not_its_own_is_left_alone(tmp_path: Path) -> None:
         ("yarn app -list", "Total number of applications"),
     ],
 )
-def test_commands(hadoop: Hadoop, line: str, said: str) -> None:
+def test_hadoop_cli_commands_succeed(hadoop: Hadoop, line: str, said: str) -> None:
     ran = shell(hadoop.conf_dir.parent, line)
     assert ran.returncode == 0, ran.stderr
     assert said in ran.stdout
 
 
-def test_unknown_commands_are_told(hadoop: Hadoop) -> None:
+def test_unknown_command_is_reported(hadoop: Hadoop) -> None:
     ran = shell(hadoop.conf_dir.parent, "yarn jar x")
     assert ran.returncode == 1
     assert ran.stderr.startswith("yarn: unknown command: jar (there are: app, ")
@@ -197,7 +197,7 @@ def run_in_container(user: User, script: str, memory_mib: int = 400) -> dict[str
     return user.hadoop.wait_for_state(submit(user, script, memory_mib))
 
 
-def test_containers_see_nothing_of_this_machine(user: User) -> None:
+def test_containers_are_isolated_from_host(user: User) -> None:
     if not status(user.hadoop.conf_dir.parent)["isolated"]:
         pytest.skip("needs mount namespaces")
     (user.directory / "tmp" / "of-the-client").touch()
@@ -232,7 +232,7 @@ def test_containers_see_nothing_of_this_machine(user: User) -> None:
 
 
 @root_only
-def test_who_may_run_commands_has_no_rights_of_roots(user: User) -> None:
+def test_containers_have_no_root_privileges(user: User) -> None:
     """Without Kerberos, any local user can submit applications under any name."""
     conf = user.hadoop.conf_dir
     script = f"[ $(id -u) != 0 ] && ! cat /etc/shadow && ! touch {conf}/x"
@@ -246,7 +246,7 @@ def logs_of(user: User, application_id: str) -> str:
     return ran.stdout if ran.returncode == 0 and "LogType" in ran.stdout else ""
 
 
-def test_a_container_beyond_its_memory_is_killed(user: User) -> None:
+def test_container_over_memory_limit_is_killed(user: User) -> None:
     eater = 'x = b"x" * (800 * 1024 ** 2)'
     app = run_in_container(
         user, f"/usr/bin/python3 -c '{eater}; import time; time.sleep(20)'", memory_mib=512
@@ -259,7 +259,7 @@ def test_a_container_beyond_its_memory_is_killed(user: User) -> None:
     assert any(complaint.search(log.read_text()) for log in logs), app["diagnostics"]
 
 
-def test_two_queues_one_of_them_small(hadoop: Hadoop) -> None:
+def test_cluster_has_default_and_small_queues(hadoop: Hadoop) -> None:
     scheduler = hadoop.get("scheduler")["scheduler"]["schedulerInfo"]
     queues = {queue["queueName"]: queue for queue in scheduler["queues"]["queue"]}
     assert {name: queue["maxCapacity"] for name, queue in queues.items()} == {
@@ -268,7 +268,7 @@ def test_two_queues_one_of_them_small(hadoop: Hadoop) -> None:
     }
 
 
-def test_nodes_are_different_hosts(hadoop: Hadoop) -> None:
+def test_nodes_have_distinct_host_names(hadoop: Hadoop) -> None:
     nodes = hadoop.nodes()
     assert len(nodes) == 2
     assert len({node["nodeHostName"] for node in nodes}) == 2
@@ -287,7 +287,7 @@ def refused(*arguments: object, **environ: str) -> str:
 
 
 @pytest.mark.extended
-def test_a_port_that_is_taken_is_named(home: Path, tmp_path: Path) -> None:
+def test_start_reports_port_in_use(home: Path, tmp_path: Path) -> None:
     port = status(home)["ports"]["namenode"]
     assert f"127.0.0.1:{port} is taken" in refused(
         "start", "--home", tmp_path, "--ports-from", port
@@ -295,18 +295,18 @@ def test_a_port_that_is_taken_is_named(home: Path, tmp_path: Path) -> None:
 
 
 @pytest.mark.extended
-def test_other_ports_of_a_running_cluster_are_refused(home: Path) -> None:
+def test_start_rejects_port_change_for_running_cluster(home: Path) -> None:
     said = refused("start", "--home", home, "--ports-from", free_port())
     assert "the cluster runs with other ports" in said
 
 
-def test_a_directory_of_something_else_is_refused(tmp_path: Path) -> None:
+def test_start_rejects_directory_with_unrelated_files(tmp_path: Path) -> None:
     (tmp_path / "thesis.tex").touch()
     assert "holds something else" in refused("start", "--home", tmp_path)
     assert [file.name for file in tmp_path.iterdir()] == ["thesis.tex"]
 
 
-def test_no_cluster_has_no_environment(tmp_path: Path) -> None:
+def test_env_fails_without_cluster(tmp_path: Path) -> None:
     assert "there is no cluster in" in refused("env", "--home", tmp_path / "none")
     assert not (tmp_path / "none").exists()
 
@@ -320,13 +320,13 @@ def test_no_cluster_has_no_environment(tmp_path: Path) -> None:
         (("--node-memory", 10), "10 MiB are too few"),
     ],
 )
-def test_numbers_that_make_no_cluster(
+def test_start_rejects_out_of_range_options(
     tmp_path: Path, arguments: tuple[object, ...], said: str
 ) -> None:
     assert said in refused("start", "--home", tmp_path, *arguments)
 
 
-def test_a_java_that_cannot_run_hadoop_is_named(tmp_path: Path) -> None:
+def test_start_falls_back_from_unsupported_java(tmp_path: Path) -> None:
     java = tmp_path / "jdk"
     (java / "bin").mkdir(parents=True)
     (java / "bin" / "java").write_text("#!/bin/sh\n")
@@ -337,7 +337,7 @@ def test_a_java_that_cannot_run_hadoop_is_named(tmp_path: Path) -> None:
     assert "0 NodeManagers" in ran.stderr
 
 
-def test_maven_is_missed_only_for_the_jars(tmp_path: Path) -> None:
+def test_start_reports_missing_maven_when_jars_are_not_cached(tmp_path: Path) -> None:
     """The JAR cache is empty, and PATH contains Python but not mvn."""
     tools = tmp_path / "bin"
     tools.mkdir()
@@ -352,7 +352,7 @@ def test_maven_is_missed_only_for_the_jars(tmp_path: Path) -> None:
 
 
 @root_only
-def test_a_full_disk_is_told(tmp_path: Path) -> None:
+def test_start_reports_full_disk(tmp_path: Path) -> None:
     disk = tmp_path / "disk"
     disk.mkdir()
     subprocess.run(["mount", "-t", "tmpfs", "-o", "size=64m", "none", disk], check=True)

@@ -33,7 +33,7 @@ env.execute("endless")
 """
 
 
-def test_job_survives_its_job_manager_master_and_application(user: User) -> None:
+def test_job_survives_loss_of_job_manager_application_master_and_application(user: User) -> None:
     ledger = Ledger(user)
     storage = user.new_url()
     started = ledger.run(
@@ -65,7 +65,7 @@ def test_job_survives_its_job_manager_master_and_application(user: User) -> None
     assert ledger.name not in succeeded(user.flow("metrics"))
 
 
-def test_apply_resumes_a_job_that_was_lost_with_its_session(user: User) -> None:
+def test_apply_resumes_job_lost_with_its_session(user: User) -> None:
     ledger = Ledger(user)
     jobs = {"ledger": {"program": "ledger.py", "args": ledger.arguments}}
     (user.work / "jobs.yaml").write_text(json.dumps({"name": ledger.name, "jobs": jobs}))
@@ -84,7 +84,9 @@ def test_apply_resumes_a_job_that_was_lost_with_its_session(user: User) -> None:
     succeeded(user.yarn_session("-id", ledger.application_id, stdin="stop\n"))
 
 
-def test_company_options_and_job_without_checkpoints(user: User, tmp_path: Path) -> None:
+def test_deployment_options_apply_and_job_without_checkpoints_fails_on_crash(
+    user: User, tmp_path: Path
+) -> None:
     (user.work / "endless.py").write_text(ENDLESS)
     # The site files are only reachable through xi:include.
     for site in user.hadoop.conf_dir.glob("*-site.xml"):
@@ -135,7 +137,7 @@ def test_company_options_and_job_without_checkpoints(user: User, tmp_path: Path)
     assert "the job has no checkpoints to resume from" in report["diagnostics"]
 
 
-def test_node_with_an_old_glibc_is_named(user: User) -> None:
+def test_old_glibc_error_names_node(user: User) -> None:
     getconf = user.work / "getconf"
     getconf.write_text("#!/bin/sh\necho glibc 2.17\n")
     # Containers cannot access this machine's files, so ship the script.
@@ -161,7 +163,7 @@ def test_crash_loop_fails_the_application(user: User) -> None:
 
 
 @pytest.mark.extended
-def test_application_mode_survives_and_rejects_a_fresh_start(user: User) -> None:
+def test_application_mode_survives_crashes_and_rejects_fresh_start(user: User) -> None:
     ledger = Ledger(user, ("run-application", "-t", "yarn-application"))
     ledger.run()
     ledger.make_progress()
@@ -176,7 +178,7 @@ def test_application_mode_survives_and_rejects_a_fresh_start(user: User) -> None
 
 
 @pytest.mark.extended
-def test_job_survives_the_node_of_its_master(tmp_path: Path) -> None:
+def test_job_survives_loss_of_application_master_node(tmp_path: Path) -> None:
     home, client = tmp_path / "hadoop", create_client_environment(tmp_path / "client")
     with running_cluster(home):
         hadoop = Hadoop(home / "conf", home / "bin", tmp_path / "users", tmp_path / "cache", client)

@@ -165,7 +165,9 @@ def session(hadoop: Hadoop) -> Session:
     return Session(hadoop.user(machine="logs"))
 
 
-def test_every_line_once_across_a_death_and_the_end(session: Session, hadoop: Hadoop) -> None:
+def test_follow_prints_each_line_once_across_container_kill_and_session_stop(
+    session: Session, hadoop: Hadoop
+) -> None:
     """This test stops the session. The tests below read its aggregated logs."""
     user = session.user
     with following(session) as follower:
@@ -210,7 +212,7 @@ def test_every_line_once_across_a_death_and_the_end(session: Session, hadoop: Ha
     assert afterwards == shown
 
 
-def test_lines_say_where_they_are_from(session: Session) -> None:
+def test_log_lines_include_their_origin(session: Session) -> None:
     session.collected()
     for line in session.logs("--json", "--grep", "logged 7$").splitlines():
         said = json.loads(line)
@@ -221,7 +223,7 @@ def test_lines_say_where_they_are_from(session: Session) -> None:
     assert re.fullmatch(r"tm-\d+@\S+ \.out \| \[second [0-9a-f]{8} slot 0\] .* 7 x{7}", line)
 
 
-def test_choices(session: Session) -> None:
+def test_filter_options_select_log_lines(session: Session) -> None:
     session.collected()
     logs = session.logs
     everything = logs().splitlines()
@@ -253,7 +255,7 @@ def test_choices(session: Session) -> None:
         (("--since", "soon"), "neither a duration nor a time"),
     ],
 )
-def test_what_is_not_there_is_one_line(
+def test_invalid_arguments_fail_without_traceback(
     session: Session, arguments: tuple[str, ...], said: str
 ) -> None:
     done = session.user.flow("logs", "-yid", session.id, *arguments)
@@ -261,7 +263,9 @@ def test_what_is_not_there_is_one_line(
     assert said in done.stderr and "Traceback" not in done.stderr
 
 
-def test_other_applications(session: Session, hadoop: Hadoop) -> None:
+def test_logs_fail_for_unknown_application_other_user_or_missing_hadoop_conf(
+    session: Session, hadoop: Hadoop
+) -> None:
     unknown = re.sub(r"\d+$", "9999", session.id)
     done = session.user.flow("logs", "-yid", unknown)
     assert (done.returncode, done.stdout) == (1, "")
@@ -277,7 +281,7 @@ def test_other_applications(session: Session, hadoop: Hadoop) -> None:
     assert done.returncode == 1 and "HADOOP_CONF_DIR is not set" in done.stderr
 
 
-def test_collected_logs_are_gone(session: Session, hadoop: Hadoop) -> None:
+def test_deleted_aggregated_logs_are_reported(session: Session, hadoop: Hadoop) -> None:
     """This test must run last because it deletes the logs."""
     session.collected()
     number = int(session.id.rpartition("_")[2])

@@ -150,7 +150,7 @@ def job_of(ran: subprocess.CompletedProcess[str]) -> str:
     return found[1]
 
 
-def test_a_bundle_on_a_cluster_of_its_own(user: User) -> None:
+def test_bundle_runs_on_per_job_cluster(user: User) -> None:
     """An attached client prints the job's outcome and runtime. Input and output are on HDFS."""
     files, home = user.hadoop.filesystem, f"/user/{user.name}"
     with files.open(f"{home}/in.txt", "wb") as file:
@@ -172,7 +172,7 @@ def test_a_bundle_on_a_cluster_of_its_own(user: User) -> None:
     assert "('to', 2)" in lines or "(to,2)" in lines, lines
 
 
-def test_an_application_fails_as_its_job_with_the_users_error(user: User) -> None:
+def test_failed_job_fails_application_with_user_error(user: User) -> None:
     ran = user.flow("run", "-m", "yarn-cluster", *SIZES, "boom.py")
     assert ran.returncode == 1
     assert "ValueError: cannot bear 1" in ran.stderr
@@ -181,7 +181,7 @@ def test_an_application_fails_as_its_job_with_the_users_error(user: User) -> Non
     assert "ValueError: cannot bear 1" in app["diagnostics"]
 
 
-def test_a_detached_job_is_stopped_and_says_where_its_savepoint_is(user: User) -> None:
+def test_stopping_detached_job_prints_savepoint_path(user: User) -> None:
     """The cluster shuts down with the job, but only after `flow stop` has received the result."""
     often = "-Dexecution.checkpointing.interval=500ms"
     ran = user.flow("run", "-d", often, "-m", "yarn-cluster", *SIZES, "endless.py")
@@ -200,7 +200,7 @@ def test_a_detached_job_is_stopped_and_says_where_its_savepoint_is(user: User) -
     ended(user, application_id, "SUCCEEDED")
 
 
-def test_ctrl_c_cancels_where_that_was_asked_for(user: User) -> None:
+def test_ctrl_c_cancels_job_with_shutdown_on_attached_exit(user: User) -> None:
     with started(
         user, "flow", "run", "-sae", "-m", "yarn-cluster", *SIZES, "endless.py"
     ) as running:
@@ -212,7 +212,7 @@ def test_ctrl_c_cancels_where_that_was_asked_for(user: User) -> None:
         ended(user, newest(user)["id"], "KILLED")
 
 
-def test_ctrl_c_says_how_to_come_back_otherwise(user: User) -> None:
+def test_ctrl_c_leaves_job_running_and_prints_cancel_command(user: User) -> None:
     command = ("run", "-m", "yarn-cluster", *SIZES, "endless.py")
     with started(user, "flow", *command) as running:
         assert running.stdout and "has been submitted" in running.stdout.readline()
@@ -229,7 +229,7 @@ def test_ctrl_c_says_how_to_come_back_otherwise(user: User) -> None:
         ended(user, application_id, "KILLED")
 
 
-def test_a_program_that_starts_no_job_leaves_no_application(user: User) -> None:
+def test_program_without_job_creates_no_application(user: User) -> None:
     (user.work / "idle.py").write_text("print('nothing to do')\n")
     before = {app["id"] for app in user.applications()}
     ran = user.flow("run", "-m", "yarn-cluster", *SIZES, "idle.py")
@@ -238,7 +238,7 @@ def test_a_program_that_starts_no_job_leaves_no_application(user: User) -> None:
     assert {app["id"] for app in user.applications()} == before
 
 
-def test_main_runs_in_the_master(user: User) -> None:
+def test_application_mode_runs_main_in_application_master(user: User) -> None:
     """Both the program and its sibling module are shipped."""
     out = user.new_url()
     ran = user.flow(
@@ -255,7 +255,7 @@ def test_main_runs_in_the_master(user: User) -> None:
     assert re.fullmatch(r"CONTAINER_(E\d+_)?\d+_\d+_01_000001", lines[0]), lines
 
 
-def test_a_failing_main_fails_its_application(user: User) -> None:
+def test_failing_main_fails_application(user: User) -> None:
     ran = user.flow("run-application", *SIZES, "boom.py")
     assert ran.returncode == 0, ran.stderr
     app = ended(user, newest(user)["id"], "FAILED")
@@ -264,7 +264,7 @@ def test_a_failing_main_fails_its_application(user: User) -> None:
     assert len(results_of(user, app["id"])) == 1
 
 
-def test_after_the_master_died_the_client_hears_of_the_end(user: User) -> None:
+def test_client_reports_failure_after_application_master_crash(user: User) -> None:
     """With a single attempt, the application fails as soon as its ApplicationMaster dies."""
     command = ("run", "-Dyarn.application-attempts=1", "-m", "yarn-cluster", *SIZES, "endless.py")
     with started(user, "flow", *command) as running:
@@ -278,7 +278,7 @@ def test_after_the_master_died_the_client_hears_of_the_end(user: User) -> None:
         user.hadoop.clean([application_id], timeout=0)
 
 
-def test_the_client_stays_with_its_job_over_attempts(user: User) -> None:
+def test_client_stays_attached_across_application_attempts(user: User) -> None:
     """After the ApplicationMaster dies, the client sees the job finish in the next attempt."""
     restart = "-Drestart-strategy.type=fixed-delay"
     (user.work / "slow.py").write_text(ENDLESS.replace("10**9", "2000"))

@@ -51,7 +51,7 @@ OPTIONS = {
 }
 
 
-def test_a_busy_job_gets_another_container(hadoop: Hadoop, user: User) -> None:
+def test_autoscaler_adds_container_for_busy_job(hadoop: Hadoop, user: User) -> None:
     (user.work / "counts.py").write_text(PROGRAM)
     out = user.new_url()
     options = [f"-D{key}={value}" for key, value in OPTIONS.items()]

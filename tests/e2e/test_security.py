@@ -143,7 +143,7 @@ def _garbage(address: Address) -> bytes:
     return b"".join(sum(said, []))
 
 
-def test_garbage_gets_nothing(session: Session) -> None:
+def test_malformed_input_leaks_no_data_or_secrets(session: Session) -> None:
     for answer in try_all(session, _garbage):
         assert MARK.encode() not in answer
         assert session.secret.encode() not in answer
@@ -169,7 +169,7 @@ def _status(answer: bytes) -> int:
     return int(answer.split()[1])
 
 
-def test_rest_asks_for_the_token(session: Session) -> None:
+def test_rest_api_requires_token(session: Session) -> None:
     host = {"Host": f"{session.rest[0]}:{session.rest[1]}"}
     tokens = ["", "Bearer ", "Bearer x", f"Bearer {session.secret}", "Basic YWRtaW46YWRtaW4="]
     requests = [
@@ -196,7 +196,7 @@ def test_rest_asks_for_the_token(session: Session) -> None:
     assert all(map(_is_nothing, as_stranger(_ask_plainly, session.rest, requests[:9])))
 
 
-def test_the_page_itself_holds_nothing(session: Session) -> None:
+def test_web_ui_static_files_leak_no_job_data(session: Session) -> None:
     host = {"Host": f"{session.rest[0]}:{session.rest[1]}"}
     others = ("/web/..%2f__init__.py", "/web/../jobs", "/web/%2e%2e/jobs")
     requests = [stranger.http("GET", path, host) for path in ("/", *others)]
@@ -206,7 +206,7 @@ def test_the_page_itself_holds_nothing(session: Session) -> None:
     assert not any(MARK.encode() in one for one in (page, *missing))
 
 
-def test_rest_knows_its_names_and_its_page(session: Session) -> None:
+def test_rest_api_rejects_foreign_host_and_origin(session: Session) -> None:
     requests = [
         stranger.http("GET", "/jobs", {"Host": "evil.example"}),
         stranger.http("GET", "/", {"Host": "evil.example"}),
@@ -216,7 +216,7 @@ def test_rest_knows_its_names_and_its_page(session: Session) -> None:
     assert [_status(one) for one in as_stranger(_ask, session.rest, requests)] == [403] * 4
 
 
-def test_behind_the_proxy_is_a_path_that_nobody_guesses(session: Session) -> None:
+def test_proxy_port_returns_404_without_secret_path(session: Session) -> None:
     (proxied,) = session.proxied()
     requests = [
         stranger.http(method, path)
@@ -245,7 +245,7 @@ def _flood_rest(address: Address) -> list[bytes]:
     ]
 
 
-def test_bodies_of_strangers_are_not_kept(session: Session) -> None:
+def test_unauthenticated_request_bodies_are_not_buffered(session: Session) -> None:
     (manager,) = [one for one in session.processes() if JOB_MANAGER in one.cmdline()[:4]]
     before = manager.memory_info().rss
     as_stranger(_flood_rest, session.rest)
@@ -254,7 +254,7 @@ def test_bodies_of_strangers_are_not_kept(session: Session) -> None:
     assert manager.memory_info().rss < before + (8 << 20)
 
 
-def test_connections_of_strangers_keep_nobody_out(session: Session) -> None:
+def test_idle_unauthenticated_connections_do_not_block_clients(session: Session) -> None:
     request = b"POST /jobs HTTP/1.1\r\nHost: localh"
     with ExitStack() as stack:
         for port in session.ports():
@@ -280,7 +280,7 @@ def _rpc(address: Address) -> list[bytes]:
     return [*stranger.say_each(address, said), *stranger.say_each(address, said, tls=True)]
 
 
-def test_without_the_proof_rpc_tells_and_does_nothing(session: Session) -> None:
+def test_rpc_ignores_unauthenticated_calls(session: Session) -> None:
     def managers() -> int:
         with urllib.request.urlopen(
             f"{session.address['proxy']}taskmanagers", timeout=DEADLINE_S
@@ -293,7 +293,7 @@ def test_without_the_proof_rpc_tells_and_does_nothing(session: Session) -> None:
     assert managers() == before
 
 
-def test_slots_refuse_who_does_not_know_the_secret(session: Session) -> None:
+def test_slots_reject_clients_without_secret(session: Session) -> None:
     others = {session.rest, session.rpc, *session.proxied()}
     known = {port for _, port in others}
     slots = [one for one in session.ports() if one[1] not in known]
@@ -314,7 +314,7 @@ def _connects(path: Path) -> bool:
     return True
 
 
-def test_unix_sockets_are_behind_directories_of_the_owners(session: Session) -> None:
+def test_unix_sockets_are_accessible_only_to_owner(session: Session) -> None:
     directories = {Path(one.environ()["PWD"]) for one in session.processes()}
     paths = [
         path
@@ -339,7 +339,7 @@ def _readable(paths: list[str]) -> list[str]:
     return found
 
 
-def test_no_file_with_a_secret_can_be_read_on_the_nodes(session: Session) -> None:
+def test_secret_files_on_nodes_are_unreadable_by_other_users(session: Session) -> None:
     secrets = {}
     for process in session.processes():
         directory = Path(process.environ()["PWD"])
@@ -359,14 +359,14 @@ def _reachable(path: Path) -> bool:
     return all(parent.stat().st_mode & stat.S_IXOTH for parent in path.parents)
 
 
-def test_no_command_line_has_a_secret(session: Session) -> None:
+def test_command_lines_contain_no_secrets(session: Session) -> None:
     for process in session.hadoop.processes(session.application_id):
         line = " ".join(process.cmdline())
         assert session.secret not in line and session.token not in line
         assert not re.search(r"\b[0-9a-f]{64}\b", line), line
 
 
-def test_other_users_of_hdfs_read_nothing(session: Session, hadoop: Hadoop) -> None:
+def test_other_hdfs_users_cannot_read_application_files(session: Session, hadoop: Hadoop) -> None:
     mallory = hadoop.user("mallory")
     script = (
         "import sys; from flowyarn.hadoop.hdfs import filesystem\n"

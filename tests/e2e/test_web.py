@@ -79,7 +79,7 @@ def browser() -> Iterator[Browser]:
         yield browser
 
 
-def test_the_tracking_url_leads_to_our_page(session: Session, browser: Browser) -> None:
+def test_tracking_url_leads_to_web_ui(session: Session, browser: Browser) -> None:
     job_id = session.submit()
     browser.open(session.tracking_url)
     browser.see("Skein")
@@ -118,9 +118,7 @@ def test_the_tracking_url_leads_to_our_page(session: Session, browser: Browser) 
     assert [message for message in browser.complaints() if "/favicon.ico" not in message] == []
 
 
-def test_what_yarn_says_of_the_application_leads_there_too(
-    session: Session, browser: Browser
-) -> None:
+def test_tracking_url_from_yarn_cli_leads_to_web_ui(session: Session, browser: Browser) -> None:
     report = session.user.run("yarn", "application", "-status", session.application_id).stdout
     found = re.search(r"Tracking-URL : (\S+)", report)
     assert found, report
@@ -132,13 +130,13 @@ def test_what_yarn_says_of_the_application_leads_there_too(
     browser.find(".tile", "TaskManagers")
 
 
-def test_an_address_without_its_slash_works_too(session: Session, browser: Browser) -> None:
+def test_web_ui_url_works_without_trailing_slash(session: Session, browser: Browser) -> None:
     browser.open(session.page.rstrip("/"))
     browser.find(".tile", "TaskManagers")
     assert browser.driver.current_url.startswith(session.page)
 
 
-def test_the_proxy_lets_get_and_put_through(session: Session) -> None:
+def test_proxy_forwards_only_get_and_put(session: Session) -> None:
     first, second = session.submit(), session.submit()
     session.wait_for(first, "RUNNING")
     assert session.ask("POST", "jobs")[0] == 405
@@ -151,7 +149,7 @@ def test_the_proxy_lets_get_and_put_through(session: Session) -> None:
     assert session.ask("GET", "taskmanagers/taskmanager-1-1/thread-dump")[1]["threadInfos"]
 
 
-def test_a_session_is_ended_through_the_proxy(hadoop: Hadoop, session: Session) -> None:
+def test_session_can_be_stopped_through_proxy(hadoop: Hadoop, session: Session) -> None:
     assert session.ask("PUT", "cluster")[0] == 200
     ended = hadoop.wait_for_state(session.application_id)
     assert (ended["state"], ended["finalStatus"]) == ("FINISHED", "SUCCEEDED")

@@ -123,7 +123,7 @@ def session(alice: User) -> Iterator[str]:
     stop_session(alice, application_id)
 
 
-def test_a_session_has_what_was_asked_for(alice: User, session: str) -> None:
+def test_session_has_requested_name_and_resources(alice: User, session: str) -> None:
     app = alice.hadoop.application(session)
     assert (app["name"], app["user"], app["queue"]) == ("test", alice.name, "root.default")
     rest = cluster_of(alice, session).rest()
@@ -137,7 +137,7 @@ def test_a_session_has_what_was_asked_for(alice: User, session: str) -> None:
     assert sizes == {768, 512}
 
 
-def test_later_commands_find_the_session(alice: User, session: str) -> None:
+def test_later_commands_discover_session(alice: User, session: str) -> None:
     ran = alice.flow("run", "squares.py", 10)
     assert ran.returncode == 0, ran.stderr
     assert "385" in ran.stdout.splitlines()
@@ -148,7 +148,7 @@ def test_later_commands_find_the_session(alice: User, session: str) -> None:
 
 
 @pytest.mark.parametrize("how", ["-yid", "-m yarn-cluster -yid", "-t yarn-session -D"])
-def test_a_session_by_its_id(alice: User, session: str, how: str) -> None:
+def test_session_can_be_selected_by_application_id(alice: User, session: str, how: str) -> None:
     named = f"yarn.application.id={session}" if how.endswith("-D") else session
     elsewhere = {"TMPDIR": "/nonexistent", "HOME": str(alice.directory / "home")}
     ran = alice.flow("run", *how.split(), named, "squares.py", 3, environ=elsewhere)
@@ -156,7 +156,7 @@ def test_a_session_by_its_id(alice: User, session: str, how: str) -> None:
     assert "14" in ran.stdout.splitlines()
 
 
-def test_jobs_are_listed_and_cancelled(alice: User, session: str) -> None:
+def test_jobs_can_be_listed_and_canceled(alice: User, session: str) -> None:
     ran = alice.flow("run", "-d", "endless.py")
     assert ran.returncode == 0, ran.stderr
     job = job_of(ran.stdout)
@@ -172,7 +172,7 @@ def test_jobs_are_listed_and_cancelled(alice: User, session: str) -> None:
     wait_until(lambda: states()[job] == "CANCELED", "the job is cancelled")
 
 
-def test_queries_run_on_the_session(alice: User, session: str) -> None:
+def test_sql_queries_run_on_session(alice: User, session: str) -> None:
     query = "SELECT a, COUNT(*) AS n FROM (VALUES (1), (2), (1)) AS t(a) GROUP BY a"
     said = alice.flow("sql", "--json", "-e", "SET 'execution.runtime-mode' = 'batch'", "-e", query)
     assert said.returncode == 0, said.stderr
@@ -181,7 +181,7 @@ def test_queries_run_on_the_session(alice: User, session: str) -> None:
     assert session in said.stderr
 
 
-def test_a_list_needs_no_jvm_and_little_time(alice: User, session: str) -> None:
+def test_list_needs_no_jvm_and_little_cpu_time(alice: User, session: str) -> None:
     """`flow list` takes 0.5 s on an idle machine. The baseline is a typical HTTP client's
     imports.
     """
@@ -207,13 +207,13 @@ def processor_time(call: Callable[[], object]) -> float:
     return min(taken)
 
 
-def test_the_plan_of_a_program_needs_no_cluster(alice: User, session: str) -> None:
+def test_info_prints_plan_without_cluster(alice: User, session: str) -> None:
     shown = alice.flow("info", "--json", "-yid", session, "endless.py")
     assert shown.returncode == 0, shown.stderr
     assert json.loads(shown.stdout)["nodes"]
 
 
-def test_what_yarn_has(alice: User, session: str) -> None:
+def test_query_option_prints_yarn_resources(alice: User, session: str) -> None:
     shown = alice.yarn_session("-q")
     assert shown.returncode == 0, shown.stderr
     for word in ("NodeManagers in the cluster: ", "memory MiB", "vcores", "queue", "default"):
@@ -221,7 +221,7 @@ def test_what_yarn_has(alice: User, session: str) -> None:
     assert alice.flow("run", "-yq").stdout.startswith("NodeManagers in the cluster: ")
 
 
-def test_attaching_again_reads_commands(alice: User, session: str) -> None:
+def test_reattached_client_reads_commands_from_stdin(alice: User, session: str) -> None:
     """EOF does not stop the session. An unknown command prints the list of commands."""
     with started(alice, "yarn-session", "-id", session) as attached:
         assert attached.stdin and attached.stdout and attached.stderr
@@ -246,7 +246,7 @@ def test_attaching_again_reads_commands(alice: User, session: str) -> None:
         assert alice.hadoop.application(session)["state"] == "RUNNING"
 
 
-def test_files_that_are_shipped(alice: User, session: str) -> None:
+def test_shipped_files_are_in_container_working_directory(alice: User, session: str) -> None:
     """Both a directory and a file whose name has a space and a non-ASCII character are shipped."""
     [master] = alice.hadoop.processes(session, "flowyarn_engine.entrypoint.yarn.job_manager")
     there = Path(master.cwd())
@@ -254,7 +254,7 @@ def test_files_that_are_shipped(alice: User, session: str) -> None:
     assert (there / "one ü.txt").read_text() == "1"
 
 
-def test_an_attached_session_ends_with_its_command(hadoop: Hadoop) -> None:
+def test_attached_session_stops_on_ctrl_c(hadoop: Hadoop) -> None:
     """For other signals, see tests/unit/flowyarn/deployment/yarn/test_session.py."""
     user = hadoop.user(machine="attached")
     with started(user, "yarn-session", *SIZES, stderr=subprocess.DEVNULL) as attached:
@@ -269,7 +269,7 @@ def test_an_attached_session_ends_with_its_command(hadoop: Hadoop) -> None:
         assert "no cluster is named" in ran.stderr
 
 
-def test_an_attached_session_that_is_killed_says_so(hadoop: Hadoop) -> None:
+def test_attached_client_reports_killed_session(hadoop: Hadoop) -> None:
     user = hadoop.user(machine="bereft")
     with started(user, "yarn-session", *SIZES) as attached:
         assert attached.stdout
@@ -280,7 +280,7 @@ def test_an_attached_session_that_is_killed_says_so(hadoop: Hadoop) -> None:
         assert f"error: {application_id} has ended (KILLED)" in said
 
 
-def test_a_stale_properties_file_is_said_to_be_stale(hadoop: Hadoop) -> None:
+def test_stale_properties_file_is_reported(hadoop: Hadoop) -> None:
     user = hadoop.user(machine="stale")
     Path(user.work, "squares.py").write_text(SQUARES)
     application_id, _ = start_session(user)
@@ -294,7 +294,7 @@ def test_a_stale_properties_file_is_said_to_be_stale(hadoop: Hadoop) -> None:
     assert "5" in ran.stdout.splitlines()
 
 
-def test_who_loses_patience_leaves_nothing(hadoop: Hadoop) -> None:
+def test_ctrl_c_during_session_startup_kills_application(hadoop: Hadoop) -> None:
     user = hadoop.user(machine="hasty")
     before = [app["id"] for app in user.applications()]
     with started(user, "yarn-session", "-d", *SIZES) as starting:

@@ -46,7 +46,7 @@ def written(out: Path) -> list[int]:
     return sorted(int(line) for file in files for line in file.read_text().splitlines())
 
 
-def test_a_session_runs_jobs_and_is_gone_when_it_is_told_to(kubernetes: Kubernetes) -> None:
+def test_session_runs_jobs_and_leaves_nothing_after_deletion(kubernetes: Kubernetes) -> None:
     up = kubernetes.session()
     assert up.returncode == 0 and f"The session {kubernetes.cluster_id} is up" in up.stdout
     twice = kubernetes.session()
@@ -69,7 +69,7 @@ def test_a_session_runs_jobs_and_is_gone_when_it_is_told_to(kubernetes: Kubernet
 
 
 @pytest.mark.parametrize("replicas", [1, 2])
-def test_nothing_is_lost_whichever_pod_is_deleted(kubernetes: Kubernetes, replicas: int) -> None:
+def test_no_records_are_lost_when_pods_are_deleted(kubernetes: Kubernetes, replicas: int) -> None:
     count = 4000
     directory = kubernetes.shared
     storage = {
@@ -119,7 +119,7 @@ def has_checkpoint(kubernetes: Kubernetes) -> bool:
     return False
 
 
-def test_a_program_can_run_on_the_cluster_which_ends_with_it(kubernetes: Kubernetes) -> None:
+def test_application_cluster_shuts_down_when_program_ends(kubernetes: Kubernetes) -> None:
     out = kubernetes.shared / "out"
     path = program(kubernetes.shared, out=str(out))
     started = kubernetes.flow("run", f"local://{path}", target="application")
@@ -140,7 +140,7 @@ def events(kubernetes: Kubernetes) -> str:
     return kubectl("get", "events", "--field-selector", name)
 
 
-def test_a_taskmanager_that_takes_too_much_memory(kubernetes: Kubernetes) -> None:
+def test_taskmanager_out_of_memory_error_names_option(kubernetes: Kubernetes) -> None:
     assert kubernetes.session(taskmanager_memory_process_size="256m").returncode == 0
     path = program(kubernetes.shared, work="globals().setdefault('all', []).append(b'x' * 10**8)")
     done = kubernetes.flow("run", NO_RESTART, path)
@@ -157,7 +157,7 @@ def test_a_taskmanager_that_takes_too_much_memory(kubernetes: Kubernetes) -> Non
         ({"kubernetes_jobmanager_service__account": "default"}, "cannot get resource"),
     ],
 )
-def test_what_cannot_start_says_why_and_leaves_nothing(
+def test_failed_startup_reports_cause_and_leaves_no_resources(
     kubernetes: Kubernetes, options: dict[str, str], what: str
 ) -> None:
     done = kubernetes.session(**options)
@@ -166,7 +166,7 @@ def test_what_cannot_start_says_why_and_leaves_nothing(
     await_condition(lambda: not kubernetes.left())
 
 
-def test_a_quota(kubernetes: Kubernetes) -> None:
+def test_exceeded_quota_is_reported(kubernetes: Kubernetes) -> None:
     kubectl("create", "namespace", kubernetes.cluster_id)
     try:
         kubectl("create", "quota", "few", "-n", kubernetes.cluster_id, "--hard=pods=0")
@@ -179,7 +179,7 @@ def test_a_quota(kubernetes: Kubernetes) -> None:
         kubectl("delete", "namespace", kubernetes.cluster_id, "--wait=false")
 
 
-def test_who_may_not(kubernetes: Kubernetes, tmp_path: Path) -> None:
+def test_missing_permission_is_reported(kubernetes: Kubernetes, tmp_path: Path) -> None:
     """The client uses a service account that has no permissions."""
     token = kubectl("create", "token", "default").strip()
     config = json.loads(kubectl("config", "view", "--raw", "-o", "json"))

@@ -26,21 +26,21 @@ class Lookup(AsyncFunction):
 
 
 @pytest.mark.parametrize("ordered", [False, True])
-def test_lookups(env, collect, ordered) -> None:
+def test_async_lookup_emits_all_results(env, collect, ordered) -> None:
     numbers = env.from_collection(list(range(40)))
     wait = AsyncDataStream.ordered_wait if ordered else AsyncDataStream.unordered_wait
     found = collect(wait(numbers, Lookup(), LONG, 10, Types.STRING()))
     assert found == sorted(f"user-{n}" for n in range(40) if n % 7)
 
 
-def test_ordered_results_keep_the_order(env) -> None:
+def test_ordered_wait_preserves_input_order(env) -> None:
     numbers = env.from_collection(list(range(1, 40)))
     stream = AsyncDataStream.ordered_wait(numbers, Lookup(), LONG, 5).set_parallelism(1)
     with stream.execute_and_collect() as found:
         assert list(found) == [f"user-{n}" for n in range(1, 40) if n % 7]
 
 
-def test_on_a_keyed_stream(env, collect) -> None:
+def test_async_function_accepts_keyed_stream(env, collect) -> None:
     keyed = env.from_collection([1, 2, 3]).key_by(lambda n: n % 2)
     assert collect(AsyncDataStream.unordered_wait(keyed, Lookup(), LONG)) == [
         "user-1",
@@ -49,7 +49,7 @@ def test_on_a_keyed_stream(env, collect) -> None:
     ]
 
 
-def test_timeouts(env, collect) -> None:
+def test_timeout_method_provides_fallback_result(env, collect) -> None:
     class Slow(AsyncFunction):
         async def async_invoke(self, value):
             await asyncio.sleep(3600)
@@ -61,7 +61,7 @@ def test_timeouts(env, collect) -> None:
     assert collect(stream) == [-1, -2]
 
 
-def test_retries(env, collect) -> None:
+def test_failed_invocations_are_retried(env, collect) -> None:
     class Flaky(AsyncFunction):
         def open(self, runtime_context):
             self.tries = {}
@@ -78,7 +78,7 @@ def test_retries(env, collect) -> None:
     assert found == [(1, 3), (2, 3)]
 
 
-def test_an_error_fails_the_job_and_names_it(env, collect) -> None:
+def test_async_error_fails_job_with_its_message(env, collect) -> None:
     async def fail(value):
         raise ValueError("the service says no")
 

@@ -43,7 +43,7 @@ def actions(env):
     return env.from_collection(ACTIONS).assign_timestamps_and_watermarks(strategy)
 
 
-def test_a_loop_and_what_follows(env, collect) -> None:
+def test_greedy_loop_followed_by_next_pattern(env, collect) -> None:
     fails = Pattern.begin("fail").where(is_action("fail")).times_or_more(3).consecutive().greedy()
     pattern = fails.next("login").where(is_action("login"))
     matches = CEP.pattern(actions(env).key_by(lambda event: event[0]), pattern)
@@ -51,7 +51,7 @@ def test_a_loop_and_what_follows(env, collect) -> None:
     assert collect(made) == [[2, 4, 6]]
 
 
-def test_a_side_output_of_parts(env, collect) -> None:
+def test_timed_out_partial_matches_go_to_side_output(env, collect) -> None:
     pattern = Pattern.begin("login").where(is_action("login"))
     pattern = pattern.followed_by("buy").where(is_action("buy")).within(10_000)
     matches = CEP.pattern(actions(env).key_by(lambda event: event[0]), pattern)
@@ -60,7 +60,7 @@ def test_a_side_output_of_parts(env, collect) -> None:
     assert collect(both) == ["ann bought", "bob until 17000", "eve until 18000"]
 
 
-def test_without_a_key_all_events_are_one_sequence(env, collect) -> None:
+def test_non_keyed_stream_is_matched_as_one_sequence(env, collect) -> None:
     pattern = Pattern.begin("buy").where(is_action("buy")).next("other")
     made = CEP.pattern(actions(env), pattern).select(lambda match: match["other"][0][0])
     assert collect(made) == ["bob"]

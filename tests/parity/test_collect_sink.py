@@ -9,7 +9,7 @@ from flowyarn.testing.test_case_utils import PyFlinkStreamingTestCase
 PAIR = Types.ROW([Types.SHORT(), Types.STRING()])
 
 
-def test_each_sink_has_its_records(env) -> None:
+def test_each_sink_collects_its_own_records(env) -> None:
     rows, lengths = CollectSink(), CollectSink()
     pairs = env.from_collection([(1, "a"), (-25536, None)], PAIR)
     pairs.sink_to(rows)
@@ -22,7 +22,7 @@ def test_each_sink_has_its_records(env) -> None:
 
 
 class TestSuitesWrittenForPyFlink(PyFlinkStreamingTestCase):
-    def test_there_is_an_environment(self) -> None:
+    def test_base_class_provides_environment(self) -> None:
         sink = CollectSink()
         self.env.from_collection([3, 1, 2]).map(lambda n: -n).add_sink(sink)
         self.env.execute()

@@ -30,7 +30,7 @@ def test_word_count(env, tmp_path):
     assert written == ["be 2", "not 1", "or 1", "to 2"]
 
 
-def test_groups(pairs):
+def test_grouped_operations(pairs):
     by_letter = pairs.group_by(0)
     assert sorted(by_letter.sum(1).collect()) == [("a", 4), ("b", 2), ("c", 2)]
     assert sorted(by_letter.max_by(1).collect()) == [("a", 3), ("b", 2), ("c", 2)]
@@ -41,7 +41,7 @@ def test_groups(pairs):
     assert sorted(both.collect()) == [("a", 4, 2), ("b", 2, 1), ("c", 2, 1)]
 
 
-def test_everything(pairs):
+def test_ungrouped_operations(pairs):
     assert [one[1] for one in pairs.sum(1).collect()] == [8]
     assert pairs.aggregate("max", 1).collect()[0][1] == 3
     assert pairs.count() == 4
@@ -62,7 +62,7 @@ def test_join_and_cross(env, pairs):
     assert pairs.cross(names).count() == 8
 
 
-def test_csv(env, tmp_path):
+def test_read_csv_file(env, tmp_path):
     (tmp_path / "in.csv").write_text("word,n\nto,1\nbe,2\nto,3\n", encoding="utf-8")
     data = env.read_csv_file(
         str(tmp_path / "in.csv"), [Types.STRING(), Types.INT()], ignore_first_line=True

@@ -59,13 +59,13 @@ class CountWindowAverage(FlatMapFunction):
             yield value[0], total // count
 
 
-def test_average_of_two(env, collect) -> None:
+def test_count_window_average(env, collect) -> None:
     pairs = env.from_collection([(1, 3), (1, 5), (1, 7), (1, 4), (1, 2)])
     averages = pairs.key_by(lambda row: row[0]).flat_map(CountWindowAverage())
     assert collect(averages) == [(1, 4), (1, 5)]
 
 
-def test_a_sink_by_its_first_names(env, tmp_path) -> None:
+def test_file_sink_accepts_legacy_class_names(env, tmp_path) -> None:
     """The 1.12 documentation used these names, and old programs still do."""
     rows = env.from_collection([(1, "a")], Types.ROW([Types.INT(), Types.STRING()]))
     sink = StreamingFileSink.for_row_format(str(tmp_path / "out"), SimpleStringEncoder()).build()
@@ -80,7 +80,7 @@ class Lines(socketserver.BaseRequestHandler):
         self.request.sendall(b"to be\nor not\n")
 
 
-def test_lines_that_reach_behind_the_api(env, collect) -> None:
+def test_common_uses_of_pyflink_java_internals_work(env, collect) -> None:
     j_env = env._j_stream_execution_environment
     config = Configuration(j_configuration=get_j_env_configuration(j_env))
     config.set_integer("python.fn-execution.bundle.size", 10)
@@ -92,7 +92,7 @@ def test_lines_that_reach_behind_the_api(env, collect) -> None:
         server.shutdown()
 
 
-def test_a_table_as_source(env, collect) -> None:
+def test_datagen_table_converts_to_data_stream(env, collect) -> None:
     tables = StreamTableEnvironment.create(env)
     schema = Schema.new_builder().column("word_id", DataTypes.INT()).build()
     source = TableDescriptor.for_connector("datagen").schema(schema)
@@ -103,7 +103,7 @@ def test_a_table_as_source(env, collect) -> None:
     assert collect(words.map(lambda row: "abcd"[row.word_id])) == ["a", "b", "c", "d"]
 
 
-def test_a_table_that_is_written(env, parallelism, capfd) -> None:
+def test_data_stream_is_inserted_into_print_table(env, parallelism, capfd) -> None:
     tables = StreamTableEnvironment.create(env)
     tables.execute_sql("CREATE TABLE sink (a INT, b VARCHAR) WITH ('connector' = 'print')")
     pairs = env.from_collection([(1, "a"), (2, None)], Types.TUPLE([Types.INT(), Types.STRING()]))
@@ -113,7 +113,7 @@ def test_a_table_that_is_written(env, parallelism, capfd) -> None:
 
 
 @pytest.mark.parametrize("form", ["csv", "parquet"])
-def test_tables_in_files(env, collect, tmp_path, form) -> None:
+def test_filesystem_table_round_trip(env, collect, tmp_path, form) -> None:
     tables = StreamTableEnvironment.create(env)
     columns = f"(a BIGINT, b STRING) WITH ('connector'='filesystem', 'path'='{tmp_path}/t'"
     tables.execute_sql(f"CREATE TABLE results {columns}, 'format'='{form}')")
@@ -123,7 +123,7 @@ def test_tables_in_files(env, collect, tmp_path, form) -> None:
     assert [(row.a, row.b) for row in rows] == [(1, "Hi"), (2, "Hello")]
 
 
-def test_lines_of_text_are_a_table(env, collect, tmp_path) -> None:
+def test_raw_format_reads_and_writes_lines(env, collect, tmp_path) -> None:
     tables = StreamTableEnvironment.create(env)
     (tmp_path / "in.txt").write_text("to be, or\r\n\nnot to be")
     for name in ("in.txt", "out"):

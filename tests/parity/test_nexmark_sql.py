@@ -229,7 +229,7 @@ def plain(value: Any) -> Any:
 
 
 @pytest.mark.parametrize("name", QUERIES)
-def test_the_answers_are_duckdbs(
+def test_query_results_match_duckdb(
     name: str, tables: TableEnvironment, database: duckdb.DuckDBPyConnection
 ) -> None:
     found: Counter[tuple[Any, ...]] = Counter()

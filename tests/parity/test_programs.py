@@ -91,7 +91,7 @@ class TestWordCount:
     def test_sum(self, words, collect):
         self.check(collect(words.key_by(0).sum(1)))
 
-    def test_rows_by_name(self, words, collect):
+    def test_key_by_and_sum_by_field_name(self, words, collect):
         named = Types.ROW_NAMED(["word", "count"], [Types.STRING(), Types.INT()])
         rows = words.map(lambda pair: Row(*pair), output_type=named)
         counts = collect(rows.key_by("word").sum("count"))
@@ -109,13 +109,13 @@ class TestWordCount:
 
         self.check(collect(words.key_by(lambda pair: pair[0]).process(Count(), WORD)))
 
-    def test_batch_gives_final_counts(self, env, words, collect):
+    def test_batch_mode_emits_only_final_counts(self, env, words, collect):
         env.set_runtime_mode(RuntimeExecutionMode.BATCH)
         counts = dict(collect(words.key_by(0).sum(1)))
         assert counts["to"] == counts["be"] == 3
         assert len(counts) == 8
 
-    def test_columns(self, words, collect):
+    def test_map_batches(self, words, collect):
         def upper(batch):
             import pyarrow.compute as pc
 
@@ -137,7 +137,7 @@ class TestRecordByRecord:
         stream = env.from_collection(texts).map(add_one).filter(lambda data: data["id"] > 2)
         assert collect(stream.map(lambda data: data["tel"]["number"])) == [20, 30]
 
-    def test_classes_with_arguments(self, env, collect):
+    def test_function_classes_with_constructor_arguments(self, env, collect):
         class Times(MapFunction):
             def __init__(self, factor):
                 self.factor = factor
@@ -165,7 +165,7 @@ class TestRecordByRecord:
             30,
         ]
 
-    def test_rich_functions_know_where_they_run(self, env, parallelism, collect):
+    def test_rich_function_has_runtime_context(self, env, parallelism, collect):
         class Where(RichMapFunction):
             def open(self, runtime_context):
                 super().open(runtime_context)
@@ -192,7 +192,7 @@ class TestRecordByRecord:
             (Types.TUPLE([Types.STRING(), Types.INT()]), ("id", 3_000_000_000)),
         ],
     )
-    def test_a_number_too_large_for_its_declared_type_fails(self, env, collect, declared, value):
+    def test_number_too_large_for_declared_type_fails(self, env, collect, declared, value):
         with pytest.raises(JobFailedError, match="does not fit") as caught:
             collect(env.from_collection([0]).map(lambda _: value, output_type=declared))
         assert "operator 'Map'" in str(caught.value)
@@ -243,7 +243,9 @@ class TestDeclaredTypes:
         lines = [json.dumps({"id": f"v{i}", "at": {"x": i}, "delay": i}) for i in range(20)]
         return env.from_collection(lines).map(json.loads, output_type=self.TEXTS)
 
-    def test_functions_get_what_is_of_another_type(self, parsed, collect, capfd, caplog):
+    def test_functions_receive_records_that_violate_declared_type(
+        self, parsed, collect, capfd, caplog
+    ):
         row = Types.ROW_NAMED(["id", "delay"], [Types.STRING(), Types.FLOAT()])
         late = (
             parsed.filter(lambda record: record["at"]["x"] > 17)
@@ -256,21 +258,21 @@ class TestDeclaredTypes:
         said = caplog.text + capfd.readouterr().err
         assert said.count("records that are not of its declared type") == 1
 
-    def test_a_number_too_large_is_kept_or_refused(self, env, collect):
+    def test_oversized_number_passes_through_map_but_fails_in_sum(self, env, collect):
         numbers = env.from_collection([3_000_000_000] * 2).map(lambda n: n, output_type=Types.INT())
         assert collect(numbers.map(lambda n: n + 1)) == [3_000_000_001] * 2
         assert collect(numbers.rebalance().map(lambda n: n + 1)) == [3_000_000_001] * 2
         with pytest.raises(JobFailedError, match="3000000000 does not fit"):
             collect(numbers.key_by(lambda n: 0).sum())
 
-    def test_a_sink_needs_the_type_whoever_passes_the_records_on(self, parsed, collect):
+    def test_sink_enforces_type_declared_by_upstream_operator(self, parsed, collect):
         with pytest.raises(JobFailedError, match="operator 'Map' emitted a record") as caught:
             collect(parsed.filter(lambda record: True))
         assert "(dict) in [1] is not of type String" in str(caught.value)
 
 
 class TestPartitioning:
-    def test_custom(self, env, collect):
+    def test_custom_partitioner(self, env, collect):
         class ByValue(Partitioner):
             def partition(self, key, num_partitions):
                 return key % num_partitions
@@ -287,12 +289,12 @@ class TestPartitioning:
         assert all(collect(numbers.partition_custom(ByValue(), abs).map(Index())))
 
     @pytest.mark.parametrize("method", ["shuffle", "rebalance", "rescale", "global_"])
-    def test_nothing_is_lost(self, env, collect, method):
+    def test_repartitioning_loses_no_records(self, env, collect, method):
         numbers = env.from_collection(range(100), Types.INT())
         made = collect(getattr(numbers, method)().map(lambda n: n))
         assert sorted(made) == list(range(100))
 
-    def test_broadcast_reaches_all(self, env, parallelism, collect):
+    def test_broadcast_reaches_all_subtasks(self, env, parallelism, collect):
         made = collect(env.from_collection([1, 2]).broadcast().map(lambda n: n))
         assert made == [1] * parallelism + [2] * parallelism
 
@@ -306,7 +308,7 @@ class TestPartitioning:
 
 
 class TestState:
-    def test_list_map_and_reducing(self, env, collect):
+    def test_list_map_and_reducing_state(self, env, collect):
         class All(KeyedProcessFunction):
             def open(self, runtime_context):
                 strings, ints = Types.STRING(), Types.INT()
@@ -329,7 +331,7 @@ class TestState:
             ("b", [5], ["5"], 5),
         ]
 
-    def test_a_keyed_map_has_state(self, env, collect):
+    def test_keyed_map_can_use_state(self, env, collect):
         class Number(MapFunction):
             def open(self, runtime_context):
                 self.last = runtime_context.get_state(ValueStateDescriptor("n", Types.INT()))
@@ -463,7 +465,7 @@ class TestWindows:
             ("s2", 5000, 10000, 10.0),
         ]
 
-    def test_apply_on_sliding(self, keyed, collect):
+    def test_apply_on_sliding_windows(self, keyed, collect):
         class Size(WindowFunction[tuple, tuple, str, TimeWindow]):
             def apply(self, key, window, inputs):
                 return [(key, window.start, len(list(inputs)))]
@@ -493,7 +495,7 @@ class TestWindows:
         hottest = sessions.reduce(lambda a, b: a if a[2] >= b[2] else b)
         assert ("s1", 3, 31.0) in collect(hottest)
 
-    def test_counts_triggers_and_evictors(self, keyed, collect):
+    def test_count_windows_triggers_and_evictors(self, keyed, collect):
         class Values(WindowFunction):
             def apply(self, key, window, inputs):
                 return [(key, [one[1] for one in inputs])]
@@ -506,7 +508,7 @@ class TestWindows:
         assert ("s1", [12]) in made
         assert all(len(values) == 1 for _, values in made)
 
-    def test_sum_over_all(self, readings, collect):
+    def test_window_all_sum(self, readings, collect):
         five = TumblingEventTimeWindows.of(Time.seconds(5))
         made = collect(readings.window_all(five).sum(2))
         assert sorted(one[2] for one in made) == [5.0, 10.0, 86.5]
@@ -529,7 +531,7 @@ class TestSourcesAndSinks:
     def test_sequence(self, env, collect):
         assert sorted(collect(env.from_sequence(1, 50))) == list(range(1, 51))
 
-    def test_files(self, env, tmp_path):
+    def test_file_sources_and_sinks(self, env, tmp_path):
         (tmp_path / "in").write_text("one two\ntwo\n", encoding="utf-8")
         lines = env.read_text_file(str(tmp_path / "in"))
         pairs = lines.flat_map(lambda line: [(word, 1) for word in line.split()], WORD)
@@ -542,7 +544,7 @@ class TestSourcesAndSinks:
         assert sorted(written) == ["one,1", "two,1", "two,2"]
         assert sorted((tmp_path / "copy").read_text().splitlines()) == ["one two", "two"]
 
-    def test_a_sink_function(self, env, tmp_path):
+    def test_sink_function(self, env, tmp_path):
         class Append(SinkFunction):
             def __init__(self, path):
                 self.path = path

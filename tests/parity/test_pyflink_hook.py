@@ -47,7 +47,7 @@ class StateTests(PyFlinkStreamingTestCase):
 
 
 @pytest.mark.integration
-def test_a_test_of_pyflinks_runs_unchanged(tmp_path: Path) -> None:
+def test_pyflink_test_runs_unchanged(tmp_path: Path) -> None:
     tests = tmp_path / "pyflink" / "datastream" / "tests"
     tests.mkdir(parents=True)
     (tests / "__init__.py").touch()

@@ -36,5 +36,5 @@ def test_random_queries(seed: int, wanted: Wanted) -> None:
 
 
 @pytest.mark.parametrize(("relation", "entry"), [(GroupAggregate, "order"), (Rank, "keys")])
-def test_a_relation_that_promises_too_much_is_found(relation: type[Relation], entry: str) -> None:
+def test_relation_claiming_false_property_is_detected(relation: type[Relation], entry: str) -> None:
     assert entry in found(relation, entry, queries=30)

@@ -147,7 +147,9 @@ def duck() -> Iterator[duckdb.DuckDBPyConnection]:
         yield found
 
 
-def test_functions_with_over(tables: TableEnvironment, duck: duckdb.DuckDBPyConnection) -> None:
+def test_over_window_functions_match_duckdb(
+    tables: TableEnvironment, duck: duckdb.DuckDBPyConnection
+) -> None:
     # Use a single query, because one job per function would take a minute.
     query = f"SELECT id, {', '.join(CALLS)} FROM t"
     found = sorted([tuple(row) for row in tables.execute_sql(query).collect()])
@@ -157,12 +159,14 @@ def test_functions_with_over(tables: TableEnvironment, duck: duckdb.DuckDBPyConn
 
 
 @pytest.mark.parametrize("query", [*QUERIES, *JOINED])
-def test_queries(query: str, tables: TableEnvironment, duck: duckdb.DuckDBPyConnection) -> None:
+def test_batch_queries_match_duckdb(
+    query: str, tables: TableEnvironment, duck: duckdb.DuckDBPyConnection
+) -> None:
     found = sorted([tuple(row) for row in tables.execute_sql(query).collect()], key=repr)
     assert found == sorted(duck.execute(query).fetchall(), key=repr)
 
 
-def test_joined_queries_of_streams(duck: duckdb.DuckDBPyConnection) -> None:
+def test_joined_subqueries_match_duckdb_in_streaming_mode(duck: duckdb.DuckDBPyConnection) -> None:
     for number, query in enumerate(JOINED):
         streaming = session(EnvironmentSettings.in_streaming_mode())
         streaming.get_config().set("parallelism.default", str(number % 3 + 1))
@@ -186,7 +190,7 @@ def test_joined_queries_of_streams(duck: duckdb.DuckDBPyConnection) -> None:
         ("UPPER(k) OVER (ORDER BY ts)", "UPPER with OVER is not supported"),
     ],
 )
-def test_refused_where_rows_go_on_coming(call: str, reason: str) -> None:
+def test_unsupported_over_windows_are_rejected_in_streaming_mode(call: str, reason: str) -> None:
     streaming = TableEnvironment.create(EnvironmentSettings.in_streaming_mode())
     rows = streaming.from_elements(readings(), DataTypes.ROW(COLUMNS))
     streaming.create_temporary_view("t", rows)

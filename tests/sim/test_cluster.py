@@ -13,7 +13,7 @@ SEEDS = int(os.environ.get("FLOW_SIM_SEEDS", "200"))
 
 
 @pytest.mark.parametrize("seed", range(SEEDS))
-def test_whatever_happens_jobs_end_for_the_right_reason(seed: int) -> None:
+def test_jobs_end_for_expected_reason_under_random_faults(seed: int) -> None:
     world = World(seed)
     try:
         world.run()
@@ -23,11 +23,11 @@ def test_whatever_happens_jobs_end_for_the_right_reason(seed: int) -> None:
 
 
 @pytest.mark.parametrize("seed", range(SEEDS))
-def test_jobs_outlive_their_job_manager(seed: int) -> None:
+def test_jobs_survive_job_manager_failover(seed: int) -> None:
     FailoverWorld(seed).run()
 
 
-def test_a_seed_replays_exactly() -> None:
+def test_simulation_is_deterministic_for_same_seed() -> None:
     first, second = World(7), World(7)
     first.run()
     second.run()

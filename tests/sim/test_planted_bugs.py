@@ -14,7 +14,7 @@ BUGS = PLANTED_BUGS | CHECKPOINT_BUGS
 
 @pytest.mark.parametrize("bug", BUGS)
 @pytest.mark.slow
-def test_it_is_found(bug: str, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_simulation_finds_planted_bug(bug: str, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(*BUGS[bug])
     for seed in range(SEEDS):
         try:
@@ -24,5 +24,5 @@ def test_it_is_found(bug: str, monkeypatch: pytest.MonkeyPatch) -> None:
     pytest.fail(f"{bug} was not found in {SEEDS} seeds")
 
 
-def test_there_are_twenty_of_them() -> None:
+def test_planted_bug_list_has_at_least_twenty_entries() -> None:
     assert len(BUGS) >= 20

@@ -13,7 +13,7 @@ SEEDS = int(os.environ.get("FLOW_SIM_SEEDS", "200"))
 
 
 @pytest.mark.parametrize("seed", range(SEEDS))
-def test_whatever_happens_each_record_is_committed_once(seed: int) -> None:
+def test_records_are_committed_exactly_once_under_random_faults(seed: int) -> None:
     world = World(seed)
     try:
         world.run()
@@ -24,7 +24,7 @@ def test_whatever_happens_each_record_is_committed_once(seed: int) -> None:
 
 @pytest.mark.parametrize("bug", STREAM_BUGS)
 @pytest.mark.slow
-def test_a_planted_bug_is_found(bug: str, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_stream_simulation_finds_planted_bug(bug: str, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(*STREAM_BUGS[bug])
     for seed in range(200):
         try:

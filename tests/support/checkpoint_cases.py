@@ -57,7 +57,7 @@ class Place:
 # ------------------------------------------------------------------------------------ files
 
 
-def test_a_file_is_read_as_it_was_written(place: Place) -> None:
+def test_file_round_trips_and_supports_seek(place: Place) -> None:
     path, pieces = place.path("a.state"), [bytes([one]) * 100_000 for one in range(30)]
     with place.files.open_new(path) as file:
         for piece in pieces:
@@ -71,7 +71,7 @@ def test_a_file_is_read_as_it_was_written(place: Place) -> None:
     assert place.files.read(path) == b"".join(pieces)
 
 
-def test_nothing_is_written_where_a_directory_is_missing(place: Place) -> None:
+def test_write_fails_if_parent_directory_is_missing(place: Place) -> None:
     files, missing = place.files, place.path("missing", "new")
     files.create(place.path("a"), b"")
     for change in (
@@ -86,7 +86,7 @@ def test_nothing_is_written_where_a_directory_is_missing(place: Place) -> None:
     assert files.names(place.path("missing")) == []
 
 
-def test_nothing_is_replaced(place: Place) -> None:
+def test_existing_path_is_never_overwritten(place: Place) -> None:
     files, old, directory = place.files, place.path("old"), place.path("directory")
     files.create(old, b"old")
     files.create(place.path("a"), b"a")
@@ -107,7 +107,7 @@ def test_nothing_is_replaced(place: Place) -> None:
     assert files.names(directory) == []
 
 
-def test_a_directory_is_renamed_with_all_that_it_holds(place: Place) -> None:
+def test_rename_moves_directory_with_contents(place: Place) -> None:
     files = place.files
     files.make_directories(place.path("old", "empty"))
     files.make_directories(place.path("old", "empty"))
@@ -121,7 +121,7 @@ def test_a_directory_is_renamed_with_all_that_it_holds(place: Place) -> None:
         files.rename(place.path("old"), place.path("newer"))
 
 
-def test_what_is_removed_is_gone_and_nothing_else(place: Place) -> None:
+def test_remove_deletes_only_the_given_path(place: Place) -> None:
     files = place.files
     for name in ("1-1", "1-10"):
         files.create(place.path(name), b"")
@@ -138,7 +138,7 @@ def test_what_is_removed_is_gone_and_nothing_else(place: Place) -> None:
 # ------------------------------------------------------------------------------------ the store
 
 
-def test_a_checkpoint_is_there_when_it_is_published(place: Place) -> None:
+def test_checkpoint_is_complete_once_published(place: Place) -> None:
     checkpoints = place.submitted()
     checkpoints.make_directory(1)
     assert checkpoints.stored() == [StoredCheckpoint(1, complete=False)]
@@ -150,7 +150,7 @@ def test_a_checkpoint_is_there_when_it_is_published(place: Place) -> None:
     assert checkpoints.read(1) == b"metadata"
 
 
-def test_a_savepoint_is_a_copy_that_nothing_changes(place: Place) -> None:
+def test_savepoint_is_independent_copy_of_checkpoint(place: Place) -> None:
     checkpoints = place.submitted()
     place.take(checkpoints, 1)
     checkpoints.make_directory(2)
@@ -167,7 +167,7 @@ def test_a_savepoint_is_a_copy_that_nothing_changes(place: Place) -> None:
     assert place.files.names(place.path("savepoints")) == []
 
 
-def test_a_savepoint_is_made_of_a_table_and_read_as_one(place: Place) -> None:
+def test_savepoint_round_trips_arrow_table(place: Place) -> None:
     table = pa.table({"key": ["a", "b"], "value": [1, 2]})
     writer = SavepointWriter.new_savepoint()
     writer.with_state("counts", ValueStateDescriptor("count", Types.LONG()), table)
@@ -180,7 +180,7 @@ def test_a_savepoint_is_made_of_a_table_and_read_as_one(place: Place) -> None:
         assert parquet.read_table(file).sort_by("key") == table
 
 
-def test_only_savepoints_are_disposed_of(place: Place) -> None:
+def test_dispose_rejects_directories_that_are_not_savepoints(place: Place) -> None:
     checkpoints = place.submitted()
     checkpoints.make_directory(1)
     checkpoints.publish(1, metadata.write(CheckpointMetadata(checkpoint_id=1)))
@@ -191,7 +191,7 @@ def test_only_savepoints_are_disposed_of(place: Place) -> None:
     assert checkpoints.stored() == [StoredCheckpoint(1, complete=True)]
 
 
-def test_a_deposed_leader_changes_nothing(place: Place) -> None:
+def test_deposed_leader_cannot_modify_store(place: Place) -> None:
     old = place.submitted()
     place.take(old, 1)
     old.make_directory(2)
@@ -207,7 +207,7 @@ def test_a_deposed_leader_changes_nothing(place: Place) -> None:
         place.store(epoch=2).take_over()
 
 
-def test_a_deposed_leader_deletes_nothing(place: Place) -> None:
+def test_deposed_leader_cannot_delete_checkpoints(place: Place) -> None:
     if isinstance(place.files, ObjectFiles):
         pytest.skip("needs atomic renames, which object stores lack")
     old = place.submitted()
@@ -219,12 +219,12 @@ def test_a_deposed_leader_deletes_nothing(place: Place) -> None:
     assert [one.checkpoint_id for one in old.stored()] == [1, 2]
 
 
-def test_a_job_that_has_ended_has_no_leader(place: Place) -> None:
+def test_take_over_fails_after_job_has_ended(place: Place) -> None:
     with pytest.raises(NotLeaderError, match="the job has ended"):
         place.store().take_over()
 
 
-def test_a_renaming_that_was_given_up_comes_too_late(place: Place) -> None:
+def test_abandoned_rename_fails_after_checkpoint_is_settled(place: Place) -> None:
     class Late:
         def __getattr__(self, name: str) -> Any:
             return getattr(place.files, name)
@@ -251,7 +251,7 @@ def sharing(checkpoint_id: int, *files: str) -> bytes:
     return metadata.write(content)
 
 
-def test_a_shared_file_goes_with_the_last_checkpoint_that_has_it(place: Place) -> None:
+def test_shared_file_is_deleted_with_last_referencing_checkpoint(place: Place) -> None:
     checkpoints = place.submitted()
     shared = place.path("job", "shared")
 
@@ -273,7 +273,7 @@ def test_a_shared_file_goes_with_the_last_checkpoint_that_has_it(place: Place) -
     assert place.files.names(place.directory) == []
 
 
-def test_a_deposed_leader_deletes_no_shared_file(place: Place) -> None:
+def test_deposed_leader_cannot_delete_shared_files(place: Place) -> None:
     if isinstance(place.files, ObjectFiles):
         pytest.skip("needs atomic renames, which object stores lack")
     old = place.submitted()
@@ -287,7 +287,7 @@ def test_a_deposed_leader_deletes_no_shared_file(place: Place) -> None:
     assert place.files.exists(new)
 
 
-def test_a_checkpoint_whose_shared_files_are_gone_is_not_whole(place: Place) -> None:
+def test_checkpoint_with_missing_shared_files_is_rejected(place: Place) -> None:
     checkpoints = place.submitted()
     checkpoints.make_directory(1)
     place.files.create(place.path("job", "shared", "1-a"), b"")

@@ -53,7 +53,7 @@ def each_failure(place: Place) -> Iterator[tuple[Place, FailingFiles]]:
                 break
 
 
-def test_whatever_fails_a_job_can_be_submitted_again(place: Place) -> None:
+def test_submit_can_be_retried_after_any_failure(place: Place) -> None:
     for one, files in each_failure(place):
         first = one.store(files=files)
         try:
@@ -63,7 +63,7 @@ def test_whatever_fails_a_job_can_be_submitted_again(place: Place) -> None:
         one.take(one.store(), 1)
 
 
-def test_whatever_fails_a_publication_can_be_settled(place: Place) -> None:
+def test_publish_can_be_settled_after_any_failure(place: Place) -> None:
     outcomes = set()
     for one, files in each_failure(place):
         checkpoints = one.submitted()
@@ -79,7 +79,7 @@ def test_whatever_fails_a_publication_can_be_settled(place: Place) -> None:
     assert outcomes == {True, False}
 
 
-def test_whatever_fails_the_newest_stays_and_the_next_sweep_deletes_the_rest(place: Place) -> None:
+def test_failed_sweep_keeps_newest_checkpoint_and_retry_deletes_rest(place: Place) -> None:
     for one, files in each_failure(place):
         checkpoints = one.submitted()
         one.take(checkpoints, 1)
@@ -94,7 +94,7 @@ def test_whatever_fails_the_newest_stays_and_the_next_sweep_deletes_the_rest(pla
         assert one.files.names(one.path("job", "leader-1")) == []
 
 
-def test_whatever_fails_the_mark_of_what_is_committed_is_made(place: Place) -> None:
+def test_mark_committed_can_be_retried_after_any_failure(place: Place) -> None:
     for one, files in each_failure(place):
         one.take(one.submitted(), 1)
         marking = one.store(files=files)
@@ -105,7 +105,7 @@ def test_whatever_fails_the_mark_of_what_is_committed_is_made(place: Place) -> N
         assert one.store().stored() == [StoredCheckpoint(1, complete=True, committed=True)]
 
 
-def test_whatever_fails_what_is_there_of_a_savepoint_is_discarded(place: Place) -> None:
+def test_partial_savepoint_can_be_discarded_after_any_failure(place: Place) -> None:
     for one, files in each_failure(place):
         checkpoints = one.submitted()
         checkpoints.make_directory(1)
@@ -121,7 +121,7 @@ def test_whatever_fails_what_is_there_of_a_savepoint_is_discarded(place: Place) 
             assert one.files.read(one.path("savepoint", "_metadata")) == b"metadata"
 
 
-def test_whatever_fails_taking_over_can_be_repeated(place: Place) -> None:
+def test_take_over_can_be_retried_after_any_failure(place: Place) -> None:
     for one, files in each_failure(place):
         one.take(one.submitted(), 1)
         one.files.create(one.path("job", "leader-1", "1-2"), b"begun")
@@ -134,7 +134,7 @@ def test_whatever_fails_taking_over_can_be_repeated(place: Place) -> None:
         assert one.files.names(one.path("job", "leader-2")) == []
 
 
-def test_whatever_fails_removing_a_job_can_be_repeated(place: Place) -> None:
+def test_remove_job_can_be_retried_after_any_failure(place: Place) -> None:
     for one, files in each_failure(place):
         one.take(one.submitted(), 1)
         ending = one.store(files=files)
@@ -145,7 +145,7 @@ def test_whatever_fails_removing_a_job_can_be_repeated(place: Place) -> None:
         assert not one.files.exists(one.path("job"))
 
 
-def test_whatever_fails_the_last_checkpoint_outlives_the_job(place: Place) -> None:
+def test_retain_keeps_last_checkpoint_after_any_failure(place: Place) -> None:
     for one, files in each_failure(place):
         checkpoints = one.submitted()
         one.take(checkpoints, 1)

@@ -49,7 +49,7 @@ def has_checkpoint(place: Place, job: str) -> bool:
 
 
 @pytest.mark.parametrize("backend", ["hashmap", "rocksdb"])
-def test_a_job_goes_on_from_its_checkpoint(place: Place, tmp_path: Path, backend: str) -> None:
+def test_job_recovers_from_checkpoint(place: Place, tmp_path: Path, backend: str) -> None:
     checkpoints, out = place.path("jobs"), tmp_path / "out"
     options = Configuration()
     options.set_string("execution.checkpointing.dir", checkpoints)
@@ -73,7 +73,7 @@ def test_a_job_goes_on_from_its_checkpoint(place: Place, tmp_path: Path, backend
     await_condition(lambda: place.files.names(checkpoints) == [])
 
 
-def test_a_failed_job_is_debugged_from_its_checkpoints(place: Place, tmp_path: Path) -> None:
+def test_failed_job_can_be_debugged_from_checkpoint(place: Place, tmp_path: Path) -> None:
     checkpoints = place.path("jobs")
     options = Configuration()
     options.set_string("execution.checkpointing.dir", checkpoints)

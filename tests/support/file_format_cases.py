@@ -100,14 +100,14 @@ CASES = {
 
 
 @pytest.mark.parametrize("name", CASES)
-def test_what_is_written_is_read(name: str, directory_url: str) -> None:
+def test_file_format_round_trips(name: str, directory_url: str) -> None:
     case = CASES[name]
     write(case, sink_of(case, directory_url), 1)
     check(case, directory_url)
 
 
 @pytest.mark.parametrize("name", CASES)
-def test_files_become_one(name: str, compacted_url: str) -> None:
+def test_compaction_merges_files_into_one(name: str, compacted_url: str) -> None:
     write_compacted(CASES[name], compacted_url)
     check(CASES[name], compacted_url)
 

@@ -31,7 +31,7 @@ def loaded_by(code: str) -> set[str]:
     return set(done.stdout.splitlines()[-1].split())
 
 
-def test_layers_point_down() -> None:
+def test_imports_respect_layer_contracts() -> None:
     done = subprocess.run(
         [str(Path(sys.executable).parent / "lint-imports"), "--no-cache"],
         capture_output=True,
@@ -63,7 +63,7 @@ def test_layers_point_down() -> None:
         ("import flowyarn_engine.entrypoint.minicluster", {"pyarrow", "numpy", "grpc", "skein"}),
     ],
 )
-def test_imports_stay_light(code: str, forbidden: set[str]) -> None:
+def test_entry_points_do_not_import_heavy_modules(code: str, forbidden: set[str]) -> None:
     assert not loaded_by(code) & forbidden
 
 
@@ -78,16 +78,16 @@ def test_imports_stay_light(code: str, forbidden: set[str]) -> None:
     ),
 )
 @pytest.mark.slow
-def test_a_task_may_import_a_tables_connector_or_format_before_all_else(module: str) -> None:
+def test_table_connector_or_format_is_importable_in_fresh_interpreter(module: str) -> None:
     assert "flowyarn" in loaded_by(f"import {module}")
 
 
-def test_import_circles_stay_small() -> None:
+def test_import_cycles_have_at_most_three_modules() -> None:
     """Imports inside functions count. A cycle of three files can still be read as a unit."""
     assert max(map(len, import_circles())) <= 3
 
 
-def test_grpc_is_imported_in_rpc_only_and_skein_where_yarn_is() -> None:
+def test_grpc_skein_and_click_are_imported_only_in_allowed_packages() -> None:
     allowed = {
         "grpc": ["engine/flowyarn_engine/rpc/"],
         "skein": ["flowyarn/deployment/yarn", "engine/flowyarn_engine/jobmanager/drivers/yarn"],
@@ -104,7 +104,7 @@ def test_grpc_is_imported_in_rpc_only_and_skein_where_yarn_is() -> None:
     assert strays == []
 
 
-def test_clocks_are_read_in_one_place() -> None:
+def test_wall_clock_is_read_only_in_clock_module() -> None:
     readers = [
         str(path.relative_to(HOME))
         for root in ("flowyarn", "engine")
@@ -115,7 +115,7 @@ def test_clocks_are_read_in_one_place() -> None:
 
 
 @pytest.mark.parametrize("document", ["README.md", "CONTRIBUTING.md", "ARCHITECTURE.md"])
-def test_documents_name_files_that_exist(document: str) -> None:
+def test_documents_reference_existing_files(document: str) -> None:
     text = (HOME / document).read_text()
     named = set(re.findall(r"\]\(([\w./-]+)\)", text))
     named |= set(re.findall(r"\b((?:scripts|examples|docs|benchmarks|conf)/[\w./-]*\w)", text))
@@ -123,12 +123,12 @@ def test_documents_name_files_that_exist(document: str) -> None:
     assert missing == []
 
 
-def test_the_changelog_begins_with_this_version() -> None:
+def test_changelog_starts_with_current_version() -> None:
     headings = re.findall(r"^## ([\d.]+)", (HOME / "CHANGELOG.md").read_text(), re.M)
     assert headings[0] == __version__
 
 
-def test_every_script_says_what_it_is_for() -> None:
+def test_scripts_start_with_description_comment() -> None:
     for script in filter(Path.is_file, (HOME / "scripts").iterdir()):
         lines = script.read_text().splitlines()
         comment = lines[1] if lines[0].startswith("#!") else lines[0]
@@ -136,13 +136,13 @@ def test_every_script_says_what_it_is_for() -> None:
 
 
 @pytest.mark.parametrize("name", ["start-cluster", "stop-cluster", "jobmanager", "taskmanager"])
-def test_scripts_for_clusters_start_nothing_for_help(name: str) -> None:
+def test_cluster_scripts_only_print_usage_for_help(name: str) -> None:
     command = [HOME / "scripts" / f"{name}.sh", "--help"]
     done = subprocess.run(command, capture_output=True, text=True, timeout=DEADLINE_S, check=True)
     assert name.split("-")[0] in done.stdout.lower().replace("stops", "stop")
 
 
-def test_public_methods_have_a_docstring_or_override_one_that_has() -> None:
+def test_public_methods_have_own_or_inherited_docstring() -> None:
     """Replaces ruff's D102, which would make every override repeat the inherited docstring."""
     bases: dict[str, set[str]] = {}
     documented: dict[str, set[str]] = {}

@@ -34,7 +34,7 @@ def declared(server: Server, table: str, columns: str) -> str:
 
 
 @pytest.mark.parametrize("seed", range(3))
-def test_each_row_is_read_once_whatever_fails(server: Server, seed: int) -> None:
+def test_source_reads_each_row_exactly_once_despite_failures(server: Server, seed: int) -> None:
     engine = "MergeTree PARTITION BY id % 3 ORDER BY id % 10"
     table = server.new_table("id Int64, name String", engine)
     server.execute(f"INSERT INTO {table} SELECT number % 90, toString(number) FROM numbers(150)")
@@ -43,7 +43,7 @@ def test_each_row_is_read_once_whatever_fails(server: Server, seed: int) -> None
 
 
 @pytest.mark.parametrize("seed", range(3))
-def test_no_row_is_lost_whatever_fails(server: Server, seed: int) -> None:
+def test_sink_loses_no_rows_despite_failures(server: Server, seed: int) -> None:
     table = server.new_table("id Int64, name String")
     rows = [Row(id=number, name=f"'{number}'") for number in range(60)]
     sink = ClickHouseSink(server, table, PAIR, batch_rows=7)
@@ -54,7 +54,7 @@ def test_no_row_is_lost_whatever_fails(server: Server, seed: int) -> None:
     check_sink(sink, rows, written, seed, expected=[row.name for row in rows])
 
 
-def test_a_table_with_a_key_has_the_latest_rows(server: Server) -> None:
+def test_upsert_sink_keeps_latest_row_per_key(server: Server) -> None:
     table = server.new_table("id Int64, name String", "ReplacingMergeTree ORDER BY id")
     rows = [Row(id=number % 10, name=str(number)) for number in range(60)]
     for row in rows[55:]:  # keys 5 to 9 end up deleted
@@ -68,7 +68,7 @@ def test_a_table_with_a_key_has_the_latest_rows(server: Server) -> None:
     check_sink(sink, rows, written, key=lambda row: row.id, expected=expected)
 
 
-def test_sql_reads_what_it_wrote(server: Server, tables: TableEnvironment) -> None:
+def test_sql_types_round_trip(server: Server, tables: TableEnvironment) -> None:
     kinds = (
         "a Nullable(Int32), b Decimal(10, 2), c DateTime, d DateTime64(3), e Array(String), f UUID"
     )
@@ -88,7 +88,7 @@ def test_sql_reads_what_it_wrote(server: Server, tables: TableEnvironment) -> No
     assert (row[3].replace(tzinfo=None), row[4], row[5]) == (moment, ["x", "y"], uuid)
 
 
-def test_counts_in_sql_replace_each_other(server: Server, tables: TableEnvironment) -> None:
+def test_sql_aggregate_upserts_by_primary_key(server: Server, tables: TableEnvironment) -> None:
     table = server.new_table("name String, n Int64", "ReplacingMergeTree ORDER BY name")
     key = "name STRING, n BIGINT, PRIMARY KEY (name) NOT ENFORCED"
     tables.execute_sql(declared(server, table, key))
@@ -100,7 +100,9 @@ def test_counts_in_sql_replace_each_other(server: Server, tables: TableEnvironme
         assert sorted(map(tuple, rows)) == [("a", 2), ("b", 1)]
 
 
-def test_what_the_server_refuses_is_told(server: Server, tables: TableEnvironment) -> None:
+def test_server_error_and_invalid_url_are_reported(
+    server: Server, tables: TableEnvironment
+) -> None:
     tables.execute_sql(declared(server, "nothing", "a INT"))
     with pytest.raises(JobFailedError, match=r"refuses(.|\n)*nothing"):
         tables.execute_sql("INSERT INTO nothing VALUES (1)").wait()

@@ -37,7 +37,9 @@ def declared(collection: MongoCollection, columns: str) -> str:
 
 
 @pytest.mark.parametrize("seed", range(3))
-def test_each_document_is_read_once_whatever_fails(server: Server, seed: int) -> None:
+def test_source_reads_each_document_exactly_once_despite_failures(
+    server: Server, seed: int
+) -> None:
     """The IDs are a mix of integers, strings and ObjectIds."""
     ids: list[Any] = [*range(60), *map(str, range(50)), *(ObjectId() for _ in range(40))]
     documents = [{"_id": one, "id": number, "name": str(one)} for number, one in enumerate(ids)]
@@ -46,7 +48,7 @@ def test_each_document_is_read_once_whatever_fails(server: Server, seed: int) ->
     check_source(source, [Row(id=one["id"], name=one["name"]) for one in documents], seed)
 
 
-def test_ranges_are_read_in_parallel(server: Server) -> None:
+def test_source_reads_ranges_in_parallel(server: Server) -> None:
     collection = server.filled([{"_id": number, "id": number} for number in range(500)])
     source = MongoSource(collection, PAIR, range_documents=50, fetch_documents=20)
     assert len(source._splits()) == 10
@@ -54,7 +56,7 @@ def test_ranges_are_read_in_parallel(server: Server) -> None:
 
 
 @pytest.mark.parametrize("seed", range(3))
-def test_no_row_is_lost_whatever_fails(server: Server, seed: int) -> None:
+def test_sink_loses_no_rows_despite_failures(server: Server, seed: int) -> None:
     collection = server.filled([])
     rows = [Row(id=number, name=f"'{number}'") for number in range(60)]
 
@@ -66,7 +68,7 @@ def test_no_row_is_lost_whatever_fails(server: Server, seed: int) -> None:
 
 
 @pytest.mark.parametrize("key", [["id"], ["id", "group"]])
-def test_a_collection_with_a_key_has_the_latest_rows(server: Server, key: list[str]) -> None:
+def test_upsert_sink_keeps_latest_row_per_key(server: Server, key: list[str]) -> None:
     collection = server.filled([])
     rows = [Row(id=number % 10, group="a", name=str(number)) for number in range(60)]
     for row in rows[55:]:  # keys 5 to 9 end up deleted
@@ -80,7 +82,7 @@ def test_a_collection_with_a_key_has_the_latest_rows(server: Server, key: list[s
     check_sink(sink, rows, written, key=lambda row: row.id, expected=expected)
 
 
-def test_sql_reads_what_it_wrote(server: Server, tables: TableEnvironment) -> None:
+def test_sql_types_round_trip(server: Server, tables: TableEnvironment) -> None:
     collection = server.filled([])
     columns = (
         "a INT, b DECIMAL(10, 2), c TIMESTAMP(3), d TIMESTAMP_LTZ(3), e ARRAY<STRING>, "
@@ -104,7 +106,7 @@ def test_sql_reads_what_it_wrote(server: Server, tables: TableEnvironment) -> No
     assert row[4:] == [["x", "y"], Row(0.5, True), {"k": 7}, moment.date(), b"\x00\xff"]
 
 
-def test_counts_in_sql_replace_each_other(server: Server, tables: TableEnvironment) -> None:
+def test_sql_aggregate_upserts_by_primary_key(server: Server, tables: TableEnvironment) -> None:
     collection = server.filled([{"_id": "a", "name": "a", "seen": "by another"}])
     key = "name STRING, n BIGINT, PRIMARY KEY (name) NOT ENFORCED"
     tables.execute_sql(declared(collection, key))
@@ -119,7 +121,7 @@ def test_counts_in_sql_replace_each_other(server: Server, tables: TableEnvironme
     ]
 
 
-def test_a_document_that_was_read_can_be_changed(server: Server, tables: TableEnvironment) -> None:
+def test_sql_updates_document_by_object_id(server: Server, tables: TableEnvironment) -> None:
     collection = server.filled([{"n": 1}])
     tables.execute_sql(declared(collection, "_id STRING, n INT, PRIMARY KEY (_id) NOT ENFORCED"))
     again = f"INSERT INTO {collection.name} SELECT _id, n + 1 FROM {collection.name}"
@@ -127,7 +129,7 @@ def test_a_document_that_was_read_can_be_changed(server: Server, tables: TableEn
     assert [one["n"] for one in server.documents(collection)] == [2]
 
 
-def test_mistakes_are_told(server: Server, tables: TableEnvironment) -> None:
+def test_type_and_uri_errors_are_reported(server: Server, tables: TableEnvironment) -> None:
     collection = server.filled([{"_id": 1, "id": "seven"}])
     with pytest.raises(InputError, match="the field 'id' of a document is str"):
         check_source(MongoSource(collection, PAIR), [])

@@ -145,11 +145,11 @@ def cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Commands]:
 # ------------------------------------------------------------------------- the command line
 
 
-def test_a_program_that_is_not_there(run: Commands) -> None:
+def test_missing_program_is_reported(run: Commands) -> None:
     assert run.flow("run", "nope.py").told("Hint: ") == "error: there is no program nope.py"
 
 
-def test_a_directory_without_an_entry_and_a_wrong_one(run: Commands) -> None:
+def test_missing_or_invalid_entry_point_is_reported(run: Commands) -> None:
     run.write("app/jobs.py", "def main(): pass\nclass Job: pass\n")
     run.flow("run", "app").told("does not say where it begins", "contains: jobs", "Hint: ")
     run.flow("run", "-c", "nope:main", "app").told("no module nope", "modules: jobs", "Hint: ")
@@ -169,11 +169,11 @@ def test_a_directory_without_an_entry_and_a_wrong_one(run: Commands) -> None:
         ("cancel xyz", ["xyz", "Hint: `flow list`"]),
     ],
 )
-def test_wrong_usage(run: Commands, line: str, parts: list[str]) -> None:
+def test_usage_errors_exit_with_code_2(run: Commands, line: str, parts: list[str]) -> None:
     run.flow(*line.split()).told(*parts, code=2)
 
 
-def test_configuration_keys(run: Commands) -> None:
+def test_unknown_unsupported_and_invalid_config_options_are_reported(run: Commands) -> None:
     text = "env.from_collection([1]).print()\nenv.execute()"
     done = run.job(text, "-t", "local", "-D", "taskmanager.numberOfTaskSlot=3")
     assert done.code == 0
@@ -187,7 +187,7 @@ def test_configuration_keys(run: Commands) -> None:
     run.job(text, "-t", "local", "-D", "parallelism.default=many").told("'many'", "Hint: ")
 
 
-def test_a_job_manager_that_does_not_answer(run: Commands) -> None:
+def test_unreachable_job_manager_is_reported(run: Commands) -> None:
     where = f"127.0.0.1:{free_port()}"
     done = run.job("env.from_collection([1]).print()\nenv.execute()", "-m", where)
     done.told(f"the JobManager at {where} cannot be reached", "connection refused", "Hint: ")
@@ -195,7 +195,7 @@ def test_a_job_manager_that_does_not_answer(run: Commands) -> None:
     run.flow("list").told("no cluster is named, and none runs", "Hint: ")
 
 
-def test_ports_in_use(cluster: Commands, run: Commands) -> None:
+def test_ports_in_use_are_reported(cluster: Commands, run: Commands) -> None:
     second = ("start-foreground", "-D", f"rest.port={cluster.rest_port}")
     done = run.script("jobmanager", *second)
     assert done.code == 1
@@ -210,7 +210,7 @@ def test_ports_in_use(cluster: Commands, run: Commands) -> None:
     assert list((run.directory / "pids").iterdir()) == []
 
 
-def test_more_parallelism_than_slots(cluster: Commands) -> None:
+def test_parallelism_exceeding_slots_is_reported(cluster: Commands) -> None:
     text = "env.from_collection([1]).rebalance().map(lambda n: n).print()\nenv.execute()"
     done = cluster.job(text, "-p", "5")
     done.told("asked for 5 slots, 2 free", "waited 1 s (slot.request.timeout)", "Hint: ")
@@ -219,7 +219,7 @@ def test_more_parallelism_than_slots(cluster: Commands) -> None:
 # ------------------------------------------------------------------------------ the program
 
 
-def test_programs_without_a_job(run: Commands) -> None:
+def test_programs_that_exit_without_job_are_reported(run: Commands) -> None:
     run.write("nothing.py", "x = 1\n")
     run.flow("run", "nothing.py").told("never called execute()", "Hint: ")
     run.write("exits.py", "import sys\nsys.exit(3)\n")
@@ -276,7 +276,7 @@ CAPTURED = {
 
 
 @pytest.mark.parametrize("case", CAPTURED)
-def test_functions_that_cannot_be_shipped(run: Commands, case: str) -> None:
+def test_unpicklable_function_error_names_captured_object(run: Commands, case: str) -> None:
     text, parts = CAPTURED[case]
     text = textwrap.dedent(text) + "env.execute()\n"
     done = run.job(text, "-t", "local")
@@ -287,7 +287,7 @@ def test_functions_that_cannot_be_shipped(run: Commands, case: str) -> None:
 
 
 @pytest.mark.parametrize("parallelism", ["1", "2"])
-def test_a_record_that_is_not_of_its_declared_type(run: Commands, parallelism: str) -> None:
+def test_record_not_matching_declared_type_is_reported(run: Commands, parallelism: str) -> None:
     text = """
     words = env.from_collection([1]).map(lambda n: f"n{n}", output_type=Types.INT()).name("Names")
     words.write_as_text("out.txt")
@@ -310,7 +310,7 @@ env.execute()
 
 
 @pytest.mark.parametrize("parallelism", ["1", "2"])
-def test_a_corrupt_line_of_a_csv_file(run: Commands, parallelism: str) -> None:
+def test_corrupt_csv_line_is_reported(run: Commands, parallelism: str) -> None:
     run.write("bad.csv", "a,1\nb,2\nc,x\nd,4\n")
     done = run.job(CSV, "-t", "local", "-p", parallelism)
     primary = done.told("line: c,x", "expected: k: String, v: Long", "Hint: ")
@@ -319,7 +319,7 @@ def test_a_corrupt_line_of_a_csv_file(run: Commands, parallelism: str) -> None:
 
 
 @pytest.mark.parametrize("what", ["file.txt", "directory/"])
-def test_input_that_is_missing(run: Commands, what: str) -> None:
+def test_missing_input_path_is_reported(run: Commands, what: str) -> None:
     done = run.job(f"env.read_text_file({what!r}).print()\nenv.execute()", "-t", "local")
     primary = done.told("Hint: ")
     assert what.rstrip("/") in primary and "does not exist" in primary
@@ -327,7 +327,7 @@ def test_input_that_is_missing(run: Commands, what: str) -> None:
 
 
 @pytest.mark.parametrize("parallelism", ["1", "2"])
-def test_output_that_cannot_be_written(run: Commands, parallelism: str) -> None:
+def test_unwritable_output_path_is_reported(run: Commands, parallelism: str) -> None:
     text = "env.from_collection([1, 2]).write_as_text('/proc/nope/out')\nenv.execute()"
     done = run.job(text, "-t", "local", "-p", parallelism)
     assert "/proc/nope" in done.told("Hint: ") and "inprogress" not in done.err
@@ -401,35 +401,35 @@ def check_raised(run: Commands, place: str, *options: str) -> None:
 
 
 @pytest.mark.parametrize("place", PLACES)
-def test_user_functions_that_raise_in_process(run: Commands, place: str) -> None:
+def test_user_function_error_is_reported_in_process(run: Commands, place: str) -> None:
     check_raised(run, place, "-t", "local")
 
 
 @pytest.mark.parametrize("place", PLACES)
 @pytest.mark.slow
-def test_user_functions_that_raise_on_a_cluster(cluster: Commands, place: str) -> None:
+def test_user_function_error_is_reported_from_cluster(cluster: Commands, place: str) -> None:
     check_raised(cluster, place, "-p", "2")
 
 
 @pytest.mark.parametrize("place", ["map", "key", "source", "sink"])
 @pytest.mark.slow
-def test_user_functions_that_raise_in_slots(run: Commands, place: str) -> None:
+def test_user_function_error_is_reported_from_local_slots(run: Commands, place: str) -> None:
     check_raised(run, place, "-t", "local", "-p", "2")
 
 
-def test_a_stop_iteration_does_not_end_the_records_quietly(run: Commands) -> None:
+def test_stop_iteration_in_user_function_fails_job(run: Commands) -> None:
     run.write("job.py", BEGIN + RAISING)
     primary = run.flow("run", "-t", "local", "job.py", "stop").told("in operator Map")
     assert primary.endswith("StopIteration")
 
 
-def test_a_program_started_by_itself_shows_the_same(run: Commands) -> None:
+def test_program_run_directly_with_python_reports_same_error(run: Commands) -> None:
     run.write("job.py", BEGIN + RAISING)
     done = run(sys.executable, "job.py", "map")
     assert done.told(f'job.py", line {LINE}, in boom').endswith("ValueError: boom in map")
 
 
-def test_verbose_shows_our_own_frames_too(run: Commands) -> None:
+def test_verbose_includes_internal_frames(run: Commands) -> None:
     run.write("job.py", BEGIN + RAISING)
     done = run.flow("run", "-v", "-t", "local", "job.py", "map")
     assert done.code == 1
@@ -439,7 +439,7 @@ def test_verbose_shows_our_own_frames_too(run: Commands) -> None:
 # ------------------------------------------------------------------------------------ shipping
 
 
-def test_modules_of_the_same_name_stay_with_their_jobs(cluster: Commands) -> None:
+def test_same_named_modules_are_isolated_between_jobs(cluster: Commands) -> None:
     program = """
     import lib
     with env.from_collection([10]).map(lib.add).execute_and_collect() as found:
@@ -452,7 +452,7 @@ def test_modules_of_the_same_name_stay_with_their_jobs(cluster: Commands) -> Non
         assert f"result [{10 + value}]" in done.out, done
 
 
-def test_a_module_that_did_not_travel_is_named(cluster: Commands) -> None:
+def test_unshipped_module_is_named_in_error(cluster: Commands) -> None:
     cluster.write("elsewhere/beside.py", "def inc(n):\n    return n + 1\n")
     text = """
     sys.path.insert(0, "elsewhere")

@@ -60,7 +60,7 @@ def check_told(stream: DataStream, *parts: str) -> None:
 # --------------------------------------------------------------------------------------- time
 
 
-def test_records_without_timestamps_in_event_time() -> None:
+def test_event_time_operators_reject_records_without_timestamps() -> None:
     plain = records().key_by(lambda record: record[0])
     parts = ("without timestamp", "the record: ('a', 1)", "in operator ", "Hint: ")
     windows = plain.window(TEN_MS)
@@ -71,7 +71,7 @@ def test_records_without_timestamps_in_event_time() -> None:
 
 
 @pytest.mark.parametrize("wrong", [None, "now", 2**63, -(2**63) - 1, float("inf")])
-def test_what_is_no_timestamp(wrong: Any) -> None:
+def test_invalid_timestamp_is_rejected(wrong: Any) -> None:
     windows = timed(lambda record: wrong if record[0] == "b" else 5).window(TEN_MS)
     parts = (f"returned {wrong!r}, which is no time in ms", "the record: ('b', 2)", "in operator ")
     check_told(windows.reduce(lambda one, other: one), *parts)
@@ -79,7 +79,7 @@ def test_what_is_no_timestamp(wrong: Any) -> None:
 
 @pytest.mark.parametrize("begin", [-15, -(2**63), 2**63 - 5])
 @pytest.mark.parametrize("assigner", [TEN_MS, SESSIONS])
-def test_times_at_either_end_of_time(begin: int, assigner: Any) -> None:
+def test_windows_handle_negative_and_extreme_timestamps(begin: int, assigner: Any) -> None:
     windows = timed(lambda record: begin + record[1]).window(assigner)
     sums = windows.reduce(lambda one, other: (one[0], one[1] + other[1]))
     assert sorted(sums.execute_and_collect()) == [("a", 4), ("b", 2)]
@@ -89,7 +89,7 @@ def test_times_at_either_end_of_time(begin: int, assigner: Any) -> None:
 
 
 @pytest.mark.parametrize("parallelism", [1, 2])
-def test_what_cannot_be_a_key(parallelism: int) -> None:
+def test_unsupported_key_types_are_rejected(parallelism: int) -> None:
     for key, what in (
         (lambda record: {record[0]: 1}, "{'a': 1} of type builtins.dict cannot be a key"),
         (lambda record: (1, object()), "of type builtins.object cannot be a key"),
@@ -108,7 +108,7 @@ def test_lists_and_none_can_be_keys(parallelism: int, make: Callable[[Any], Any]
 
 
 @pytest.mark.parametrize("parallelism", [1, 2])
-def test_a_key_selector_that_raises(parallelism: int) -> None:
+def test_key_selector_error_names_record(parallelism: int) -> None:
     parts = ("ZeroDivisionError", "in operator ", "called with record=('b', 2)")
     check_told(keyed(lambda record: 1 / (record[1] - 2), parallelism), *parts)
 
@@ -126,7 +126,7 @@ class BrokenProcess(KeyedProcessFunction):
         raise ValueError("broken")
 
 
-def test_functions_that_raise() -> None:
+def test_function_error_includes_call_arguments() -> None:
     windows = timed().window(TEN_MS)
     called = "called with key='a', elements=[('a', 1), ('a', 3)]"
     check_told(windows.process(BrokenWindow()), "ValueError: broken", "in operator ", called)
@@ -168,7 +168,7 @@ OTHERS = {
 }
 
 
-def test_state_without_a_key() -> None:
+def test_state_and_timers_without_key_are_rejected() -> None:
     for in_open, what in ((True, "keyed state was asked for"), (False, "a timer was set")):
         told = (what, "operator 'Nobody'", "whose input is not keyed", "Hint: ")
         check_told(records().process(WithoutKey(in_open)).name("Nobody"), *told)
@@ -177,7 +177,7 @@ def test_state_without_a_key() -> None:
 
 
 @pytest.mark.parametrize("other", OTHERS)
-def test_a_state_that_is_declared_twice(other: str) -> None:
+def test_conflicting_state_declarations_are_rejected(other: str) -> None:
     descriptor, what = OTHERS[other]
     again = "get_list_state" if other == "list" else "get_state"
     twice = InOpen(lambda context: (context.get_state(COUNT), getattr(context, again)(descriptor)))

@@ -61,9 +61,7 @@ def touches(directory: Path, name: str) -> Callable[[Any], Any]:
 
 
 @pytest.mark.parametrize("parallelism", [1, 2])
-def test_a_branch_gets_through_while_functions_of_another_wait(
-    parallelism: int, tmp_path: Path
-) -> None:
+def test_branch_progresses_while_another_branch_blocks(parallelism: int, tmp_path: Path) -> None:
     env = environment(parallelism)
     numbers = env.from_source(
         NumberSequenceSource(1, 50_000), WatermarkStrategy.no_watermarks(), "numbers"
@@ -78,7 +76,7 @@ def test_a_branch_gets_through_while_functions_of_another_wait(
 
 
 @pytest.mark.parametrize("parallelism", [1, 2])
-def test_a_branch_gets_through_beside_one_of_the_same_source(
+def test_branch_progresses_while_branch_of_same_source_blocks(
     parallelism: int, tmp_path: Path
 ) -> None:
     env = environment(parallelism)
@@ -106,9 +104,7 @@ class Apply(BroadcastProcessFunction):
 
 
 @pytest.mark.parametrize("parallelism", [1, 2])
-def test_rules_are_there_before_events_that_take_long_to_make(
-    parallelism: int, tmp_path: Path
-) -> None:
+def test_broadcast_rules_arrive_while_event_input_blocks(parallelism: int, tmp_path: Path) -> None:
     env = environment(parallelism)
     rule_type = Types.TUPLE([Types.STRING(), Types.INT()])
     rules = env.from_collection([("limit", 10)], type_info=rule_type)
@@ -135,7 +131,7 @@ class FromDatabase(MapFunction):
 
 
 @pytest.mark.parametrize("parallelism", [1, 2])
-def test_what_belongs_to_a_thread_can_be_made_in_open(parallelism: int) -> None:
+def test_thread_bound_resource_can_be_created_in_open(parallelism: int) -> None:
     env = environment(parallelism)
     streams = [
         env.from_collection([n], type_info=Types.INT()).rebalance().map(FromDatabase(), Types.INT())
@@ -146,7 +142,7 @@ def test_what_belongs_to_a_thread_can_be_made_in_open(parallelism: int) -> None:
 
 
 @pytest.mark.parametrize("parallelism", [1, 2])
-def test_the_decimal_context_of_the_program_holds_on_every_thread(parallelism: int) -> None:
+def test_program_decimal_context_applies_to_all_threads(parallelism: int) -> None:
     env = environment(parallelism)
     with localcontext(prec=3):
         streams = [
@@ -159,7 +155,7 @@ def test_the_decimal_context_of_the_program_holds_on_every_thread(parallelism: i
         assert list(together.execute_and_collect()) == ["0.333"] * 3
 
 
-def test_a_failure_ends_the_job_though_another_function_waits_on(tmp_path: Path) -> None:
+def test_failure_ends_job_while_another_function_blocks(tmp_path: Path) -> None:
     """The job runs in the program's own process, so the blocked function cannot be killed."""
     env = environment(1)
     pipe = tmp_path / "pipe"

@@ -183,7 +183,9 @@ def test_kafka_sink(kafka: KafkaServer) -> None:
 
 @covers("connectors/jdbc_sink.py")
 @covers("connectors/mysql_by_hand.py")
-def test_databases(mariadb: DatabaseServer, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_jdbc_sink_and_custom_mysql_sink_write_latest_readings(
+    mariadb: DatabaseServer, monkeypatch: pytest.MonkeyPatch
+) -> None:
     monkeypatch.setenv("MARIADB_PASSWORD", mariadb.password)
     last = {sensor: (at, temperature) for sensor, at, temperature in SENSORS}
     example("connectors/mysql_by_hand.py", "--port", str(mariadb.port))
@@ -195,7 +197,9 @@ def test_databases(mariadb: DatabaseServer, monkeypatch: pytest.MonkeyPatch) -> 
 
 
 @covers("connectors/database_changes.py")
-def test_changes_of_a_database(postgresql: DatabaseServer, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_database_changes_example_prints_totals(
+    postgresql: DatabaseServer, monkeypatch: pytest.MonkeyPatch
+) -> None:
     monkeypatch.setenv("POSTGRESQL_PASSWORD", postgresql.password)
     lines = example("connectors/database_changes.py", "--port", str(postgresql.port), "--once")
     totals = [line.split("|")[2:4] for line in lines if line.startswith("| +")]
@@ -276,7 +280,7 @@ def test_custom_sources() -> None:
 
 
 @covers("sources/split_source.py")
-def test_a_source_of_splits() -> None:
+def test_split_source() -> None:
     assert sorted(line.split("> ")[-1] for line in example("sources/split_source.py")) == [
         *("2024-09-13", "2024-12-13", "2025-06-13"),
         *("2026-02-13", "2026-03-13", "2026-11-13", "2027-08-13"),
@@ -496,7 +500,7 @@ def test_interval_join() -> None:
 
 
 @covers("sql/paid_orders.sql")
-def test_sql_of_a_file() -> None:
+def test_sql_file_example_prints_paid_orders() -> None:
     command = [sys.executable, "-m", "flowyarn.cli.main", "sql", "--json", "-t", "local"]
     done = subprocess.run(
         [*command, "-f", str(EXAMPLES / "sql" / "paid_orders.sql")],

@@ -500,7 +500,7 @@ PROGRAMS = [
 ]
 
 
-def test_what_the_program_has_set_for_its_process_holds_everywhere(everywhere: Any) -> None:
+def test_program_decimal_context_applies_on_all_targets(everywhere: Any) -> None:
     with decimal.localcontext(prec=5):
         sevenths = everywhere.check(
             lambda env: env.from_collection([1, 2, 3]).map(lambda n: str(decimal.Decimal(n) / 7))
@@ -509,10 +509,14 @@ def test_what_the_program_has_set_for_its_process_holds_everywhere(everywhere: A
 
 
 @pytest.mark.parametrize("program", PROGRAMS, ids=lambda program: program.__name__)
-def test_records_are_the_same(program: Callable[[Env], DataStream], everywhere: Any) -> None:
+def test_records_match_on_all_targets(
+    program: Callable[[Env], DataStream], everywhere: Any
+) -> None:
     everywhere.check(program)
 
 
 @pytest.mark.parametrize("program", IN_ORDER, ids=lambda program: program.__name__)
-def test_order_of_keys_is_the_same(program: Callable[[Env], DataStream], everywhere: Any) -> None:
+def test_per_key_order_matches_on_all_targets(
+    program: Callable[[Env], DataStream], everywhere: Any
+) -> None:
     everywhere.check(program, key=first)

@@ -34,7 +34,7 @@ class Source(SourceFunction):
 
 @pytest.mark.parametrize("parallelism", [1, 2])
 @pytest.mark.parametrize("backend", ["hashmap", "rocksdb"])
-def test_records_stay_as_they_were_given(parallelism: int, backend: str) -> None:
+def test_emitted_records_are_unaffected_by_later_mutation(parallelism: int, backend: str) -> None:
     env = StreamExecutionEnvironment.get_execution_environment()
     env.set_parallelism(parallelism)
     env.configure({"state.backend.type": backend})

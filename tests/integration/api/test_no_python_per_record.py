@@ -152,7 +152,9 @@ def check(make: Callable[[int], DataStream]) -> None:
     ("kind", "field"),
     [("sum", "amount"), ("sum", "temperature"), ("min", "amount"), ("max", "temperature")],
 )
-def test_columns(tmp_path: Path, make_source, kind, field) -> None:
+def test_columnar_aggregates_make_no_per_record_calls(
+    tmp_path: Path, make_source, kind, field
+) -> None:
     def make(rows: int) -> DataStream:
         source = make_source(tmp_path, rows)
         readings = environment().from_source(source, WatermarkStrategy.no_watermarks(), "readings")
@@ -166,7 +168,7 @@ def test_columns(tmp_path: Path, make_source, kind, field) -> None:
     check(make)
 
 
-def test_group_by(tmp_path: Path) -> None:
+def test_group_by_makes_no_per_record_calls(tmp_path: Path) -> None:
     """Nearly every record has a distinct key, so pre-aggregation can combine very few of them."""
 
     def make(rows: int) -> DataStream:
@@ -220,7 +222,7 @@ ROWS: dict[str, Callable[[str, int, float], Any]] = {
 
 @pytest.mark.parametrize("kind", ["sum", "max", "min_by"])
 @pytest.mark.parametrize("record", ROWS)
-def test_rows(record, kind) -> None:
+def test_row_aggregates_make_no_per_record_calls(record, kind) -> None:
     fields = ("f0", "f1") if record == "tuple" else ("id", "amount")
 
     def make(rows: int) -> DataStream:
@@ -231,7 +233,7 @@ def test_rows(record, kind) -> None:
 
 
 @pytest.mark.parametrize("record", ["Row", "namedtuple"])
-def test_several_aggregates_and_key_fields(record) -> None:
+def test_multiple_aggregates_and_key_fields_make_no_per_record_calls(record) -> None:
     def make(rows: int) -> DataStream:
         keyed = records(rows, ROWS[record]).key_by("id", "temperature")
         return keyed.aggregate([("sum", "amount"), ("avg", "temperature"), ("count", None)])
@@ -257,7 +259,7 @@ class Keyed(MapFunction, FilterFunction, FlatMapFunction):
 
 @pytest.mark.parametrize("step", ["map", "filter", "flat_map"])
 @pytest.mark.parametrize("function", [Keyed(), None])
-def test_functions_on_keyed_streams(step, function) -> None:
+def test_functions_on_keyed_streams_make_no_per_record_calls(step, function) -> None:
     called = getattr(Keyed(), step) if function is None else function
 
     def make(rows: int) -> DataStream:
@@ -267,7 +269,7 @@ def test_functions_on_keyed_streams(step, function) -> None:
     check(make)
 
 
-def test_plain_functions() -> None:
+def test_plain_functions_make_no_per_record_calls() -> None:
     def make(rows: int) -> DataStream:
         stream = records(rows, ROWS["tuple"])
         many = stream.map(lambda one: one).filter(bool).flat_map(lambda one: (one,))

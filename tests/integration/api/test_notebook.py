@@ -64,7 +64,7 @@ def kernel() -> Path:
     return python
 
 
-def test_a_notebook() -> None:
+def test_notebook_renders_tables_interrupted_query_and_error() -> None:
     path = os.pathsep.join(map(str, (HOME, HOME / "engine", sysconfig.get_path("purelib"))))
     ran = subprocess.run(
         [str(kernel()), "-c", RUN],

@@ -73,7 +73,7 @@ def test_windows_over_kafka(run: Run, kafka: KafkaServer) -> None:
     ]
 
 
-def test_tables_by_ddl(run: Run, kafka: KafkaServer) -> None:
+def test_kafka_tables_defined_with_ddl(run: Run, kafka: KafkaServer) -> None:
     orders, revenue = kafka.new_topic(), kafka.new_topic()
     sold = [("1", "tea", 2.5, 2, "10:00:00"), ("2", "tea", 3, 1, "10:59:59")]
     sold += [("3", "cup", 7.25, 1, "10:30:00"), ("4", "tea", 2.5, 4, "11:00:00")]
@@ -91,7 +91,7 @@ def test_tables_by_ddl(run: Run, kafka: KafkaServer) -> None:
     ]
 
 
-def test_two_topics_joined_by_state(run: Run, kafka: KafkaServer) -> None:
+def test_stateful_join_of_two_kafka_topics(run: Run, kafka: KafkaServer) -> None:
     topics = {name: kafka.new_topic(2) for name in ("ORDERS", "PAYMENTS", "PAID")}
     names = {1: "ann", 2: "ben", 3: "cid"}
     kafka.write(
@@ -139,7 +139,7 @@ def test_side_outputs(run: Run) -> None:
     ]
 
 
-def test_a_stream_as_a_table_and_back(run: Run) -> None:
+def test_stream_to_table_round_trip(run: Run) -> None:
     found = run("stream_and_table.py")
     assert [line for line in found if line.startswith(("now", "was"))] == [
         "now Alice 12 2024-05-01",
@@ -155,7 +155,7 @@ def test_pandas_functions(run: Run) -> None:
     assert found[-4:] == ["city,spread,driest", "Bern,9.0,40", "Rome,0.0,60", ""]
 
 
-def test_an_aggregate_function_and_two_sinks(run: Run, tmp_path: Path) -> None:
+def test_aggregate_function_with_two_sinks(run: Run, tmp_path: Path) -> None:
     run("weighted_average.py", tmp_path)
     assert lines_below(tmp_path / "averages") == [
         '{"pupil":"Ann","average":4.25}',

@@ -98,7 +98,7 @@ GIVING = [mapped, flat_mapped, processed, processed_by_key, behind_many]
         *[pytest.param(give, 2, id=f"{give.__name__}-2-slots") for give in GIVING[::3]],
     ],
 )
-def test_results_come_through_while_the_next_call_waits(
+def test_results_are_delivered_while_next_call_blocks(
     give: Callable[[DataStream, Results], DataStream], parallelism: int, tmp_path: Path
 ) -> None:
     """`parallelism` applies downstream of an exchange. With 0, all operators are chained."""

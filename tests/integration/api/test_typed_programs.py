@@ -46,7 +46,7 @@ MISTAKES = {
 }
 
 
-def test_mypy_finds_mistakes_and_nothing_else(tmp_path: Path) -> None:
+def test_mypy_reports_only_expected_errors(tmp_path: Path) -> None:
     program = tmp_path / "program.py"
     program.write_text(PROGRAM)
     checked = subprocess.run(
@@ -62,7 +62,7 @@ def test_mypy_finds_mistakes_and_nothing_else(tmp_path: Path) -> None:
 
 
 @pytest.mark.external
-def test_pyright_finds_the_same_mistakes(tmp_path: Path) -> None:
+def test_pyright_reports_same_lines_as_mypy(tmp_path: Path) -> None:
     """Pyright matters because editors use it too."""
     require("npm")
     pyright = CACHE / PYRIGHT / "node_modules" / ".bin" / "pyright"

@@ -249,16 +249,18 @@ KEY_TYPES = [
     ],
     ids=lambda program: program.__name__,
 )
-def test_objects(program: Callable[[Env], DataStream], everywhere: Any) -> None:
+def test_objects_are_equivalent_across_environments(
+    program: Callable[[Env], DataStream], everywhere: Any
+) -> None:
     everywhere.check(program)
 
 
-def test_what_comes_out_is_what_went_in(everywhere: Any) -> None:
+def test_values_round_trip_unchanged(everywhere: Any) -> None:
     assert everywhere.check(values_there_and_back) == sorted(map(repr, VALUES))
 
 
 @pytest.mark.parametrize("keys", [FLOATS, TEXTS, INTS, TIMES[:2]], ids=lambda keys: repr(keys[1]))
-def test_keys(keys: list[Any], everywhere: Any) -> None:
+def test_keys_are_equivalent_across_environments(keys: list[Any], everywhere: Any) -> None:
     everywhere.check(keys_of_one_type(keys))
 
 
@@ -282,10 +284,14 @@ def in_sevens(names: Iterable[str]) -> list[list[str]]:
 
 
 @pytest.mark.parametrize("names", in_sevens(DECLARED), ids="-".join)
-def test_declared_types(names: list[str], everywhere: Any) -> None:
+def test_declared_types_are_equivalent_across_environments(
+    names: list[str], everywhere: Any
+) -> None:
     everywhere.check(together(of_declared, names))
 
 
 @pytest.mark.parametrize("names", in_sevens(KEY_TYPES), ids="-".join)
-def test_keys_in_columns(names: list[str], everywhere: Any) -> None:
+def test_columnar_keys_are_equivalent_across_environments(
+    names: list[str], everywhere: Any
+) -> None:
     everywhere.check(together(keyed_columns, names))

@@ -93,7 +93,7 @@ class Greatest(KeyedProcessFunction):
 
 
 @pytest.mark.parametrize("parallelism", [1, 2])
-def test_the_fast_source_waits_for_the_steady_one(tmp_path: Path, parallelism: int) -> None:
+def test_fast_source_waits_for_steady_source(tmp_path: Path, parallelism: int) -> None:
     env = StreamExecutionEnvironment.get_execution_environment()
     env.set_parallelism(parallelism)
     strategy = (

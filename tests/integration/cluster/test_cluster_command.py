@@ -60,7 +60,7 @@ def flow(tmp_path: Path) -> Iterator[Flow]:
     flow("cluster", "stop")
 
 
-def test_a_cluster_comes_and_goes(flow: Flow) -> None:
+def test_cluster_starts_reports_status_and_stops(flow: Flow) -> None:
     assert "no cluster runs here" in flow("cluster", "status", code=1)
     assert "Starting taskexecutor" in flow("cluster", "start")
     running = flow("cluster", "status")
@@ -78,7 +78,7 @@ def test_a_cluster_comes_and_goes(flow: Flow) -> None:
     assert "no cluster runs here" in flow("cluster", "status", code=1)
 
 
-def test_other_hosts_are_reached_by_ssh(flow: Flow) -> None:
+def test_cluster_start_uses_ssh_for_remote_hosts(flow: Flow) -> None:
     (flow.directory / "ssh").write_text(SSH)
     (flow.directory / "ssh").chmod(0o700)
     (flow.directory / "conf" / "masters").write_text("one:8082  # leads\n\ntwo\n")

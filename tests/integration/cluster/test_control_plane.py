@@ -160,7 +160,7 @@ def cluster(tmp_path: Path) -> Iterator[Cluster]:
         cluster.close()
 
 
-def test_a_job_without_slots_waits_and_says_for_what(cluster: Cluster) -> None:
+def test_job_waits_for_missing_slots(cluster: Cluster) -> None:
     cluster.start_task_manager()
     job_id = cluster.run(parallelism=3, wait="SCHEDULED")
     cluster.start_task_manager()
@@ -171,7 +171,7 @@ def test_a_job_without_slots_waits_and_says_for_what(cluster: Cluster) -> None:
     await_condition(lambda: cluster.state(job_id) == "CANCELED")
 
 
-def test_a_task_manager_that_does_not_know_the_secret_gets_nowhere(cluster: Cluster) -> None:
+def test_task_manager_with_wrong_secret_is_rejected(cluster: Cluster) -> None:
     options = {"security__internal__secret-file": str(cluster.directory / "other")}
     stranger = cluster.start("task_manager", **options)
     assert stranger.wait(DEADLINE_S) == 1
@@ -179,7 +179,7 @@ def test_a_task_manager_that_does_not_know_the_secret_gets_nowhere(cluster: Clus
     assert cluster.get("/taskmanagers")["taskmanagers"] == []
 
 
-def test_a_restarted_job_manager_gets_its_task_managers_back(cluster: Cluster) -> None:
+def test_task_manager_reregisters_with_restarted_job_manager(cluster: Cluster) -> None:
     first = cluster.processes[0]
     manager = cluster.start_task_manager()
     cluster.run()
@@ -194,7 +194,7 @@ def test_a_restarted_job_manager_gets_its_task_managers_back(cluster: Cluster) -
     await_condition(lambda: cluster.get("/overview")["slots-available"] == 2)
 
 
-def test_the_job_manager_is_light_and_ends_in_order(cluster: Cluster) -> None:
+def test_job_manager_uses_little_memory_and_shuts_down_cleanly(cluster: Cluster) -> None:
     job_manager = cluster.processes[0]
     manager = cluster.start_task_manager()
     cluster.run()

@@ -318,7 +318,7 @@ def test_slots_exchange_by_key_in_both_directions(planes: Planes) -> None:
         assert values == list(range(20_000))
 
 
-def test_a_slow_consumer_holds_up_nobody_else(planes: Planes) -> None:
+def test_slow_consumer_does_not_block_other_channels(planes: Planes) -> None:
     """While one channel has no credit, another channel on the same connection still delivers."""
 
     def produce(plane: DataPlane) -> None:
@@ -345,7 +345,7 @@ def test_a_slow_consumer_holds_up_nobody_else(planes: Planes) -> None:
         pass
 
 
-def test_a_request_waits_for_its_producer(planes: Planes) -> None:
+def test_partition_request_waits_for_producer(planes: Planes) -> None:
     def produce(plane: DataPlane) -> None:
         time.sleep(0.2)
         emit_all(plane, repeat_rows(1))
@@ -355,7 +355,7 @@ def test_a_request_waits_for_its_producer(planes: Planes) -> None:
     assert len(reader.to_the_end(1)[0]) == 101
 
 
-def test_a_killed_peer_is_noticed_and_named(planes: Planes) -> None:
+def test_killed_peer_is_detected_and_named_in_error(planes: Planes) -> None:
     def produce(plane: DataPlane) -> None:
         partition = partitions(plane)
         partition.emit(RecordBatch.from_rows([1]))
@@ -371,7 +371,7 @@ def test_a_killed_peer_is_noticed_and_named(planes: Planes) -> None:
     assert caught.value.message == "connection to slot p (task manager tm) lost"
 
 
-def test_a_producer_goes_on_when_its_consumer_is_killed(planes: Planes) -> None:
+def test_producer_continues_when_consumer_is_killed(planes: Planes) -> None:
     def consume(plane: DataPlane) -> None:
         reader = Reader(gate(plane, ("a", 0, pb.DataAddress.FromString(address))))
         reader.next()
@@ -402,9 +402,7 @@ def test_a_producer_goes_on_when_its_consumer_is_killed(planes: Planes) -> None:
 
 
 @pytest.mark.parametrize("finished", [True, False], ids=["finished", "running"])
-def test_records_that_cannot_be_pickled_fail_the_job_by_name(
-    planes: Planes, finished: bool
-) -> None:
+def test_unpicklable_record_fails_with_its_type_name(planes: Planes, finished: bool) -> None:
     """A running producer raises the error. If the producer has finished, its consumer does."""
     said = planes.work_dir / "said"
 
@@ -431,7 +429,7 @@ def test_records_that_cannot_be_pickled_fail_the_job_by_name(
         wait_for(lambda: said.exists() and "lock" in said.read_text())
 
 
-def test_a_finished_peer_that_goes_away_is_no_error(planes: Planes) -> None:
+def test_exit_of_finished_peer_is_not_an_error(planes: Planes) -> None:
     address, pid = planes.fork("p", lambda plane: emit_all(plane, repeat_rows(3)))
     one = gate(planes.here("c"), ("a", 0, address))
     reader = Reader(one)
@@ -442,7 +440,7 @@ def test_a_finished_peer_that_goes_away_is_no_error(planes: Planes) -> None:
     assert one.poll() is None
 
 
-def test_nobody_there_is_an_error_that_says_where(planes: Planes) -> None:
+def test_connection_error_names_unreachable_slot(planes: Planes) -> None:
     plane = planes.here("c")
     for address in (
         pb.DataAddress(slot_id="gone", task_manager="tm", unix_path="/nonexistent/data.sock"),
@@ -452,7 +450,7 @@ def test_nobody_there_is_an_error_that_says_where(planes: Planes) -> None:
             Reader(gate(plane, ("a", 0, address))).next()
 
 
-def test_a_wrong_secret_is_refused_before_anything_is_decoded(planes: Planes) -> None:
+def test_wrong_secret_is_rejected_before_decoding(planes: Planes) -> None:
     address, _ = planes.fork("p", lambda plane: emit_all(plane, repeat_rows(1)))
     stranger = planes.here("stranger", secret=b"wrong" * 8)
     with pytest.raises(ClusterError, match="did not prove that it belongs"):
@@ -461,14 +459,14 @@ def test_a_wrong_secret_is_refused_before_anything_is_decoded(planes: Planes) ->
     assert len(Reader(gate(friend, ("a", 0, address))).to_the_end(1)[0]) == 101
 
 
-def test_another_job_is_refused(planes: Planes) -> None:
+def test_peer_from_another_job_is_rejected(planes: Planes) -> None:
     address, _ = planes.fork("p", lambda plane: emit_all(plane, repeat_rows(1)))
     other = planes.here("other", job=pb.JobInformation(job_id="another job"))
     with pytest.raises(ClusterError, match="belongs to another job"):
         Reader(gate(other, ("a", 0, address))).next()
 
 
-def test_another_version_is_refused_by_name(
+def test_version_mismatch_is_rejected_and_names_versions(
     planes: Planes, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     address, _ = planes.fork("p", lambda plane: emit_all(plane, repeat_rows(1)))
@@ -477,7 +475,7 @@ def test_another_version_is_refused_by_name(
         Reader(gate(planes.here("c"), ("a", 0, address))).next()
 
 
-def test_strangers_on_the_port_do_no_harm(planes: Planes) -> None:
+def test_unauthenticated_clients_do_not_disrupt_slot(planes: Planes) -> None:
     """The slot keeps serving peers while clients send garbage, a partial handshake or nothing."""
     address, _ = planes.fork("p", lambda plane: emit_all(plane, repeat_rows(20)))
     rng = random.Random(5)
@@ -503,7 +501,9 @@ def test_strangers_on_the_port_do_no_harm(planes: Planes) -> None:
         stranger.close()
 
 
-def test_strangers_cannot_fill_the_log(planes: Planes, caplog: pytest.LogCaptureFixture) -> None:
+def test_unauthenticated_clients_cannot_flood_log(
+    planes: Planes, caplog: pytest.LogCaptureFixture
+) -> None:
     """A client's forged rejection message is logged once, truncated and escaped."""
     address = planes.here("p").address
     words = b"\x1b[2J\nforged " * 150
@@ -519,7 +519,7 @@ def test_strangers_cannot_fill_the_log(planes: Planes, caplog: pytest.LogCapture
     assert r"\x1b[2J\nforged" in line and line.isprintable() and len(line) < 300
 
 
-def test_a_garbled_frame_ends_the_connection_with_a_reason(planes: Planes) -> None:
+def test_corrupt_frame_closes_connection_with_reason(planes: Planes) -> None:
     """Invalid data from an authenticated peer fails only that peer's channels."""
 
     def produce(plane: DataPlane) -> None:
@@ -559,7 +559,7 @@ def test_close_releases_everything(planes: Planes, tmp_path: Path) -> None:
     assert len(list(tmp_path.glob("data-*.sock"))) <= 1  # the producer's socket
 
 
-def test_a_closed_gate_lets_its_producer_go_on(planes: Planes) -> None:
+def test_closing_gate_unblocks_producer(planes: Planes) -> None:
     def produce(plane: DataPlane) -> None:
         emit_all(plane, repeat_rows(500), attempt="a")
         emit_all(plane, repeat_rows(1), attempt="b")
@@ -572,7 +572,7 @@ def test_a_closed_gate_lets_its_producer_go_on(planes: Planes) -> None:
     assert len(Reader(gate(plane, ("b", 0, address))).to_the_end(1)[0]) == 101
 
 
-def test_long_work_directories_are_no_problem(planes: Planes, tmp_path: Path) -> None:
+def test_long_work_directory_paths_are_supported(planes: Planes, tmp_path: Path) -> None:
     deep = tmp_path / ("d" * 120)
     deep.mkdir()
     address, _ = planes.fork("p", lambda one: emit_all(one, repeat_rows(1)), work_dir=str(deep))
@@ -588,7 +588,7 @@ def test_long_work_directories_are_no_problem(planes: Planes, tmp_path: Path) ->
 @pytest.mark.parametrize(
     "where", [{"bind_host": "192.0.2.1"}, {"work_dir": "/nonexistent"}], ids=["host", "directory"]
 )
-def test_a_slot_that_cannot_listen_says_so(tmp_path: Path, where: dict[str, str]) -> None:
+def test_slot_reports_failure_to_listen(tmp_path: Path, where: dict[str, str]) -> None:
     files = len(os.listdir("/proc/self/fd"))
     with pytest.raises(ClusterError, match="slot c cannot listen"):
         DataPlane(start_slot("c", tmp_path, **where), print)
@@ -596,7 +596,7 @@ def test_a_slot_that_cannot_listen_says_so(tmp_path: Path, where: dict[str, str]
 
 
 @pytest.mark.parametrize("planes", ["tls"], indirect=True)  # on loopback, only TLS uses a port
-def test_a_slot_listens_on_ipv6(planes: Planes) -> None:
+def test_slot_listens_on_ipv6(planes: Planes) -> None:
     if not socket.has_ipv6 or not Path("/proc/net/if_inet6").read_text():
         pytest.skip("needs IPv6")
     address, _ = planes.fork("p", lambda plane: emit_all(plane, repeat_rows(1)), bind_host="::1")

@@ -81,7 +81,7 @@ def run(container: Path, code: str, **variables: str) -> Any:
     return json.loads(done.stdout.splitlines()[-1])
 
 
-def test_it_runs_from_any_directory_and_uses_nothing_of_this_machines(container: Path) -> None:
+def test_environment_is_relocatable_and_self_contained(container: Path) -> None:
     seen = run(container, LOOK)
     assert seen["executable"] == f"{container}/env/bin/python"
     assert seen["prefix"] == f"{container}/env"
@@ -100,7 +100,7 @@ def test_it_runs_from_any_directory_and_uses_nothing_of_this_machines(container:
     assert [one for one in names if not one.startswith((*of_libc, "libc-", "libm-"))] == []
 
 
-def test_child_processes_have_it_too(container: Path) -> None:
+def test_child_processes_use_shipped_environment(container: Path) -> None:
     code = (
         "import json, subprocess, sys; "
         'print(subprocess.run([sys.executable, "-c", '
@@ -110,7 +110,7 @@ def test_child_processes_have_it_too(container: Path) -> None:
     assert run(container, code) == f"{container}/sources/flowyarn/__init__.py"
 
 
-def test_the_second_time_nothing_is_packed(shipping: Shipping, container: Path) -> None:
+def test_unchanged_environment_is_not_repacked(shipping: Shipping, container: Path) -> None:
     first = shipping.ship()
     # Ignore the sources archive, because a developer may edit flowyarn while this test runs.
     assert not [one for one in shipping.said if "the Python environment" in one]
@@ -128,7 +128,7 @@ def test_the_second_time_nothing_is_packed(shipping: Shipping, container: Path) 
 
 @pytest.mark.skipif(not Path("/usr/bin/python3.11").exists(), reason="needs /usr/bin/python3.11")
 @pytest.mark.skipif(sys.version_info[:2] != (3, 11), reason="needs Python 3.11 in .venv")
-def test_a_virtual_environment_of_the_systems_python(shipping: Shipping, tmp_path: Path) -> None:
+def test_venv_of_system_python_can_be_shipped(shipping: Shipping, tmp_path: Path) -> None:
     """Debian's Python has different package directories, no shared libpython and no rpath."""
     made = tmp_path / "made"
     subprocess.run(["/usr/bin/python3.11", "-m", "venv", "--without-pip", made], check=True)

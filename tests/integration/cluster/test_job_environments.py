@@ -110,7 +110,7 @@ def test_conflicting_requirements_run_side_by_side(flow: Flow) -> None:
         assert found((job.returncode, out, err)) == str((version, version))
 
 
-def test_modules_travel_from_wherever_the_program_found_them(flow: Flow) -> None:
+def test_imported_modules_are_shipped_from_any_location(flow: Flow) -> None:
     for name, text in {
         "lib/helper/lookup.py": "def server():\n from helper.inner.names import S\n return S",
         "lib/helper/inner/names.py": "from beside import PORT\nS = f'b:{PORT}'\n",
@@ -125,7 +125,7 @@ def test_modules_travel_from_wherever_the_program_found_them(flow: Flow) -> None
     assert found(flow.run(body, imports=imports)) == "('b:1', 'late', True)"
 
 
-def test_an_archive_may_hold_the_interpreter(flow: Flow) -> None:
+def test_archive_can_provide_interpreter(flow: Flow) -> None:
     made = flow.directory / "made"
     subprocess.run([sys.executable, "-m", "venv", "--without-pip", made], check=True)
     (site,) = made.glob("lib/python3*/site-packages")
@@ -140,7 +140,7 @@ def test_an_archive_may_hold_the_interpreter(flow: Flow) -> None:
     assert "the job's archives have no interpreter venv/bin/pypy" in err
 
 
-def test_archives_of_several_kinds(flow: Flow) -> None:
+def test_zip_archives_are_unpacked_and_corrupt_ones_rejected(flow: Flow) -> None:
     with zipfile.ZipFile(flow.directory / "a.zip", "w") as archive:
         archive.writestr("words.txt", "words")
     body = "return open('data/words.txt').read(), open('a.zip/words.txt').read()"
@@ -153,14 +153,14 @@ def test_archives_of_several_kinds(flow: Flow) -> None:
 
 @pytest.mark.skipif(not Path("/usr/bin/python3.11").exists(), reason="needs /usr/bin/python3.11")
 @pytest.mark.skipif(sys.version_info[:2] != (3, 11), reason="needs Python 3.11 in .venv")
-def test_an_interpreter_of_the_nodes_without_any_packages(flow: Flow) -> None:
+def test_job_runs_on_node_interpreter_without_packages(flow: Flow) -> None:
     body = "import numpy; return sys.executable, sys.version_info[:2]"
     assert found(flow.run(body, "-pyexec", "/usr/bin/python3.11")) == str(
         ("/usr/bin/python3.11", (3, 11))
     )
 
 
-def test_no_environment_is_left(flow: Flow) -> None:
+def test_job_environment_is_removed_after_job(flow: Flow) -> None:
     with zipfile.ZipFile(flow.directory / "a.zip", "w") as archive:
         archive.writestr("words.txt", "words")
     body = "return os.path.realpath('data')"

@@ -109,7 +109,7 @@ def test_word_count_is_the_same_at_any_parallelism(capsys: pytest.CaptureFixture
 
 
 @pytest.mark.parametrize("parallelism", [1, 2])
-def test_handlers_of_the_program_get_what_functions_log(
+def test_function_logs_reach_program_log_handlers(
     parallelism: int, caplog: pytest.LogCaptureFixture
 ) -> None:
     def note(number: int) -> int:
@@ -127,7 +127,7 @@ def test_handlers_of_the_program_get_what_functions_log(
     ]
 
 
-def test_a_job_at_parallelism_1_runs_on_the_main_thread(
+def test_job_at_parallelism_1_runs_on_main_thread(
     capsys: pytest.CaptureFixture[str],
 ) -> None:
     env = environment(1)
@@ -136,7 +136,7 @@ def test_a_job_at_parallelism_1_runs_on_the_main_thread(
     assert capsys.readouterr().out.strip() == str((os.getpid(), "MainThread"))
 
 
-def test_slots_are_processes_of_their_own(capsys: pytest.CaptureFixture[str]) -> None:
+def test_slots_run_in_separate_processes(capsys: pytest.CaptureFixture[str]) -> None:
     env = environment(2)
     env.from_collection([1, 2, 3, 4]).rebalance().map(lambda _: os.getpid()).print()
     env.execute()
@@ -146,7 +146,7 @@ def test_slots_are_processes_of_their_own(capsys: pytest.CaptureFixture[str]) ->
 
 
 @pytest.mark.parametrize("parallelism", [1, 2])
-def test_a_user_error_comes_with_its_own_traceback(parallelism: int) -> None:
+def test_user_error_includes_user_traceback(parallelism: int) -> None:
     def divide(number: int) -> float:
         return 1 / number
 
@@ -163,7 +163,7 @@ def test_a_user_error_comes_with_its_own_traceback(parallelism: int) -> None:
 
 
 @pytest.mark.parametrize("parallelism", [1, 2])
-def test_what_functions_print_comes_out(
+def test_function_output_reaches_stdout_and_stderr(
     parallelism: int, capsys: pytest.CaptureFixture[str]
 ) -> None:
     def speak(number: int) -> int:
@@ -179,7 +179,7 @@ def test_what_functions_print_comes_out(
     assert captured.err.count("err") == 20
 
 
-def test_collect_gives_the_records_to_the_program() -> None:
+def test_collect_returns_records_to_program() -> None:
     env = environment(2)
     stream = env.from_collection(list(range(1000))).map(lambda n: n * n)
     with stream.execute_and_collect("squares") as squares:
@@ -187,7 +187,7 @@ def test_collect_gives_the_records_to_the_program() -> None:
 
 
 @pytest.mark.parametrize("parallelism", [1, 2])
-def test_execute_async_and_cancel(parallelism: int) -> None:
+def test_async_job_can_be_canceled(parallelism: int) -> None:
     env = environment(parallelism)
     env.from_collection([1, 2, 3]).map(lambda n: time.sleep(HOUR_S) or n).print()
     client = env.execute_async("sleeper")
@@ -199,7 +199,7 @@ def test_execute_async_and_cancel(parallelism: int) -> None:
     assert client.get_job_status().result() is JobStatus.CANCELED
 
 
-def test_functions_classes_and_closures_of_the_main_module() -> None:
+def test_main_module_functions_classes_and_closures_are_shipped() -> None:
     program = """
         import sys
         from flowyarn.datastream import MapFunction, StreamExecutionEnvironment
@@ -228,7 +228,7 @@ def test_functions_classes_and_closures_of_the_main_module() -> None:
 
 
 @pytest.mark.parametrize("parallelism", ["1", "2"])
-def test_ctrl_c_ends_the_job_and_leaves_nothing(parallelism: str) -> None:
+def test_ctrl_c_stops_job_and_leaves_no_threads(parallelism: str) -> None:
     program = """
         import sys, time, threading, os, signal
         from flowyarn.datastream import StreamExecutionEnvironment
@@ -249,7 +249,7 @@ def test_ctrl_c_ends_the_job_and_leaves_nothing(parallelism: str) -> None:
     assert done.stdout.splitlines()[-2:] == ["interrupted", "[]"], done.stderr
 
 
-def test_ctrl_c_before_the_slot_runs_ends_the_job_too(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_ctrl_c_before_slot_starts_stops_job(monkeypatch: pytest.MonkeyPatch) -> None:
     def interrupted(self: MiniCluster) -> None:
         raise KeyboardInterrupt
 
@@ -260,7 +260,7 @@ def test_ctrl_c_before_the_slot_runs_ends_the_job_too(monkeypatch: pytest.Monkey
         env.execute()
 
 
-def test_a_killed_program_takes_its_processes_with_it() -> None:
+def test_child_processes_exit_when_program_is_killed() -> None:
     program = """
         import time
         from flowyarn.datastream import StreamExecutionEnvironment
@@ -288,7 +288,7 @@ def test_a_killed_program_takes_its_processes_with_it() -> None:
     directory.rmdir()
 
 
-def test_a_job_from_another_thread_does_not_need_the_main_thread() -> None:
+def test_job_runs_from_non_main_thread() -> None:
     results: list[Any] = []
 
     def work() -> None:
@@ -302,7 +302,7 @@ def test_a_job_from_another_thread_does_not_need_the_main_thread() -> None:
     assert results == [2, 3, 4]
 
 
-def test_a_client_answers_after_the_job_is_over() -> None:
+def test_job_client_works_after_job_finishes() -> None:
     env = environment(1)
     env.from_collection([1, 2, 3]).map(lambda n: n).filter(lambda _: False).print()
     client = env.execute_async()
@@ -316,7 +316,7 @@ def test_a_client_answers_after_the_job_is_over() -> None:
 
 
 @pytest.mark.parametrize("wanted", [0, 1])
-def test_closing_an_iterator_early_ends_the_job(wanted: int) -> None:
+def test_closing_iterator_early_stops_job(wanted: int) -> None:
     env = environment(2)
     with env.from_sequence(0, 10**12).execute_and_collect() as numbers:
         assert len(list(itertools.islice(numbers, wanted))) == wanted

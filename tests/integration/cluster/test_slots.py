@@ -147,13 +147,13 @@ def test_cancellation_kills_uninterruptible_user_code(
     cancel(env.execute_async(), entered)
 
 
-def test_cancelling_a_blocked_legacy_source(entered: Path) -> None:
+def test_cancellation_interrupts_blocked_legacy_source(entered: Path) -> None:
     env = environment(1, grace_s=HOUR_S)
     env.add_source(NeverReturns(entered)).map(lambda n: n).print()
     cancel(env.execute_async(), entered)
 
 
-def test_cancelling_with_full_outputs(entered: Path) -> None:
+def test_cancellation_completes_under_backpressure(entered: Path) -> None:
     env = environment(grace_s=HOUR_S)
     numbers = env.from_collection(["x" * 1000] * 50_000).rebalance().map(lambda text: text)
     slowly = announcing(lambda text: time.sleep(0.2) or text, entered)
@@ -174,7 +174,7 @@ def test_close_is_killed_after_the_grace_period(entered: Path) -> None:
     assert cancel(env.execute_async(), entered) > 0.4
 
 
-def test_a_killed_slot_fails_the_job_with_a_reason() -> None:
+def test_killed_slot_fails_job_with_reason() -> None:
     env = environment()
     env.configure({"heartbeat.timeout": "1 h"})
     env.from_collection([1, 2, 3, 4]).map(sleeps).print()
@@ -186,14 +186,14 @@ def test_a_killed_slot_fails_the_job_with_a_reason() -> None:
             client.get_job_execution_result().result(DEADLINE_S)
 
 
-def test_a_slot_that_exits_says_with_which_code() -> None:
+def test_slot_exit_code_is_reported() -> None:
     env = environment()
     env.from_collection([1]).map(lambda _: os._exit(3)).print()
     with pytest.raises(JobFailedError, match="exit code 3"):
         env.execute()
 
 
-def test_what_user_code_started_ends_with_the_slot() -> None:
+def test_user_subprocess_is_terminated_with_slot() -> None:
     env = environment()
     env.from_collection([1]).map(lambda _: subprocess.Popen(["sleep", str(HOUR_S)]).wait()).print()
     with running(env.execute_async()):
@@ -202,7 +202,7 @@ def test_what_user_code_started_ends_with_the_slot() -> None:
 
 
 @pytest.mark.parametrize("how", ["finishes", "is cancelled", "loses its zygote"])
-def test_what_user_code_left_running_does_not_outlive_the_slot(tmp_path: Path, how: str) -> None:
+def test_background_user_process_does_not_outlive_slot(tmp_path: Path, how: str) -> None:
     class Starts(MapFunction):
         # Blocking in `map` could stop the source before it has sent the other slot's record.
         def open(self, runtime_context: Any) -> None:

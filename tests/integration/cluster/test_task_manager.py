@@ -35,7 +35,7 @@ def sleeper(cluster: Any) -> Any:
     return client
 
 
-def test_a_job_runs_and_its_output_is_tagged(cluster: Any) -> None:
+def test_job_output_is_tagged_with_job_name(cluster: Any) -> None:
     env = cluster.environment()
     env.from_collection(list(range(10))).rebalance().map(lambda n: n * n).print()
     env.execute("squares")
@@ -46,7 +46,7 @@ def test_a_job_runs_and_its_output_is_tagged(cluster: Any) -> None:
     await_condition(lambda: len(cluster.family()) == 1)  # only the zygote is left
 
 
-def test_a_killed_slot_fails_the_job(cluster: Any) -> None:
+def test_killed_slot_fails_job(cluster: Any) -> None:
     client = sleeper(cluster)
     slot = next(c for c in cluster.family() if c.ppid() != cluster.task_manager.pid)
     slot.send_signal(signal.SIGKILL)
@@ -55,7 +55,7 @@ def test_a_killed_slot_fails_the_job(cluster: Any) -> None:
         client.get_job_execution_result().result(DEADLINE_S)
 
 
-def test_a_killed_task_manager_is_noticed_and_takes_its_slots_along(cluster: Any) -> None:
+def test_killed_task_manager_is_detected_and_its_slots_exit(cluster: Any) -> None:
     client = sleeper(cluster)
     family = cluster.family()
     assert len(family) == 3  # a zygote and two slots
@@ -68,7 +68,7 @@ def test_a_killed_task_manager_is_noticed_and_takes_its_slots_along(cluster: Any
     test_a_job_runs_and_its_output_is_tagged(cluster)
 
 
-def test_sigterm_ends_a_task_manager_in_order(cluster: Any) -> None:
+def test_sigterm_shuts_down_task_manager_cleanly(cluster: Any) -> None:
     client = sleeper(cluster)
     family = cluster.family()
     cluster.task_manager.terminate()
@@ -79,7 +79,7 @@ def test_sigterm_ends_a_task_manager_in_order(cluster: Any) -> None:
     assert not list(cluster.directory.glob("flowyarn-[!b]*"))
 
 
-def test_it_comes_back_to_a_job_manager_that_was_restarted(cluster: Any) -> None:
+def test_task_manager_reconnects_to_restarted_job_manager(cluster: Any) -> None:
     cluster.job_manager.terminate()
     cluster.job_manager.wait(DEADLINE_S)
     assert cluster.task_manager.wait(DEADLINE_S) == 0  # shut down by the JobManager
@@ -91,7 +91,7 @@ def test_it_comes_back_to_a_job_manager_that_was_restarted(cluster: Any) -> None
     test_a_job_runs_and_its_output_is_tagged(cluster)
 
 
-def test_a_slot_that_takes_too_much_memory_is_killed(start_cluster: Callable[..., Any]) -> None:
+def test_slot_exceeding_memory_limit_is_killed(start_cluster: Callable[..., Any]) -> None:
     limit = "taskmanager.memory.process.size: 400m"
     cluster = start_cluster(task_managers=1, slots=2, options=limit)
     env = cluster.environment(1)
@@ -109,7 +109,7 @@ def test_a_slot_that_takes_too_much_memory_is_killed(start_cluster: Callable[...
     )
 
 
-def test_slots_listen_where_they_are_told(
+def test_slot_listens_on_configured_data_port(
     start_cluster: Callable[..., Any], unused_port: Callable[[], int]
 ) -> None:
     port = unused_port()

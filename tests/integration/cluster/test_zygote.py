@@ -61,7 +61,7 @@ async def end(child: Child) -> None:
     await child.exit
 
 
-def test_a_slot_ends_when_its_task_manager_hangs_up() -> None:
+def test_slot_exits_when_task_manager_disconnects() -> None:
     async def test(zygote: ZygoteClient) -> None:
         child = await Child().fork(zygote)
         process = psutil.Process(child.pid)
@@ -73,7 +73,7 @@ def test_a_slot_ends_when_its_task_manager_hangs_up() -> None:
     run(test)
 
 
-def test_many_are_forked_quickly() -> None:
+def test_zygote_forks_many_slots_quickly() -> None:
     async def test(zygote: ZygoteClient) -> None:
         await end(await Child().fork(zygote))  # wait for the zygote to start
         loop = asyncio.get_running_loop()
@@ -87,7 +87,7 @@ def test_many_are_forked_quickly() -> None:
     run(test)
 
 
-def test_a_killed_slot_is_reported_with_its_signal() -> None:
+def test_killed_slot_is_reported_with_signal() -> None:
     async def test(zygote: ZygoteClient) -> None:
         child = await Child().fork(zygote)
         os.kill(child.pid, signal.SIGKILL)
@@ -97,7 +97,7 @@ def test_a_killed_slot_is_reported_with_its_signal() -> None:
     run(test)
 
 
-def test_it_kills_on_request_and_only_its_own() -> None:
+def test_zygote_kills_only_its_own_children() -> None:
     async def test(zygote: ZygoteClient) -> None:
         with subprocess.Popen(["sleep", str(HOUR_S)]) as other:
             zygote.kill(other.pid)
@@ -111,7 +111,7 @@ def test_it_kills_on_request_and_only_its_own() -> None:
     run(test)
 
 
-def test_a_slot_that_cannot_start_says_why(tmp_path: Path) -> None:
+def test_slot_reports_cause_of_startup_failure(tmp_path: Path) -> None:
     async def test(zygote: ZygoteClient) -> None:
         child = await Child().fork(zygote)
         start = pb.StartSlot(slot_id="slot", work_dir=str(tmp_path), blob_dir=str(tmp_path))
@@ -127,7 +127,7 @@ def test_a_slot_that_cannot_start_says_why(tmp_path: Path) -> None:
     run(test)
 
 
-def test_an_interpreter_of_another_version_is_refused_with_both_named(
+def test_python_version_mismatch_error_names_both_versions(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     monkeypatch.setattr(zygote_client, "PYTHON_VERSION", "3.99")
@@ -146,7 +146,7 @@ def test_an_interpreter_of_another_version_is_refused_with_both_named(
     asyncio.run(main())
 
 
-def test_slots_and_directories_do_not_outlive_it(tmp_path: Path) -> None:
+def test_slots_and_directories_do_not_outlive_zygote(tmp_path: Path) -> None:
     directory = tmp_path / "work"
     directory.mkdir()
 
@@ -164,7 +164,7 @@ def test_slots_and_directories_do_not_outlive_it(tmp_path: Path) -> None:
     run(test)
 
 
-def test_a_killed_zygote_takes_its_slots_along() -> None:
+def test_slots_exit_when_zygote_is_killed() -> None:
     async def test(zygote: ZygoteClient) -> None:
         child = await Child().fork(zygote)
         process = psutil.Process(child.pid)
@@ -178,7 +178,7 @@ def test_a_killed_zygote_takes_its_slots_along() -> None:
     run(test)
 
 
-def test_it_loads_neither_grpc_nor_pyarrow_nor_threads() -> None:
+def test_zygote_imports_no_heavy_modules_and_starts_no_threads() -> None:
     code = (
         "import sys, threading\n"
         "import flowyarn_engine.taskmanager.process.zygote\n"

@@ -47,7 +47,7 @@ def ends(pid: int) -> bool:
     return has_ended(pid)
 
 
-def test_it_serves_job_after_job_and_is_no_child_between_them() -> None:
+def test_cached_zygote_is_reused_and_detached_between_jobs() -> None:
     first = run(lambda _: os.getppid())
     (kept,) = zygotes()
     assert [run(lambda _: os.getppid()) for _ in range(3)] == [kept] * 3
@@ -55,7 +55,7 @@ def test_it_serves_job_after_job_and_is_no_child_between_them() -> None:
     assert zygotes() == [kept]
 
 
-def test_jobs_at_the_same_time_have_one_each(tmp_path: Path) -> None:
+def test_concurrent_jobs_use_separate_zygotes(tmp_path: Path) -> None:
     found: list[int] = []
 
     def meet(_: int) -> int:
@@ -78,7 +78,7 @@ def test_jobs_at_the_same_time_have_one_each(tmp_path: Path) -> None:
     assert run(lambda _: os.getppid()) in cached
 
 
-def test_a_job_finds_the_program_as_it_is_now(
+def test_job_sees_current_modules_environment_and_working_directory(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     def see(_: int) -> Any:
@@ -98,7 +98,7 @@ def test_a_job_finds_the_program_as_it_is_now(
         assert run(see) == (value, value, str(directory), zone)
 
 
-def test_what_only_a_new_process_can_have_is_had() -> None:
+def test_zygote_is_replaced_when_umask_changes() -> None:
     run(lambda _: None)
     (kept,) = zygotes()
     before = os.umask(0o027)
@@ -138,7 +138,7 @@ PROGRAM = """
 
 
 @pytest.mark.parametrize("how", ["ends", "is killed", "is killed and has forked"])
-def test_it_ends_with_the_program(how: str) -> None:
+def test_cached_zygote_exits_with_program(how: str) -> None:
     command = [sys.executable, "-c", textwrap.dedent(PROGRAM), *how.split()]
     command[-1:] = ["forks"] if "forked" in how else command[-1:]
     with subprocess.Popen(command, stdout=subprocess.PIPE, text=True) as program:

@@ -77,7 +77,7 @@ def declared_orders(server: DatabaseServer, table: str, option: str) -> StreamTa
     return tables
 
 
-def test_a_query_of_a_table_that_is_only_copied(server: DatabaseServer) -> None:
+def test_snapshot_mode_reads_table_and_leaves_no_replication_slot(server: DatabaseServer) -> None:
     table = two_orders(server)
     tables = declared_orders(server, table, "'scan.startup.mode' = 'snapshot'")
     with tables.execute_sql("SELECT id, price, kind, name FROM orders").collect() as rows:
@@ -87,7 +87,9 @@ def test_a_query_of_a_table_that_is_only_copied(server: DatabaseServer) -> None:
 
 
 @pytest.mark.parametrize("server_name", ["mariadb", "mysql"])
-def test_instants_as_keys(request: pytest.FixtureRequest, server_name: str) -> None:
+def test_timestamp_keys_are_compared_as_instants(
+    request: pytest.FixtureRequest, server_name: str
+) -> None:
     """The comparison does not depend on the server's time zone."""
     server = request.getfixturevalue(server_name)
     table = server.new_table("at timestamp NOT NULL, id int, PRIMARY KEY (at, id)")
@@ -111,7 +113,7 @@ def test_instants_as_keys(request: pytest.FixtureRequest, server_name: str) -> N
     assert (deleted.get_row_kind(), deleted[0].hour) == (RowKind.DELETE, 4)
 
 
-def test_a_table_that_is_renamed_ends_the_job(
+def test_renaming_captured_table_fails_job(
     server: DatabaseServer, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Later changes would be logged under the new name and would be missed."""
@@ -128,7 +130,7 @@ def test_a_table_that_is_renamed_ends_the_job(
             next(rows)
 
 
-def test_a_stream_of_changes(server: DatabaseServer) -> None:
+def test_source_emits_snapshot_rows_then_changes(server: DatabaseServer) -> None:
     table = two_orders(server)
     builder: CdcSourceBuilder = MySqlSource.builder().table_list(f"flow.{table}")
     if server.kind == "postgresql":
@@ -162,7 +164,9 @@ def test_a_stream_of_changes(server: DatabaseServer) -> None:
 
 
 @pytest.mark.filterwarnings("ignore::DeprecationWarning:pyiceberg")
-def test_a_table_in_the_lake(postgresql: DatabaseServer, tmp_path: Path) -> None:
+def test_updates_and_deletes_reach_iceberg_table(
+    postgresql: DatabaseServer, tmp_path: Path
+) -> None:
     table = two_orders(postgresql)
     columns = "(id INT, item STRING, price DECIMAL(10, 2), PRIMARY KEY (id) NOT ENFORCED)"
     env = StreamExecutionEnvironment.get_execution_environment()
@@ -200,7 +204,7 @@ def test_a_table_in_the_lake(postgresql: DatabaseServer, tmp_path: Path) -> None
     ("server_name", "parallelism"),
     [("postgresql", 1), ("postgresql", 2), ("postgresql", 3), ("mariadb", 2), ("mysql", 3)],
 )
-def test_copies_sums_and_joins_equal_the_table(
+def test_copies_sums_and_joins_match_table_despite_killed_slots(
     cluster: StandaloneCluster,
     request: pytest.FixtureRequest,
     tmp_path: Path,

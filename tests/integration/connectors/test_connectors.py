@@ -57,7 +57,7 @@ def visible(directory):
     ]
 
 
-def test_text_to_text(env, tmp_path):
+def test_text_files_are_read_and_written(env, tmp_path):
     (tmp_path / "in").mkdir()
     (tmp_path / "in" / "a.txt").write_text("\n".join(LINES[:3000]))
     (tmp_path / "in" / "b.gz").write_bytes(gzip.compress("\r\n".join(LINES[3000:]).encode()))
@@ -71,7 +71,7 @@ def test_text_to_text(env, tmp_path):
         assert written == LINES
 
 
-def test_csv_to_csv_and_parquet(env, tmp_path):
+def test_csv_is_read_and_written_as_csv_and_parquet(env, tmp_path):
     (tmp_path / "in.csv").write_text("".join(f"n{i},{i}\n" for i in range(5000)))
     csv_format = CsvReaderFormat.for_schema(CSV)
     builder = FileSource.for_record_stream_format(csv_format, str(tmp_path / "in.csv"))
@@ -91,7 +91,7 @@ def test_csv_to_csv_and_parquet(env, tmp_path):
     assert sorted(table.column("number").to_pylist()) == list(range(5000))
 
 
-def test_parquet_by_event_time(env, tmp_path):
+def test_parquet_is_read_with_event_time(env, tmp_path):
     numbers = list(range(3000))
     table = pa.table({"number": numbers, "name": [f"n{i}" for i in numbers]})
     pq.write_table(table, tmp_path / "in.parquet", row_group_size=500)
@@ -126,7 +126,7 @@ def rows_of_parquet(env, path):
 
 
 @pytest.mark.parametrize("read", [lines_of_file, rows_of_csv, rows_of_parquet])
-def test_a_file_keeps_its_order(env, tmp_path, read):
+def test_file_source_preserves_record_order(env, tmp_path, read):
     """At any parallelism, the records of each key arrive in order and no record is late."""
     rows = read(env, tmp_path / "in").map(lambda row: (row[0], int(row[1])))
     by_name = rows.key_by(lambda row: row[0])
@@ -145,7 +145,7 @@ class Numbers(ProcessWindowFunction):
         yield key, [number for _, number in elements]
 
 
-def test_a_failed_job_leaves_no_file(env, tmp_path):
+def test_failed_job_leaves_no_visible_files(env, tmp_path):
     def fail_late(value):
         if value == 4000:
             raise ValueError("mine")
@@ -160,7 +160,7 @@ def test_a_failed_job_leaves_no_file(env, tmp_path):
     assert visible(tmp_path) == []
 
 
-def test_a_missing_file_and_a_corrupt_line_are_named(env, tmp_path):
+def test_errors_name_missing_file_and_corrupt_line(env, tmp_path):
     env.read_text_file(str(tmp_path / "none.txt")).print()
     with pytest.raises(JobFailedError, match=r"none\.txt does not exist"):
         env.execute()
@@ -173,7 +173,7 @@ def test_a_missing_file_and_a_corrupt_line_are_named(env, tmp_path):
     assert "b,two" in str(failed.value)
 
 
-def test_a_watched_directory(env, tmp_path):
+def test_monitored_directory_picks_up_new_files(env, tmp_path):
     directory = tmp_path / "in"
     directory.mkdir()
     (directory / "a").write_text("one\n")
@@ -229,7 +229,7 @@ def hidden(directory):
 
 
 @pytest.mark.parametrize("write", [to_text, to_part_files, to_parquet])
-def test_an_endless_stream_can_be_read_while_the_job_runs(env, tmp_path, write):
+def test_unbounded_stream_output_is_readable_while_job_runs(env, tmp_path, write):
     env.enable_checkpointing(200)
     write(watch(env, tmp_path / "in"), tmp_path / "out")
     client = env.execute_async()
@@ -241,7 +241,7 @@ def test_an_endless_stream_can_be_read_while_the_job_runs(env, tmp_path, write):
 
 
 @pytest.mark.parametrize("write", [to_part_files, to_parquet])
-def test_cancelling_an_endless_stream_completes_its_files(env, tmp_path, write):
+def test_canceling_unbounded_job_finalizes_files(env, tmp_path, write):
     write(watch(env, tmp_path / "in"), tmp_path / "out")
     client = env.execute_async()
     drop(tmp_path / "in", "a")
@@ -250,7 +250,7 @@ def test_cancelling_an_endless_stream_completes_its_files(env, tmp_path, write):
     assert lines_in(tmp_path / "out") == ["a"] and not hidden(tmp_path / "out")
 
 
-def test_a_socket(env):
+def test_socket_source_reads_lines(env):
     with socket.create_server(("127.0.0.1", 0)) as server:
 
         def serve():
@@ -267,6 +267,6 @@ def test_a_socket(env):
     assert sorted(results) == [("be", 1), ("be", 2), ("not", 1), ("or", 1), ("to", 1), ("to", 2)]
 
 
-def test_an_endless_source_can_be_left(env):
+def test_collecting_from_long_running_source_can_stop_early(env):
     with env.from_sequence(0, 2**62).execute_and_collect() as records:
         assert next(records) >= 0

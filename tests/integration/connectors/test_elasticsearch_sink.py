@@ -66,7 +66,7 @@ def numbers(env: StreamExecutionEnvironment, calm: Path, failed: Path) -> DataSt
     return stream.map(document, output_type=Types.PICKLED_BYTE_ARRAY())
 
 
-def test_each_document_is_there_once_though_server_and_function_fail(
+def test_documents_are_written_once_despite_server_and_function_failures(
     elasticsearch: SearchServer, tmp_path: Path
 ) -> None:
     index = elasticsearch.new_index(n="integer", square="long")
@@ -126,18 +126,18 @@ def change(server: SearchServer, kind: type[ElasticsearchSinkBuilderBase]) -> di
     return server.documents(index)
 
 
-def test_index_update_upsert_delete(elasticsearch: SearchServer) -> None:
+def test_elasticsearch_applies_index_update_upsert_and_delete(elasticsearch: SearchServer) -> None:
     wanted = {"1": {"id": 1, "b": 2}, "2": {"id": 2, "a": 3, "b": 2}}
     assert change(elasticsearch, Elasticsearch7SinkBuilder) == wanted
 
 
 @pytest.mark.slow
-def test_opensearch_is_the_same(opensearch: SearchServer) -> None:
+def test_opensearch_applies_index_update_upsert_and_delete(opensearch: SearchServer) -> None:
     wanted = {"1": {"id": 1, "b": 2}, "2": {"id": 2, "a": 3, "b": 2}}
     assert change(opensearch, OpensearchSinkBuilder) == wanted
 
 
-def test_a_document_that_the_mapping_refuses(elasticsearch: SearchServer) -> None:
+def test_mapping_error_fails_job_or_calls_failure_handler(elasticsearch: SearchServer) -> None:
     readings, refused = (elasticsearch.new_index(t=kind) for kind in ("float", "keyword"))
     documents = [{"id": "a", "t": 1.5}, {"id": "b", "t": "warm"}, {"id": "c", "t": 2.5}]
 
@@ -161,7 +161,7 @@ def test_a_document_that_the_mapping_refuses(elasticsearch: SearchServer) -> Non
     assert elasticsearch.documents(refused) == {"b": documents[1]}
 
 
-def test_a_full_server_is_waited_for(elasticsearch: SearchServer) -> None:
+def test_sink_retries_while_server_disk_is_full(elasticsearch: SearchServer) -> None:
     index = elasticsearch.new_index(n="integer")
 
     def set_full(full: bool | None) -> None:
@@ -187,7 +187,7 @@ def test_a_full_server_is_waited_for(elasticsearch: SearchServer) -> None:
     assert sorted(one["n"] for one in elasticsearch.documents(index).values()) == list(range(10))
 
 
-def test_who_is_not_let_in_is_told(elasticsearch: SearchServer) -> None:
+def test_wrong_credentials_fail_job_with_user_name(elasticsearch: SearchServer) -> None:
     made = sink(elasticsearch, ElasticsearchEmitter.static_index("any"))
     made.set_connection_username("me").set_connection_password("wrong")
     env = StreamExecutionEnvironment.get_execution_environment()
@@ -196,7 +196,7 @@ def test_who_is_not_let_in_is_told(elasticsearch: SearchServer) -> None:
         env.execute()
 
 
-def test_a_server_that_is_not_there() -> None:
+def test_unreachable_server_fails_job() -> None:
     address = f"127.0.0.1:{free_port()}"
     made = Elasticsearch7SinkBuilder().set_hosts(address)
     made.set_emitter(ElasticsearchEmitter.static_index("any"))

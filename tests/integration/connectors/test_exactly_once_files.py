@@ -88,7 +88,7 @@ class Reader(threading.Thread):
         self.join()
 
 
-def test_a_watched_directory_into_compacted_files(
+def test_monitored_directory_to_compacted_files_is_exactly_once(
     start_cluster: Callable[..., Any], tmp_path: Path
 ) -> None:
     cluster = start_cluster(task_managers=2, slots=1)
@@ -145,7 +145,7 @@ def hybrid(env: StreamExecutionEnvironment, directory: Path, topic: KafkaSource)
     return env.from_source(source, times, "orders")
 
 
-def test_files_and_then_a_topic(
+def test_hybrid_file_and_kafka_source_is_exactly_once(
     kafka: KafkaServer, start_cluster: Callable[..., Any], tmp_path: Path
 ) -> None:
     history, out, go = tmp_path / "history", tmp_path / "out", tmp_path / "go"

@@ -158,12 +158,16 @@ IN_ORDER = [csv_summed, csv_smallest_record, parquet_largest, parquet_by_two_fie
 
 
 @pytest.mark.parametrize("source", SOURCES, ids=lambda source: source.__name__)
-def test_sources(source: Any, directory: Path, everywhere: Any) -> None:
+def test_sources_are_equivalent_across_environments(
+    source: Any, directory: Path, everywhere: Any
+) -> None:
     everywhere.check(lambda env: source(env, directory))
 
 
 @pytest.mark.parametrize("source", IN_ORDER, ids=lambda source: source.__name__)
-def test_aggregates_of_files(source: Any, directory: Path, everywhere: Any) -> None:
+def test_file_aggregates_are_equivalent_across_environments(
+    source: Any, directory: Path, everywhere: Any
+) -> None:
     fields = 2 if source is parquet_by_two_fields else 1
     everywhere.check(lambda env: source(env, directory), key=lambda record: tuple(record)[:fields])
 
@@ -227,7 +231,9 @@ def _lines(path: Path) -> Iterator[str]:
 
 
 @pytest.mark.parametrize("sink", [as_text, as_csv, as_rows, as_parquet, as_own])
-def test_sinks(sink: Any, directory: Path, everywhere: Any, tmp_path: Path) -> None:
+def test_sinks_are_equivalent_across_environments(
+    sink: Any, directory: Path, everywhere: Any, tmp_path: Path
+) -> None:
     outputs = []
     for number, env in enumerate(everywhere.environments()):
         path = tmp_path / str(number)

@@ -26,12 +26,12 @@ def compacted_url(tmp_path: Path) -> str:
     return str(tmp_path)
 
 
-def test_files_in_an_object_store_become_one(bucket: str) -> None:
+def test_object_store_files_are_compacted(bucket: str) -> None:
     write_compacted(CASES["parquet"], f"{bucket}/compacted")
     check(CASES["parquet"], f"{bucket}/compacted")
 
 
-def test_what_others_write_to_an_object_store_is_seen(bucket: str) -> None:
+def test_object_store_writes_by_other_clients_are_visible(bucket: str) -> None:
     """The coordinator lists files that tasks write, so listings must not be cached."""
     directory = f"{bucket}/shared"
     other, inside = fsspec.core.url_to_fs(directory, skip_instance_cache=True)

@@ -30,7 +30,7 @@ def rows(tables: TableEnvironment, query: str) -> list[tuple[Any, ...]]:
 
 @pytest.mark.parametrize("form", FORMATS)
 @pytest.mark.slow
-def test_columns_are_in_the_names_of_directories(form: str, tmp_path: Path) -> None:
+def test_partition_columns_are_encoded_in_directory_names(form: str, tmp_path: Path) -> None:
     tables = environment()
     tables.execute_sql(f"""
         CREATE TABLE sales (bought DATE, id INT, city STRING, at_ TIMESTAMP(3), paid BOOLEAN)
@@ -63,7 +63,7 @@ def test_columns_are_in_the_names_of_directories(form: str, tmp_path: Path) -> N
     assert rows(tables, "SELECT id, city FROM sales WHERE city = 'Bonn'") == [(1, "Bonn")]
 
 
-def test_a_file_outside_of_such_directories(tmp_path: Path) -> None:
+def test_missing_or_invalid_partition_directory_fails_job(tmp_path: Path) -> None:
     (tmp_path / "part-0").write_text("1\n")
     tables = environment()
     tables.execute_sql(f"""CREATE TABLE t (id INT, k INT) PARTITIONED BY (k)
@@ -76,7 +76,7 @@ def test_a_file_outside_of_such_directories(tmp_path: Path) -> None:
         rows(tables, "SELECT * FROM t")
 
 
-def test_columns_tell_of_the_file(tmp_path: Path) -> None:
+def test_metadata_columns_describe_source_file(tmp_path: Path) -> None:
     (tmp_path / "k=7").mkdir()
     (tmp_path / "k=7" / "a.csv").write_text("1\n2\n")
     tables = environment()
@@ -94,7 +94,7 @@ def test_columns_tell_of_the_file(tmp_path: Path) -> None:
             tables.execute_sql(f"CREATE TABLE u (id INT, {column}) WITH {options}")
 
 
-def test_what_csv_looks_like(tmp_path: Path) -> None:
+def test_csv_format_options_are_applied(tmp_path: Path) -> None:
     tables = environment()
     options = f"""'connector' = 'filesystem', 'path' = '{tmp_path}', 'format' = 'csv',
         'csv.field-delimiter' = ';', 'csv.null-literal' = 'n/a', 'csv.quote-character' = '''',
@@ -116,7 +116,7 @@ def test_what_csv_looks_like(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize("form", ["csv", "json"])
-def test_decimals_have_the_digits_of_their_type(form: str, tmp_path: Path) -> None:
+def test_decimals_use_declared_precision_and_scale(form: str, tmp_path: Path) -> None:
     lines = {"csv": '1\n2.345\n""\n123456', "json": '{"n":1}\n{"n":"2.345"}\n{}\n{"n":123456}'}
     (tmp_path / "numbers").write_text(lines[form])
     tables = environment()
@@ -129,7 +129,7 @@ def test_decimals_have_the_digits_of_their_type(form: str, tmp_path: Path) -> No
     assert plain == ["1.00", "2.35", "None", "None"]
 
 
-def test_times_within_rows(tmp_path: Path) -> None:
+def test_nested_timestamps_round_trip_through_json(tmp_path: Path) -> None:
     """Like top-level columns, they are read in local time and written in the format's notation."""
     tables = environment()
     tables.get_config().set_local_timezone("Europe/Berlin")
@@ -159,7 +159,7 @@ def test_times_within_rows(tmp_path: Path) -> None:
     ]
 
 
-def test_a_directory_is_watched(tmp_path: Path) -> None:
+def test_monitored_table_picks_up_new_files(tmp_path: Path) -> None:
     (tmp_path / "1.json").write_text('{"id": 1}\n{"id": "?"}\n')
     tables = environment(batch=False)
     tables.execute_sql(f"""CREATE TABLE t (id INT) WITH ('connector' = 'filesystem',
@@ -173,7 +173,7 @@ def test_a_directory_is_watched(tmp_path: Path) -> None:
 
 
 @pytest.mark.slow
-def test_a_partition_is_written_by_one_subtask(tmp_path: Path) -> None:
+def test_shuffle_by_partition_writes_each_partition_from_one_subtask(tmp_path: Path) -> None:
     tables = environment()
     tables.get_config().set("parallelism.default", "2")
     tables.execute_sql("""CREATE TABLE numbers (n INT) WITH ('connector' = 'datagen',
@@ -188,7 +188,7 @@ def test_a_partition_is_written_by_one_subtask(tmp_path: Path) -> None:
         assert len(rows(tables, f"SELECT n FROM t_{shuffles}")) == 100
 
 
-def test_small_files_become_one(tmp_path: Path) -> None:
+def test_auto_compaction_merges_small_files(tmp_path: Path) -> None:
     tables = environment()
     tables.execute_sql(f"""CREATE TABLE t (id INT) WITH ('connector' = 'filesystem',
         'path' = '{tmp_path}', 'format' = 'csv', 'sink.parallelism' = '3',
@@ -200,7 +200,7 @@ def test_small_files_become_one(tmp_path: Path) -> None:
 
 @pytest.mark.parametrize("more", ["", ", 'auto-compaction' = 'true'"])
 @pytest.mark.slow
-def test_a_partition_is_overwritten(more: str, tmp_path: Path) -> None:
+def test_insert_overwrite_replaces_partitions(more: str, tmp_path: Path) -> None:
     """The partitions that receive rows and a fully specified partition are replaced at job end."""
     tables = environment()
     tables.get_config().set("parallelism.default", "2")
@@ -222,7 +222,7 @@ def test_a_partition_is_overwritten(more: str, tmp_path: Path) -> None:
     assert rows(tables, kept) == [(12,), (3,)]
 
 
-def test_a_table_is_overwritten_if_the_job_succeeds(tmp_path: Path) -> None:
+def test_insert_overwrite_replaces_table_only_on_success(tmp_path: Path) -> None:
     def fails(number: int) -> int:
         raise ValueError("never")
 
@@ -242,7 +242,7 @@ def test_a_table_is_overwritten_if_the_job_succeeds(tmp_path: Path) -> None:
     assert rows(tables, "SELECT n FROM t") == []
 
 
-def test_who_cannot_overwrite(tmp_path: Path) -> None:
+def test_insert_overwrite_is_rejected_for_blackhole_and_streaming_mode(tmp_path: Path) -> None:
     for batch, connector, message in (
         (True, "'blackhole'", "'t' cannot be overwritten: blackhole only adds rows"),
         (False, f"'filesystem', 'path' = '{tmp_path}', 'format' = 'csv'", "needs batch mode"),
@@ -255,7 +255,7 @@ def test_who_cannot_overwrite(tmp_path: Path) -> None:
 
 @pytest.mark.parametrize("compaction", ["false", "true"])
 @pytest.mark.slow
-def test_a_file_says_that_a_partition_is_complete(compaction: str, tmp_path: Path) -> None:
+def test_success_file_marks_partition_as_complete(compaction: str, tmp_path: Path) -> None:
     """No data is written after the success file, even if the job fails and restarts."""
     out, failed = tmp_path / "out", tmp_path / "failed"
     tables = environment(batch=False)
@@ -291,7 +291,7 @@ def test_a_file_says_that_a_partition_is_complete(compaction: str, tmp_path: Pat
     assert len({(one / "_SUCCESS").stat().st_mtime_ns for one in directories}) > 2, "not at the end"
 
 
-def test_a_file_is_complete_when_it_is_large_or_old(tmp_path: Path) -> None:
+def test_files_roll_by_size_or_age(tmp_path: Path) -> None:
     """Rolling also works for an unbounded stream without checkpoints."""
     for index, rule in enumerate(("file-size' = '10 b", "rollover-interval' = '100 ms")):
         directory = tmp_path / str(index)
@@ -331,7 +331,7 @@ def test_a_file_is_complete_when_it_is_large_or_old(tmp_path: Path) -> None:
         ),
     ],
 )
-def test_what_is_refused(columns: str, options: str, message: str) -> None:
+def test_invalid_table_definitions_are_rejected(columns: str, options: str, message: str) -> None:
     with pytest.raises((SqlError, ProgramError), match=message):
         environment().execute_sql(
             f"CREATE TABLE t {columns} WITH ('connector' = 'filesystem', 'path' = '/x', "

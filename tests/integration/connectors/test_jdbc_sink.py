@@ -41,7 +41,7 @@ KEYED = "number BIGINT PRIMARY KEY, text VARCHAR(10)"
 @pytest.mark.parametrize(
     ("make", "checkpoints"), [(inserting, False), (inserting, True), (updating, True)]
 )
-def test_each_record_is_there_once(
+def test_each_record_is_written_once(
     database: DatabaseServer, make: Callable[..., JdbcSink], checkpoints: bool
 ) -> None:
     table = database.new_table(KEYED if make is updating else COLUMNS)
@@ -57,7 +57,7 @@ def test_each_record_is_there_once(
     assert database.prepared() == []
 
 
-def test_rows_that_are_there_are_changed_once(database: DatabaseServer) -> None:
+def test_existing_rows_are_updated_exactly_once(database: DatabaseServer) -> None:
     """The updates succeed even though the rows stay locked between checkpoints."""
     table = database.new_table("digit VARCHAR(1) PRIMARY KEY, total BIGINT")
     add = (
@@ -76,7 +76,7 @@ def test_rows_that_are_there_are_changed_once(database: DatabaseServer) -> None:
     assert sorted(database.query(f"SELECT * FROM {table}")) == wanted
 
 
-def test_a_record_does_not_wait_for_its_batch_for_ever(database: DatabaseServer) -> None:
+def test_partial_batch_is_flushed_after_batch_interval(database: DatabaseServer) -> None:
     table = database.new_table(KEYED)
     options = JdbcExecutionOptions.builder().with_batch_interval_ms(20).build()
     sql = database.upsert(table, "number", ["text"])
@@ -105,7 +105,9 @@ def message(database: DatabaseServer, sink: JdbcSink) -> str:
 
 
 @pytest.mark.parametrize("make", [JdbcSink.sink, JdbcSink.exactly_once_sink])
-def test_what_is_wrong_is_said(database: DatabaseServer, make: Callable[..., JdbcSink]) -> None:
+def test_errors_name_database_and_cause(
+    database: DatabaseServer, make: Callable[..., JdbcSink]
+) -> None:
     def said(table: str, columns: str = "", options: JdbcConnectionOptions | None = None) -> str:
         sql = f"INSERT INTO {table}{columns} VALUES (?, ?)"
         found = message(database, make(sql, PAIR, options or database.options()))
@@ -133,7 +135,7 @@ def test_what_is_wrong_is_said(database: DatabaseServer, make: Callable[..., Jdb
 # ------------------------------------------------------------------------------------ transactions
 
 
-def test_a_transaction_is_committed_once_however_often_one_tries(database: DatabaseServer) -> None:
+def test_transaction_commit_is_idempotent(database: DatabaseServer) -> None:
     table = database.new_table(COLUMNS)
     reached = Database(database.options(), OutputError)
     transactions = transactions_of(reached)
@@ -169,7 +171,7 @@ def test_a_transaction_is_committed_once_however_often_one_tries(database: Datab
 # ------------------------------------------------------------------------------------------ faults
 
 
-def test_a_job_waits_for_a_database_that_is_gone(database: DatabaseServer, tmp_path: Path) -> None:
+def test_job_waits_for_unavailable_database(database: DatabaseServer, tmp_path: Path) -> None:
     table = database.new_table(KEYED)
     gone = tmp_path / "gone"
 
@@ -194,7 +196,7 @@ def test_a_job_waits_for_a_database_that_is_gone(database: DatabaseServer, tmp_p
 
 
 @pytest.mark.slow
-def test_each_record_is_there_once_though_server_and_slots_are_killed(
+def test_records_are_written_once_despite_killed_server_and_slots(
     database: DatabaseServer, start_cluster: Callable[..., Any], tmp_path: Path
 ) -> None:
     table = database.new_table(COLUMNS)

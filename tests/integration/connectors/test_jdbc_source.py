@@ -30,7 +30,7 @@ def reading(database: DatabaseServer, sql: str) -> JdbcSourceBuilder:
     return builder.set_username("flow").set_password(database.password)
 
 
-def test_every_type_comes_back_as_it_was(database: DatabaseServer) -> None:
+def test_all_types_round_trip_unchanged(database: DatabaseServer) -> None:
     bytes_type = "BYTEA" if database.kind == "postgresql" else "BLOB"
     fields = {
         "a": (Types.BOOLEAN(), "BOOLEAN", True),
@@ -65,7 +65,7 @@ def test_every_type_comes_back_as_it_was(database: DatabaseServer) -> None:
         assert sorted(found, key=lambda row: row.a is None) == rows
 
 
-def test_parts_are_read_in_parallel_and_once(database: DatabaseServer, tmp_path: Path) -> None:
+def test_splits_are_read_in_parallel_exactly_once(database: DatabaseServer, tmp_path: Path) -> None:
     table = database.new_table("number BIGINT, text VARCHAR(10)")
     env = StreamExecutionEnvironment.get_execution_environment()
     numbers(env, COUNT).add_sink(inserting(database, table))

@@ -49,7 +49,7 @@ def tickets(realm: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Pat
     return tmp_path / "tickets"
 
 
-def test_a_ticket_by_keytab(realm: Path, tickets: Path) -> None:
+def test_keytab_login_obtains_ticket(realm: Path, tickets: Path) -> None:
     settings = {**SASL, KEYTAB: str(realm / "flow.keytab")}
     log_in({**settings, PRINCIPAL: "flow@FLOW.TEST"})
     told = subprocess.run(["klist"], capture_output=True, text=True, check=True).stdout
@@ -60,7 +60,7 @@ def test_a_ticket_by_keytab(realm: Path, tickets: Path) -> None:
 
 
 @pytest.mark.skipif(client_has_kerberos(), reason="needs a Kafka client without Kerberos")
-def test_a_client_without_kerberos_says_what_to_do() -> None:
+def test_client_without_kerberos_fails_with_install_hint() -> None:
     with pytest.raises(ConfigurationError, match="GSSAPI") as raised:
         make_client(Consumer, {"group.id": "any", **SASL})
     assert "--no-binary confluent-kafka" in str(raised.value.hint)
@@ -79,7 +79,9 @@ def kafka_of_realm(realm: Path) -> Iterator[tuple[KafkaServer, dict[str, str]]]:
 
 
 @pytest.mark.kafka_gssapi
-def test_who_commits_logs_in(kafka_of_realm: tuple[KafkaServer, dict[str, str]]) -> None:
+def test_transaction_client_authenticates_with_kerberos(
+    kafka_of_realm: tuple[KafkaServer, dict[str, str]],
+) -> None:
     _, properties = kafka_of_realm
     client = TransactionClient(KafkaCoordinators(client_properties(properties)))
     assert client.clear("orders", "0a", lambda _: False) == 0
@@ -88,7 +90,7 @@ def test_who_commits_logs_in(kafka_of_realm: tuple[KafkaServer, dict[str, str]])
 
 @pytest.mark.kafka_gssapi
 @pytest.mark.parametrize("has_ticket", [False, True], ids=["by keytab", "by ticket"])
-def test_from_kafka_to_kafka(
+def test_kafka_to_kafka_job_runs_with_kerberos(
     kafka_of_realm: tuple[KafkaServer, dict[str, str]], has_ticket: bool
 ) -> None:
     server, properties = kafka_of_realm

@@ -73,7 +73,7 @@ def builder(servers: dict[str, str], topic: str) -> KafkaSinkBuilder:
 
 @pytest.mark.parametrize("guarantee", DeliveryGuarantee)
 @pytest.mark.parametrize("checkpoints", [False, True])
-def test_what_was_written_can_be_read(
+def test_sink_writes_all_records_with_each_delivery_guarantee(
     kafka: KafkaServer,
     guarantee: DeliveryGuarantee,
     checkpoints: bool,
@@ -88,7 +88,7 @@ def test_what_was_written_can_be_read(
     assert all_numbers(read(kafka, topic)) == list(range(COUNT))
 
 
-def test_the_old_producer_writes_once_though_a_function_fails(
+def test_legacy_producer_is_exactly_once_after_function_failure(
     kafka: KafkaServer,
     tmp_path: Path,
 ) -> None:
@@ -113,7 +113,7 @@ def test_the_old_producer_writes_once_though_a_function_fails(
     assert all_numbers(read(kafka, topic, keys=False)) == list(range(COUNT))
 
 
-def test_with_tls_and_password(kafka: KafkaServer) -> None:
+def test_sink_connects_with_tls_and_password(kafka: KafkaServer) -> None:
     topic = kafka.new_topic()
     env = StreamExecutionEnvironment.get_execution_environment()
     made = builder(kafka.secure, topic).set_delivery_guarantee(DeliveryGuarantee.EXACTLY_ONCE)
@@ -123,7 +123,7 @@ def test_with_tls_and_password(kafka: KafkaServer) -> None:
 
 
 @pytest.mark.parametrize("guarantee", [DeliveryGuarantee.NONE, DeliveryGuarantee.EXACTLY_ONCE])
-def test_what_is_wrong_is_said(
+def test_sink_reports_configuration_and_broker_errors(
     kafka: KafkaServer,
     guarantee: DeliveryGuarantee,
 ) -> None:
@@ -148,7 +148,7 @@ def test_what_is_wrong_is_said(
         assert "transaction.max.timeout.ms" in message(long)
 
 
-def test_which_acls_are_needed(kafka: KafkaServer) -> None:
+def test_sink_reports_missing_acls(kafka: KafkaServer) -> None:
     from confluent_kafka.admin import (
         AclBinding,
         AclOperation,
@@ -219,7 +219,7 @@ def writer(kafka: KafkaServer) -> Iterator[Writer]:
     made.client.close()
 
 
-def test_a_transaction_is_committed_by_its_identity(
+def test_transaction_is_committed_by_its_identity(
     kafka: KafkaServer,
     writer: Writer,
 ) -> None:
@@ -239,7 +239,7 @@ def test_a_transaction_is_committed_by_its_identity(
     assert read(kafka, writer._topic, keys=False) == {"a": [1, 2]}
 
 
-def test_each_record_is_there_once_though_processes_are_killed(
+def test_sink_is_exactly_once_when_processes_are_killed(
     kafka: KafkaServer,
     start_cluster: Callable[..., Any],
     tmp_path: Path,
@@ -268,7 +268,7 @@ class LateCommitter(KafkaCommitter):
         return super().commit(committables)
 
 
-def test_a_lost_transaction_fails_the_job_for_good(kafka: KafkaServer) -> None:
+def test_lost_transaction_fails_job_permanently(kafka: KafkaServer) -> None:
     topic = kafka.new_topic()
     env = StreamExecutionEnvironment.get_execution_environment()
     env.enable_checkpointing(300)

@@ -60,7 +60,7 @@ def records_of(source: Any, parallelism: int = 1, take: int | None = None) -> li
 
 
 @pytest.mark.parametrize("parallelism", [1, 2])
-def test_every_record_once_and_each_partition_in_order(
+def test_source_reads_each_record_once_in_partition_order(
     kafka: KafkaServer,
     parallelism: int,
 ) -> None:
@@ -76,7 +76,7 @@ def test_every_record_once_and_each_partition_in_order(
         ]
 
 
-def test_where_reading_begins_and_ends(kafka: KafkaServer) -> None:
+def test_source_honors_subscription_and_starting_and_stopping_offsets(kafka: KafkaServer) -> None:
     topic = kafka.new_topic(2)
     for time_ms in (1000, 2000, 3000, 4000):
         kafka.write(topic, [str(time_ms)], partition=0, timestamp=time_ms)
@@ -124,7 +124,7 @@ def test_records_of_aborted_transactions_are_not_read(kafka: KafkaServer) -> Non
     assert records_of(dirty.build()) == ["yes", "no"]
 
 
-def test_whole_messages(kafka: KafkaServer) -> None:
+def test_deserializers_expose_key_value_and_metadata(kafka: KafkaServer) -> None:
     topic = kafka.new_topic()
     headers = [("trace", b"1"), ("trace", None)]
     kafka.write(topic, ["value"], key="key", timestamp=5, headers=headers)
@@ -143,7 +143,7 @@ def test_whole_messages(kafka: KafkaServer) -> None:
     assert records_of(source_of(kafka, topic).build()) == ["value"]
 
 
-def test_new_partitions_and_topics_are_found(kafka: KafkaServer) -> None:
+def test_source_discovers_new_partitions(kafka: KafkaServer) -> None:
     from confluent_kafka.admin import NewPartitions
 
     topic = kafka.new_topic()
@@ -166,7 +166,7 @@ def test_new_partitions_and_topics_are_found(kafka: KafkaServer) -> None:
         assert next(results) == "b"
 
 
-def test_the_old_consumer(kafka: KafkaServer) -> None:
+def test_legacy_consumer_commits_and_resumes_from_group_offsets(kafka: KafkaServer) -> None:
     topic = kafka.new_topic()
     kafka.write(topic, ["a", "b"])
     properties = {
@@ -183,7 +183,7 @@ def test_the_old_consumer(kafka: KafkaServer) -> None:
     assert records_of(FlinkKafkaConsumer(topic, SimpleStringSchema(), properties), take=1) == ["c"]
 
 
-def test_tls_and_a_password(kafka: KafkaServer) -> None:
+def test_source_connects_with_tls_and_password(kafka: KafkaServer) -> None:
     topic = kafka.new_topic()
     kafka.write(topic, ["a"])
     # The properties of the Java client.
@@ -200,7 +200,7 @@ def test_tls_and_a_password(kafka: KafkaServer) -> None:
         assert records_of(source_of(kafka, topic).set_properties(properties).build()) == ["a"]
 
 
-def test_what_is_wrong_is_said(kafka: KafkaServer) -> None:
+def test_source_reports_configuration_and_connection_errors(kafka: KafkaServer) -> None:
     topic = kafka.new_topic()
 
     def message(builder: KafkaSourceBuilder) -> str:
@@ -227,7 +227,7 @@ def test_what_is_wrong_is_said(kafka: KafkaServer) -> None:
     )
 
 
-def test_a_deleted_offset_is_no_silent_jump(kafka: KafkaServer) -> None:
+def test_deleted_starting_offset_fails_job(kafka: KafkaServer) -> None:
     from confluent_kafka import TopicPartition
 
     topic = kafka.new_topic()
@@ -239,7 +239,7 @@ def test_a_deleted_offset_is_no_silent_jump(kafka: KafkaServer) -> None:
         records_of(source_of(kafka, topic).set_starting_offsets(begin).build())
 
 
-def test_each_record_counts_once_though_slots_are_killed(
+def test_source_is_exactly_once_when_slots_are_killed(
     kafka: KafkaServer,
     start_cluster: Callable[..., Any],
     tmp_path: Path,
@@ -270,7 +270,7 @@ def test_each_record_counts_once_though_slots_are_killed(
     assert max(kafka.committed(topic, topic, 3)) > 0
 
 
-def test_how_far_a_job_is_can_be_seen(
+def test_source_reports_offset_lag_and_error_metrics(
     kafka: KafkaServer, start_cluster: Callable[..., Any]
 ) -> None:
     topic = kafka.new_topic()
@@ -302,7 +302,7 @@ def test_how_far_a_job_is_can_be_seen(
     client.cancel().result()
 
 
-def test_a_broker_that_is_killed_is_waited_for(kafka: KafkaServer) -> None:
+def test_source_resumes_after_broker_restart(kafka: KafkaServer) -> None:
     topic = kafka.new_topic()
     kafka.write(topic, ["a"])
     source = (
@@ -324,7 +324,7 @@ def test_a_broker_that_is_killed_is_waited_for(kafka: KafkaServer) -> None:
         assert next(results) == "b"
 
 
-def test_the_old_consumer_with_checkpoints(kafka: KafkaServer) -> None:
+def test_legacy_consumer_commits_offsets_on_checkpoints_only_if_enabled(kafka: KafkaServer) -> None:
     topic = kafka.new_topic()
     kafka.write(topic, ["a"])
     properties = {
@@ -347,7 +347,7 @@ def test_the_old_consumer_with_checkpoints(kafka: KafkaServer) -> None:
         await_condition(lambda: kafka.committed(topic, topic) == [1])
 
 
-def test_what_the_user_may_not_do_is_said(kafka: KafkaServer) -> None:
+def test_source_reports_missing_acls(kafka: KafkaServer) -> None:
     from confluent_kafka.admin import (
         AclBinding,
         AclOperation,
@@ -375,7 +375,7 @@ def test_what_the_user_may_not_do_is_said(kafka: KafkaServer) -> None:
         records_of(builder.build())
 
 
-def test_paused_partitions_lose_nothing(kafka: KafkaServer) -> None:
+def test_pausing_partitions_loses_no_records(kafka: KafkaServer) -> None:
     topic, count = kafka.new_topic(2), 20_000
     for number in range(2):
         kafka.write(topic, map(str, range(count)), partition=number)

@@ -61,7 +61,7 @@ def both(changes: Sequence[Change]) -> list[tuple[Any, Any]]:
     return [(change.before, change.after) for change in changes]
 
 
-def test_table_and_log_give_the_same_values(server: DatabaseServer) -> None:
+def test_snapshot_and_binlog_return_same_values(server: DatabaseServer) -> None:
     is_mysql = server.kind == "mysql"
     table = server.new_table("c0 INT")
     create, *inserts = list(mysql_values.statements(f"flow.{table}", is_mysql))[1:]
@@ -77,7 +77,7 @@ def test_table_and_log_give_the_same_values(server: DatabaseServer) -> None:
     assert both(logged(reader, start, 3)[0]) == [(None, row) for row in rows]
 
 
-def test_columns_may_be_added(server: DatabaseServer) -> None:
+def test_added_column_is_tolerated_and_dropped_column_fails(server: DatabaseServer) -> None:
     table = server.new_table("id INT PRIMARY KEY, v INT")
     reader = database(server, table, columns=("v",))
     start = reader.prepare(Startup())
@@ -92,7 +92,7 @@ def test_columns_may_be_added(server: DatabaseServer) -> None:
         logged(reader, start, 3)
 
 
-def test_a_log_that_was_removed(server: DatabaseServer) -> None:
+def test_purged_binlog_raises_input_lost_error(server: DatabaseServer) -> None:
     """Simulate a job that resumes after months of downtime."""
     table = server.new_table("id INT PRIMARY KEY")
     reader = database(server, table)
@@ -102,7 +102,7 @@ def test_a_log_that_was_removed(server: DatabaseServer) -> None:
         logged(reader, gone, 1)
 
 
-def test_another_server_goes_on_by_gtids(server: DatabaseServer) -> None:
+def test_reading_resumes_on_another_server_by_gtids(server: DatabaseServer) -> None:
     """After a failover, the binlog file name and offset are meaningless."""
     table = server.new_table("id INT PRIMARY KEY")
     reader = database(server, table)
@@ -118,7 +118,7 @@ def test_another_server_goes_on_by_gtids(server: DatabaseServer) -> None:
         logged(reader, start._replace(position=elsewhere._replace(gtids=stranger)), 1)
 
 
-def test_where_reading_begins(server: DatabaseServer) -> None:
+def test_startup_mode_determines_first_change(server: DatabaseServer) -> None:
     table = server.new_table("id INT PRIMARY KEY")
     reader = database(server, table)
     server.query(f"INSERT INTO {table} VALUES (1)")
@@ -138,7 +138,7 @@ def test_where_reading_begins(server: DatabaseServer) -> None:
         assert position.gtids == logged(reader, latest, 1)[1].gtids, startup
 
 
-def test_what_cannot_be_read_is_said(server: DatabaseServer) -> None:
+def test_unreadable_tables_and_wrong_password_are_reported(server: DatabaseServer) -> None:
     table = server.new_table("id INT, place POINT")
     with pytest.raises(ConfigurationError, match="'place' .* cannot be read: point"):
         database(server, server.new_table("id INT PRIMARY KEY, place POINT")).prepare(Startup())

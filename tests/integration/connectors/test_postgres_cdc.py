@@ -126,7 +126,7 @@ def both(changes: list[Change]) -> list[tuple[Any, Any]]:
     return [(change.before, change.after) for change in changes]
 
 
-def test_table_and_log_give_the_same_values(reader: Reader) -> None:
+def test_snapshot_and_wal_return_same_values(reader: Reader) -> None:
     columns = ", ".join(f"c{number} {name}" for number, name in enumerate(TYPES))
     table = reader.table(f"id int PRIMARY KEY, {columns}")
     database = reader.of(table)
@@ -139,7 +139,7 @@ def test_table_and_log_give_the_same_values(reader: Reader) -> None:
     assert both(logged(database, start, 2)[0]) == [(None, row) for row in rows]
 
 
-def test_columns_may_be_added_and_large_values_stay(reader: Reader) -> None:
+def test_added_column_is_tolerated_and_toasted_values_are_preserved(reader: Reader) -> None:
     table = reader.table("id int PRIMARY KEY, v int, large text")
     database = reader.of(table, columns=("v", "large"))
     start = database.prepare(Startup())
@@ -157,7 +157,7 @@ def test_columns_may_be_added_and_large_values_stay(reader: Reader) -> None:
         logged(database, start, 3)
 
 
-def test_changes_that_are_gone_are_told(reader: Reader) -> None:
+def test_lost_changes_raise_input_lost_error(reader: Reader) -> None:
     table = reader.table("id int PRIMARY KEY")
     database = reader.of(table)
     start = database.prepare(Startup())
@@ -179,7 +179,7 @@ def test_changes_that_are_gone_are_told(reader: Reader) -> None:
         logged(database, start, 1)
 
 
-def test_emptied_tables(reader: Reader) -> None:
+def test_truncate_fails_unless_ignored(reader: Reader) -> None:
     table = reader.table("id int PRIMARY KEY")
     database = reader.of(table)
     start = database.prepare(Startup())
@@ -192,7 +192,7 @@ def test_emptied_tables(reader: Reader) -> None:
     assert both(changes) == [(None, (1,)), (None, (2,))]
 
 
-def test_a_slot_is_gone_on_from(reader: Reader) -> None:
+def test_committed_offset_mode_resumes_from_existing_slot(reader: Reader) -> None:
     table = reader.table("id int PRIMARY KEY")
     database = reader.of(table)
     committed = Startup(StartupMode.COMMITTED_OFFSET)
@@ -203,7 +203,7 @@ def test_a_slot_is_gone_on_from(reader: Reader) -> None:
     assert both(logged(database, database.prepare(committed), 1)[0]) == [(None, (1,))]
 
 
-def test_what_cannot_be_read_is_said(reader: Reader) -> None:
+def test_unreadable_tables_and_connection_errors_are_reported(reader: Reader) -> None:
     query = reader.server.query
     for table, message in (
         (reader.table("id int PRIMARY KEY", "DEFAULT"), "does not have the old rows of the table"),
@@ -229,7 +229,7 @@ def test_what_cannot_be_read_is_said(reader: Reader) -> None:
     assert not query(f"SELECT 1 FROM pg_replication_slots WHERE slot_name = 's_{table}'")
 
 
-def test_rights_that_are_missing_are_named(reader: Reader) -> None:
+def test_missing_privileges_are_reported(reader: Reader) -> None:
     query, table = reader.server.query, reader.table("id int PRIMARY KEY")
     user, owned = f"u_{table}", reader.of(table)
     database = replace(owned, server=replace(owned.server, user=user, password="p"))
@@ -262,7 +262,7 @@ def objects_of(reader: Reader, database: PostgresDatabase) -> tuple[int, int]:
 
 
 @pytest.mark.parametrize("mode", ["initial", "snapshot", "latest-offset"])
-def test_query_leaves_the_slot_of_a_stopped_job_alone(mode: str, reader: Reader) -> None:
+def test_query_does_not_modify_slot_of_stopped_job(mode: str, reader: Reader) -> None:
     table = reader.table("id int PRIMARY KEY")
     stopped = reader.of(table)
     start = stopped.prepare(Startup())
@@ -323,7 +323,7 @@ def test_publication_of_an_administrator_is_not_dropped(reader: Reader) -> None:
     assert reader.server.query("SELECT slot_name FROM pg_replication_slots") == slots
 
 
-def test_job_that_is_canceled_while_it_waits_creates_no_slot(reader: Reader) -> None:
+def test_job_canceled_while_waiting_creates_no_slot(reader: Reader) -> None:
     table = reader.table("id int PRIMARY KEY")
     database = reader.of(table)
     with (

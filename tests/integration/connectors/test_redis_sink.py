@@ -66,7 +66,7 @@ def client(redis: Service) -> Iterator[Redis]:
         yield made
 
 
-def test_every_command(redis: Service, client: Redis) -> None:
+def test_commands_write_expected_values(redis: Service, client: Redis) -> None:
     def after(command: RedisCommand, *more: Any, **options: Any) -> Redis:
         """Write 1 and 2 to key `a` and 3.5 to key `b` with `command`, and return the client."""
         client.delete("a", "b", "h")
@@ -105,7 +105,7 @@ def test_messages_are_published(redis: Service, client: Redis) -> None:
     assert heard == ["one", "two"]
 
 
-def test_nothing_is_lost_though_the_server_dies(
+def test_sink_loses_no_records_when_server_is_killed(
     redis: Service, client: Redis, tmp_path: Path
 ) -> None:
     calm = str(tmp_path / "calm")
@@ -135,7 +135,7 @@ def test_nothing_is_lost_though_the_server_dies(
     assert client.hgetall("squares") == {str(n): str(n * n) for n in range(COUNT)}
 
 
-def test_a_full_server_is_waited_for(redis: Service, client: Redis) -> None:
+def test_sink_retries_while_server_is_out_of_memory(redis: Service, client: Redis) -> None:
     client.config_set("maxmemory", 1)
     env = StreamExecutionEnvironment.get_execution_environment()
     mapper = Pairs(RedisCommand.SET)
@@ -148,7 +148,7 @@ def test_a_full_server_is_waited_for(redis: Service, client: Redis) -> None:
     assert client.get("a") == "1"
 
 
-def test_with_tls_and_password(redis: Service, client: Redis) -> None:
+def test_sink_connects_with_tls_and_password(redis: Service, client: Redis) -> None:
     made = config(redis).set_port(redis.port + 1).set_ssl(str(redis.directory / "data" / "ca.pem"))
     made.set_username("flow").set_database(1)
     write(Pairs(RedisCommand.SET), made, ("a", 1))
@@ -159,7 +159,7 @@ def test_with_tls_and_password(redis: Service, client: Redis) -> None:
         write(Pairs(RedisCommand.SET), made.set_password("wrong"), ("a", 1))
 
 
-def test_what_is_wrong_is_said(
+def test_sink_reports_command_value_and_connection_errors(
     redis: Service, client: Redis, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     client.rpush("list", 1)

@@ -93,14 +93,16 @@ def test_records_of_all_versions_are_read_with_one_schema(
     ]
 
 
-def test_protocol_buffers(kafka: KafkaServer, registry: str) -> None:
+def test_protobuf_records_round_trip(kafka: KafkaServer, registry: str) -> None:
     topic = kafka.new_topic()
     readings = [Reading(id=str(i), at=i) for i in range(COUNT)]
     write(kafka, topic, readings, ProtobufWriter(f"{topic}-value", Reading, registry))
     assert read(source(kafka, topic, ProtobufReader(Reading))) == readings
 
 
-def test_messages_without_a_schema_go_to_a_side_output(kafka: KafkaServer, registry: str) -> None:
+def test_messages_without_known_schema_are_emitted_to_side_output(
+    kafka: KafkaServer, registry: str
+) -> None:
     topic = kafka.new_topic()
     schema = schema_of(id="string")
     write(kafka, topic, [{"id": "a"}], AvroWriter.for_generic(f"{topic}-value", schema, registry))
@@ -124,7 +126,7 @@ def test_messages_without_a_schema_go_to_a_side_output(kafka: KafkaServer, regis
     assert f"schema {2**30} cannot be had" in records[2]
 
 
-def test_what_the_registry_refuses(registry: str) -> None:
+def test_incompatible_schema_and_unknown_schema_id_raise(registry: str) -> None:
     subject = f"{uuid4()}-value"
     AvroWriter.for_generic(subject, schema_of(id="string"), registry).serialize({"id": "a"})
     with SchemaRegistryClient({"url": registry}) as client:
@@ -135,7 +137,7 @@ def test_what_the_registry_refuses(registry: str) -> None:
         AvroReader.for_generic(schema_of(), registry).deserialize(b"\0" + (123456789).to_bytes(4))
 
 
-def test_a_registry_that_cannot_be_used(registry: str) -> None:
+def test_misconfigured_or_unreachable_registry_raises(registry: str) -> None:
     with pytest.raises(ConfigurationError, match="no.such"):
         AvroReader.for_generic(schema_of(), registry, {"no.such": "property"})
     nobody = f"http://127.0.0.1:{free_port()}"

@@ -122,7 +122,7 @@ def test_each_row_is_read_once(seed: int, tmp_path: Path) -> None:
 
 
 @pytest.mark.slow
-def test_a_growing_table_is_copied_once_though_processes_die(
+def test_growing_table_is_copied_exactly_once_when_processes_are_killed(
     start_cluster: Callable[..., Any], tmp_path: Path
 ) -> None:
     """One job writes a table and a second job copies it while slots are killed."""
@@ -177,7 +177,7 @@ def test_a_growing_table_is_copied_once_though_processes_die(
         assert sorted([row["id"] for row in read_by_others(path)]) == list(range(numbers))
 
 
-def test_two_committers_write_files_once(tmp_path: Path) -> None:
+def test_concurrent_committers_commit_files_once(tmp_path: Path) -> None:
     """A JobManager's committer keeps running briefly after the JobManager loses the job."""
     path = str(tmp_path)
     write_deltalake(path, pa.table({"id": [1]}), name="given")
@@ -211,7 +211,7 @@ def rows_of(tables: TableEnvironment, query: str) -> list[list[Any]]:
         return sorted([list(row) for row in rows], key=repr)
 
 
-def test_all_types_go_there_and_back(tables: TableEnvironment, tmp_path: Path) -> None:
+def test_all_types_round_trip(tables: TableEnvironment, tmp_path: Path) -> None:
     columns = {
         "a": ("TINYINT", "CAST(1 AS TINYINT)"),
         "b": ("DOUBLE", "1.5e0"),
@@ -241,7 +241,7 @@ def test_all_types_go_there_and_back(tables: TableEnvironment, tmp_path: Path) -
     assert schema.field("i").type == pa.decimal128(20, 3)
 
 
-def test_a_table_is_read_as_it_was(tables: TableEnvironment, tmp_path: Path) -> None:
+def test_time_travel_reads_earlier_versions(tables: TableEnvironment, tmp_path: Path) -> None:
     path = str(tmp_path)
     for number in range(3):
         write_deltalake(path, pa.table({"id": [number]}), mode="append")
@@ -268,7 +268,7 @@ def test_a_table_is_read_as_it_was(tables: TableEnvironment, tmp_path: Path) -> 
     assert rows_of(tables, "SELECT id FROM given /*+ OPTIONS('versionAsOf' = '0') */") == [[0]]
 
 
-def test_changes_end_a_stream_unless_it_may_ignore_them(tmp_path: Path) -> None:
+def test_deletes_and_updates_fail_streaming_read_unless_ignored(tmp_path: Path) -> None:
     path = str(tmp_path)
     write_deltalake(path, pa.table({"id": [1, 2]}))
     write_deltalake(path, pa.table({"id": [3]}), mode="append")
@@ -288,7 +288,7 @@ def test_changes_end_a_stream_unless_it_may_ignore_them(tmp_path: Path) -> None:
     read(lambda source: source.ignore_changes(True), 1, 2, 3, 2, 4)
 
 
-def test_versions_that_are_gone_are_no_new_beginning(tmp_path: Path) -> None:
+def test_removed_starting_version_raises(tmp_path: Path) -> None:
     path = str(tmp_path)
     for number in range(3):
         write_deltalake(path, pa.table({"id": [number]}), mode="append")
@@ -310,7 +310,7 @@ def test_versions_that_are_gone_are_no_new_beginning(tmp_path: Path) -> None:
         ("id TIME", "", "", "TIME '10:00:00'", "'id' is a TIME, which Delta"),
     ],
 )
-def test_wrong_tables_are_refused(
+def test_invalid_table_definitions_are_rejected(
     columns: str,
     keys: str,
     options: str,
@@ -329,7 +329,7 @@ def test_wrong_tables_are_refused(
         tables.execute_sql(f"INSERT INTO given VALUES ({values})").wait()
 
 
-def test_rows_that_do_not_fit_are_told(tmp_path: Path) -> None:
+def test_rows_that_violate_table_schema_are_reported(tmp_path: Path) -> None:
     path = str(tmp_path)
     schema = pa.schema([pa.field("id", pa.int32(), nullable=False), ("name", pa.string())])
     DeltaTable.create(path, schema)
@@ -347,7 +347,7 @@ def test_rows_that_do_not_fit_are_told(tmp_path: Path) -> None:
         write(Types.LONG(), None)
 
 
-def test_rules_that_a_writer_would_have_to_follow(tmp_path: Path) -> None:
+def test_sink_rejects_table_with_constraints(tmp_path: Path) -> None:
     path = str(tmp_path)
     write_deltalake(path, pa.table({"id": [1], "name": ["x"]}))
     DeltaTable(path).alter.add_constraint({"small": "id < 9"})
@@ -359,7 +359,7 @@ def test_rules_that_a_writer_would_have_to_follow(tmp_path: Path) -> None:
         env.execute()
 
 
-def test_forgotten_checkpoints_double_nothing(tmp_path: Path) -> None:
+def test_expired_transaction_ids_cause_no_duplicates(tmp_path: Path) -> None:
     """Delta can be configured to expire the transaction IDs that track committed checkpoints."""
     path = str(tmp_path)
     retention = {"delta.setTransactionRetentionDuration": "interval 0 days"}
@@ -372,7 +372,7 @@ def test_forgotten_checkpoints_double_nothing(tmp_path: Path) -> None:
     assert len(DeltaTable(path).file_uris()) == 1
 
 
-def test_the_log_is_summed_up_and_cleaned(tmp_path: Path) -> None:
+def test_log_is_checkpointed_and_cleaned_up(tmp_path: Path) -> None:
     """A commit is repeated after all expired versions have been removed."""
     path = str(tmp_path)
     short = {"delta.checkpointInterval": "3", "delta.logRetentionDuration": "interval 0 seconds"}
@@ -404,7 +404,7 @@ def inline_vector(rows: list[int]) -> dict[str, Any]:
     }
 
 
-def test_a_table_with_deleted_rows_and_renamed_columns(tmp_path: Path) -> None:
+def test_source_reads_table_with_deletion_vectors_and_column_mapping(tmp_path: Path) -> None:
     """Databricks writes such tables by default. test_spark.py uses one written by Spark."""
 
     def field(number: int, name: str, kind: str) -> dict[str, Any]:

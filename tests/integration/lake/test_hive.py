@@ -47,7 +47,7 @@ def rows(tables: TableEnvironment, query: str) -> list[tuple[Any, ...]]:
         return sorted([tuple(row) for row in result], key=repr)
 
 
-def test_partitions_lie_where_the_metastore_says(
+def test_partitions_are_read_from_metastore_locations(
     metastore: MetastoreServer, tables: TableEnvironment, directory: Path
 ) -> None:
     database = metastore.new_database(directory)
@@ -89,7 +89,7 @@ def test_partitions_lie_where_the_metastore_says(
         rows(tables, f"SELECT id FROM {name}")
 
 
-def test_a_session_finds_its_way(
+def test_catalog_supports_use_show_describe_and_select(
     metastore: MetastoreServer, tables: TableEnvironment, directory: Path
 ) -> None:
     database = metastore.new_database(directory)
@@ -112,7 +112,7 @@ def test_a_session_finds_its_way(
         tables.execute_sql("SELECT * FROM u")
 
 
-def test_tables_that_only_hive_reads_are_listed(
+def test_unsupported_hive_tables_are_listed_but_not_readable(
     metastore: MetastoreServer, tables: TableEnvironment, directory: Path
 ) -> None:
     database, client = metastore.new_database(directory), metastore.client
@@ -217,7 +217,7 @@ def _random_table(
 @pytest.mark.parametrize(
     "seeds", [range(4), pytest.param(range(4, 60), marks=pytest.mark.extended)]
 )
-def test_random_tables(
+def test_random_tables_are_read_correctly(
     metastore: MetastoreServer, tables: TableEnvironment, directory: Path, seeds: range
 ) -> None:
     database = metastore.new_database(directory)
@@ -244,7 +244,7 @@ def _session(metastore: MetastoreServer) -> TableEnvironment:
 
 
 @pytest.mark.parametrize("form", ["parquet", "text"])
-def test_tables_are_made_and_filled_for_all(
+def test_ddl_and_inserts_are_visible_to_other_sessions(
     metastore: MetastoreServer, tables: TableEnvironment, directory: Path, form: str
 ) -> None:
     database = f"made_{form}_{directory.name.replace('-', '_')}".lower()
@@ -286,7 +286,7 @@ def test_tables_are_made_and_filled_for_all(
     assert database not in metastore.client.databases()
 
 
-def test_tables_of_other_systems_are_kept_as_flink_keeps_them(
+def test_non_hive_tables_are_stored_in_flink_format(
     metastore: MetastoreServer, tables: TableEnvironment, directory: Path
 ) -> None:
     database = metastore.new_database(directory)
@@ -307,7 +307,9 @@ def test_tables_of_other_systems_are_kept_as_flink_keeps_them(
     assert metastore.client.tables(database) == []
 
 
-def test_a_table_is_followed_as_it_grows(metastore: MetastoreServer, directory: Path) -> None:
+def test_streaming_read_discovers_new_partitions(
+    metastore: MetastoreServer, directory: Path
+) -> None:
     database, columns = metastore.new_database(directory), [("id", "int")]
     files = storage("orc", f"file:{directory}/t", columns)
     register(metastore.client, database, "t", files, [("k", "int")])
@@ -329,7 +331,7 @@ def test_a_table_is_followed_as_it_grows(metastore: MetastoreServer, directory: 
             add(number + 1)
 
 
-def test_delta_tables_are_found_by_their_names(
+def test_delta_tables_are_resolved_by_name(
     metastore: MetastoreServer, tables: TableEnvironment, directory: Path
 ) -> None:
     import deltalake

@@ -26,7 +26,7 @@ def server(realm: Path) -> Iterator[MetastoreServer]:
         yield server
 
 
-def test_by_ticket_and_by_token(
+def test_client_authenticates_with_ticket_or_delegation_token(
     server: MetastoreServer, realm: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setenv("KRB5_CONFIG", str(realm / "krb5.conf"))

@@ -94,11 +94,11 @@ def rows(tables: TableEnvironment, query: str) -> list[tuple[Any, ...]]:
         return sorted([tuple(row) for row in result], key=repr)
 
 
-def test_it_listens_on_loopback_only(server: MetastoreServer) -> None:
+def test_metastore_listens_on_loopback_only(server: MetastoreServer) -> None:
     assert server.hosts == {"127.0.0.1"}
 
 
-def test_partitions_are_written_and_found_by_a_filter(
+def test_partitions_are_written_and_pruned_by_filter(
     server: MetastoreServer, directory: Path
 ) -> None:
     database, tables = server.new_database(directory), session(server)
@@ -130,7 +130,7 @@ def test_partitions_are_written_and_found_by_a_filter(
         assert found == [(10,), (10,), (9,), (9,)], condition
 
 
-def test_tables_are_made_changed_and_dropped(server: MetastoreServer, directory: Path) -> None:
+def test_tables_are_created_altered_and_dropped(server: MetastoreServer, directory: Path) -> None:
     tables = session(server)
     run = tables.execute_sql
     run(f"CREATE DATABASE made WITH ('hive.database.location-uri' = 'file:{directory}')")
@@ -155,7 +155,7 @@ def test_tables_are_made_changed_and_dropped(server: MetastoreServer, directory:
     assert "made" not in server.client.databases()
 
 
-def test_flinks_tables_are_kept(server: MetastoreServer, directory: Path) -> None:
+def test_flink_tables_are_stored_in_metastore(server: MetastoreServer, directory: Path) -> None:
     database, tables = server.new_database(directory), session(server)
     tables.use_database(database)
     tables.execute_sql(
@@ -172,7 +172,7 @@ def test_flinks_tables_are_kept(server: MetastoreServer, directory: Path) -> Non
     assert server.client.tables(database) == []
 
 
-def test_iceberg_tables_are_made_changed_and_dropped(
+def test_iceberg_tables_are_created_altered_and_dropped(
     server: MetastoreServer, directory: Path
 ) -> None:
     database, tables = server.new_database(directory), session(server)
@@ -205,7 +205,7 @@ def test_committers_wait_for_each_other(server: MetastoreServer, directory: Path
     assert ids(loader) == sorted([1, 2, 3, 4] * 3)
 
 
-def test_only_locks_of_the_dead_are_taken_away(
+def test_only_stale_locks_are_broken(
     server: MetastoreServer, directory: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     for name, value in {"_DEAD_MS": 2_000, "_HEARTBEAT_S": 0.2, "_WAIT_MAX_S": 3.0}.items():
@@ -223,7 +223,7 @@ def test_only_locks_of_the_dead_are_taken_away(
             first.check()
 
 
-def test_dead_servers_are_passed_over(server: MetastoreServer) -> None:
+def test_client_skips_unavailable_servers(server: MetastoreServer) -> None:
     """The first port is closed. The second disconnects, like a proxy for a dead server."""
     with socket.create_server(("127.0.0.1", 0)) as proxy, ThreadPoolExecutor() as threads:
         proxy.settimeout(DEADLINE_S)
@@ -237,7 +237,7 @@ def test_dead_servers_are_passed_over(server: MetastoreServer) -> None:
 
 
 @pytest.mark.parametrize("has_keytab", [False, pytest.param(True, marks=pytest.mark.extended)])
-def test_a_token_ends_unless_the_job_manager_keeps_it_good(
+def test_token_expires_unless_job_manager_refreshes_it(
     has_keytab: bool,
     request: pytest.FixtureRequest,
     server: MetastoreServer,

@@ -106,7 +106,7 @@ def test_each_row_is_written_and_read_once(seed: int, catalog: CatalogLoader) ->
 
 @pytest.mark.parametrize("seed", range(4))
 @pytest.mark.slow
-def test_the_latest_row_of_each_key_is_left(seed: int, catalog: CatalogLoader) -> None:
+def test_upsert_keeps_latest_row_per_key(seed: int, catalog: CatalogLoader) -> None:
     """Write an updating stream with arbitrary checkpoint boundaries while jobs are killed."""
     rng = Random(seed)
     loader = new_table(catalog, **{"commit.manifest.min-count-to-merge": "2"})
@@ -146,7 +146,7 @@ def test_the_latest_row_of_each_key_is_left(seed: int, catalog: CatalogLoader) -
 # -------------------------------------------------------------------------------------- edge cases
 
 
-def test_two_committers_write_files_once(catalog: CatalogLoader) -> None:
+def test_concurrent_committers_commit_files_once(catalog: CatalogLoader) -> None:
     """Both load the table before either commits, and pyiceberg retries the later commit."""
     loader = new_table(catalog)
     file = data_file(loader, "sink", 1)
@@ -159,7 +159,7 @@ def test_two_committers_write_files_once(catalog: CatalogLoader) -> None:
     assert ids(loader) == [1, 2]
 
 
-def test_what_expires_doubles_nothing(catalog: CatalogLoader) -> None:
+def test_expired_snapshots_cause_no_duplicates(catalog: CatalogLoader) -> None:
     """A commit is repeated after all eligible snapshots have expired."""
     loader = new_table(catalog)
     committer = IcebergCommitter(loader)
@@ -174,7 +174,7 @@ def test_what_expires_doubles_nothing(catalog: CatalogLoader) -> None:
     assert ids(loader) == [1, 2, 3, 4]
 
 
-def test_the_table_remembers_some_sinks_only(
+def test_table_tracks_progress_of_limited_number_of_sinks(
     catalog: CatalogLoader, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(append, "SINKS_MAX", 2)
@@ -189,7 +189,7 @@ def test_the_table_remembers_some_sinks_only(
     assert len(names) == 2
 
 
-def test_files_of_an_older_division_are_committed(catalog: CatalogLoader) -> None:
+def test_files_with_older_partition_spec_are_committed(catalog: CatalogLoader) -> None:
     loader = new_table(catalog)
     old = data_file(loader, "sink", 1)
     with loader.load().update_spec() as spec:
@@ -203,7 +203,7 @@ def test_files_of_an_older_division_are_committed(catalog: CatalogLoader) -> Non
         assert found["id"].to_pylist() == [number]
 
 
-def test_lists_of_files_are_merged(catalog: CatalogLoader) -> None:
+def test_manifests_are_merged(catalog: CatalogLoader) -> None:
     """Without merging, a reader would have to open one manifest per checkpoint."""
     loader = new_table(catalog, **{"commit.manifest.min-count-to-merge": "3"})
     committer = IcebergCommitter(loader)
@@ -214,7 +214,7 @@ def test_lists_of_files_are_merged(catalog: CatalogLoader) -> None:
     assert ids(loader) == [*range(1, 9)]
 
 
-def test_what_a_conflict_prevents_is_tried_again(
+def test_commit_is_retried_after_conflict(
     catalog: CatalogLoader, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     loader = new_table(catalog)
@@ -231,7 +231,7 @@ def test_what_a_conflict_prevents_is_tried_again(
     assert ids(loader) == [1]
 
 
-def test_times_are_of_64_bits(catalog: CatalogLoader) -> None:
+def test_timestamps_are_written_as_int64(catalog: CatalogLoader) -> None:
     """Iceberg does not support the INT96 timestamps that Hive expects."""
     from pyarrow import parquet
 
@@ -241,7 +241,7 @@ def test_times_are_of_64_bits(catalog: CatalogLoader) -> None:
     assert schema.column(2).physical_type == "INT64"
 
 
-def test_threads_may_begin_at_once(tmp_path: Path) -> None:
+def test_pyiceberg_import_is_thread_safe(tmp_path: Path) -> None:
     """pyiceberg has circular imports."""
     program = """
 import threading
@@ -267,7 +267,7 @@ assert not errors, errors
         ({"write.parquet.compression-codec": "lzo"}, "compressed by 'lzo'"),
     ],
 )
-def test_tables_that_cannot_be_written(
+def test_unsupported_write_properties_are_rejected(
     properties: dict[str, str], message: str, catalog: CatalogLoader
 ) -> None:
     loader = new_table(catalog, **properties)
@@ -275,7 +275,7 @@ def test_tables_that_cannot_be_written(
         IcebergLayout(loader, {})
 
 
-def test_a_table_of_format_3_is_only_read(catalog: CatalogLoader) -> None:
+def test_format_version_3_table_is_read_only(catalog: CatalogLoader) -> None:
     loader = new_table(catalog)
     IcebergCommitter(loader).commit([data_file(loader, "sink", 1)])
     path = Path(loader.load().metadata_location.removeprefix("file://"))
@@ -291,7 +291,7 @@ def test_a_table_of_format_3_is_only_read(catalog: CatalogLoader) -> None:
 
 
 @pytest.mark.slow
-def test_a_table_is_read_as_it_was(catalog: CatalogLoader) -> None:
+def test_source_reads_selected_snapshots(catalog: CatalogLoader) -> None:
     loader = new_table(catalog)
     committer = IcebergCommitter(loader)
     for number in range(1, 5):
@@ -340,7 +340,7 @@ def test_a_table_is_read_as_it_was(catalog: CatalogLoader) -> None:
         check(lambda source: source.branch("none"))
 
 
-def test_a_growing_table_is_followed(catalog: CatalogLoader) -> None:
+def test_streaming_read_emits_new_commits(catalog: CatalogLoader) -> None:
     """Another thread commits to the table while the source reads it."""
     loader = new_table(catalog)
     source = IcebergSource.for_row_data().table_loader(loader).project("id", "name")
@@ -361,7 +361,7 @@ def test_a_growing_table_is_followed(catalog: CatalogLoader) -> None:
         thread.join()
 
 
-def test_rows_that_are_taken_back_end_a_stream(catalog: CatalogLoader) -> None:
+def test_deleted_rows_fail_streaming_read(catalog: CatalogLoader) -> None:
     loader = new_table(catalog)
     committer = IcebergCommitter(loader)
     committer.commit([data_file(loader, "sink", 1)])
@@ -374,7 +374,7 @@ def test_rows_that_are_taken_back_end_a_stream(catalog: CatalogLoader) -> None:
 # -------------------------------------------------------------------------------------------- SQL
 
 
-def test_tables_of_a_catalog_are_there_for_others(catalog: CatalogLoader) -> None:
+def test_catalog_tables_are_visible_to_pyiceberg(catalog: CatalogLoader) -> None:
     tables = TableEnvironment.create(EnvironmentSettings.in_batch_mode())
     options = {"type": "iceberg", **catalog.options}
     given = ", ".join([f"'{key}' = '{value}'" for key, value in options.items()])
@@ -408,7 +408,7 @@ def test_tables_of_a_catalog_are_there_for_others(catalog: CatalogLoader) -> Non
     assert not catalog.load().namespace_exists("sales")
 
 
-def test_a_query_that_changes_rows(catalog: CatalogLoader) -> None:
+def test_updating_query_requires_upsert_mode_and_replaces_rows(catalog: CatalogLoader) -> None:
     """The query replaces both its own earlier results and rows from a previous query."""
     tables = TableEnvironment.create(EnvironmentSettings.in_streaming_mode())
     given = ", ".join([f"'{key}' = '{value}'" for key, value in catalog.options.items()])
@@ -438,7 +438,7 @@ def test_a_query_that_changes_rows(catalog: CatalogLoader) -> None:
         ("'catalog-type' = 'nessie'", "catalog-type is one of"),
     ],
 )
-def test_wrong_options_are_refused(options: str, message: str) -> None:
+def test_invalid_options_are_rejected(options: str, message: str) -> None:
     tables = TableEnvironment.create(EnvironmentSettings.in_batch_mode())
     with pytest.raises(FlowyarnError, match=message):
         tables.execute_sql(
@@ -447,7 +447,7 @@ def test_wrong_options_are_refused(options: str, message: str) -> None:
         )
 
 
-def test_a_table_that_is_not_there(catalog: CatalogLoader) -> None:
+def test_missing_table_raises(catalog: CatalogLoader) -> None:
     loader = TableLoader.from_catalog(catalog, "sales.order")
     with pytest.raises(FlowyarnError, match=r"no Iceberg table sales\.order"):
         IcebergSource.for_row_data().table_loader(loader).build()

@@ -72,7 +72,7 @@ def on_disk(table: Table) -> set[str]:
     return {str(one) for one in files if one.suffix in (".avro", ".parquet")}
 
 
-def test_a_sink_expires_all_it_may_and_a_commit_comes_again(
+def test_sink_expires_snapshots_and_repeated_commit_is_idempotent(
     catalog: CatalogLoader, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(committer, "COMMITS_PER_EXPIRY", 3)
@@ -93,7 +93,7 @@ def test_a_sink_expires_all_it_may_and_a_commit_comes_again(
 
 
 @pytest.mark.parametrize("seed", range(4))
-def test_files_go_when_nothing_refers_to_them(seed: int, catalog: CatalogLoader) -> None:
+def test_expiry_deletes_unreferenced_files(seed: int, catalog: CatalogLoader) -> None:
     """Interleave expiration with deletes, re-added files, tags, branch writes and rollbacks."""
     rng = Random(seed)
     loader = new_table(catalog, **NO_HISTORY, **{"commit.manifest.min-count-to-merge": "3"})
@@ -126,7 +126,7 @@ def test_files_go_when_nothing_refers_to_them(seed: int, catalog: CatalogLoader)
     assert removed
 
 
-def test_a_table_can_be_read_as_it_was_five_days_ago(catalog: CatalogLoader) -> None:
+def test_default_retention_allows_five_days_of_time_travel(catalog: CatalogLoader) -> None:
     loader = new_table(catalog)
     made = grow(loader, 1, 2, 3)
     table = loader.load()
@@ -141,13 +141,15 @@ def test_a_table_can_be_read_as_it_was_five_days_ago(catalog: CatalogLoader) -> 
     ("properties", "left"),
     [({"gc.enabled": "false"}, 3), ({"history.expire.min-snapshots-to-keep": "2"}, 2)],
 )
-def test_a_table_may_keep_more(properties: dict[str, str], left: int, catalog: Any) -> None:
+def test_table_properties_retain_more_snapshots(
+    properties: dict[str, str], left: int, catalog: Any
+) -> None:
     loader = new_table(catalog, **properties)
     made = grow(loader, 1, 2, 3)
     assert expire_at(loader.load(), later(100)) == made[-left:]
 
 
-def test_branches_and_tags_have_limits_of_their_own(catalog: CatalogLoader) -> None:
+def test_branches_and_tags_have_their_own_retention(catalog: CatalogLoader) -> None:
     loader = new_table(catalog, **{"history.expire.max-ref-age-ms": str(20 * DAY_MS)})
     made = grow(loader, 1, 2, 3, 4, 5, 6)
     table = loader.load()
@@ -164,7 +166,7 @@ def test_branches_and_tags_have_limits_of_their_own(catalog: CatalogLoader) -> N
     assert list(table.refs()) == ["main"]
 
 
-def test_a_tag_that_is_made_meanwhile_stays(catalog: CatalogLoader) -> None:
+def test_concurrently_created_tag_retains_its_snapshot(catalog: CatalogLoader) -> None:
     loader = new_table(catalog)
     made = grow(loader, 1, 2, 3)
     table = loader.load()
@@ -174,7 +176,7 @@ def test_a_tag_that_is_made_meanwhile_stays(catalog: CatalogLoader) -> None:
     assert expire_at(table.refresh(), later(6)) == [made[0], made[2]]
 
 
-def test_a_reader_that_is_behind_skips_nothing(catalog: CatalogLoader) -> None:
+def test_lagging_reader_fails_instead_of_skipping_expired_snapshots(catalog: CatalogLoader) -> None:
     loader = new_table(catalog)
     reader = Snapshots(loader, ["id"], ScanOptions(interval_ms=1), None)
     empty = reader.since(None).seen
@@ -196,7 +198,7 @@ def test_a_reader_that_is_behind_skips_nothing(catalog: CatalogLoader) -> None:
 
 
 @pytest.mark.parametrize("key", ["gc.enabled", "history.expire.max-snapshot-age-ms"])
-def test_wrong_limits_are_refused(key: str, catalog: CatalogLoader) -> None:
+def test_invalid_retention_properties_are_rejected(key: str, catalog: CatalogLoader) -> None:
     loader = new_table(catalog, **{key: "1 d"})
     with pytest.raises(ConfigurationError, match=f"{key} of .*orders has to be .*, not '1 d'"):
         IcebergSink(loader).check_job({})

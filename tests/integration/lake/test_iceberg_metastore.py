@@ -75,7 +75,7 @@ def row_count(loader: TableLoader) -> int:
 
 
 @pytest.mark.parametrize("parallelism", [1, 2, 3])
-def test_a_growing_table_is_copied_once_though_processes_die(
+def test_growing_table_is_copied_exactly_once_when_processes_are_killed(
     parallelism: int,
     cluster: Any,
     catalog: CatalogLoader,
@@ -157,7 +157,7 @@ def test_writers_wait_for_each_other(catalog: CatalogLoader, database: str) -> N
     assert ids(loader) == sorted([*range(1, 6)] * 3)
 
 
-def test_locks_of_the_dead_are_taken_away(
+def test_stale_locks_are_broken(
     metastore: MetastoreServer, database: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(locks, "_DEAD_MS", 1_000)
@@ -177,7 +177,7 @@ def test_locks_of_the_dead_are_taken_away(
                 living.check()
 
 
-def test_tables_have_one_name_for_all(
+def test_iceberg_tables_are_shared_by_hive_and_iceberg_catalogs(
     metastore: MetastoreServer, catalog: CatalogLoader, database: str
 ) -> None:
     """The Hive catalog exposes both kinds of table, the Iceberg catalog only Iceberg tables."""

@@ -51,11 +51,11 @@ def rows(tables: TableEnvironment, query: str) -> list[tuple[Any, ...]]:
         return sorted([tuple(row) for row in result])
 
 
-def test_it_listens_on_loopback_only(iceberg_rest: Service) -> None:
+def test_rest_catalog_listens_on_loopback_only(iceberg_rest: Service) -> None:
     assert iceberg_rest.hosts == {"127.0.0.1"}
 
 
-def test_tables_are_made_changed_and_dropped(catalog: CatalogLoader) -> None:
+def test_tables_are_created_altered_and_dropped(catalog: CatalogLoader) -> None:
     tables = session(catalog)
     run = tables.execute_sql
     run("CREATE DATABASE lake.made")
@@ -99,14 +99,14 @@ def test_each_row_is_written_once(catalog: CatalogLoader) -> None:
     )
 
 
-def test_several_commit_at_once_and_all_comes_again(catalog: CatalogLoader) -> None:
+def test_concurrent_and_repeated_commits_cause_no_duplicates(catalog: CatalogLoader) -> None:
     loader = new_table(catalog)
     files = commit_at_once(loader, ["a", "a", "b", "c"], 5)
     assert not IcebergCommitter(loader).commit(files)
     assert ids(loader) == sorted([1, 2, 3, 4, 5] * 3)
 
 
-def test_a_growing_table_is_followed(catalog: CatalogLoader) -> None:
+def test_streaming_read_emits_new_commits(catalog: CatalogLoader) -> None:
     loader = new_table(catalog)
     committer = IcebergCommitter(loader)
     hint = "/*+ OPTIONS('streaming' = 'true', 'monitor-interval' = '50 ms') */"
@@ -118,7 +118,7 @@ def test_a_growing_table_is_followed(catalog: CatalogLoader) -> None:
             assert not committer.commit([data_file(loader, "sink", number + 1)])
 
 
-def test_rows_take_the_place_of_older_ones(catalog: CatalogLoader) -> None:
+def test_upsert_replaces_older_rows(catalog: CatalogLoader) -> None:
     tables = session(catalog)
     run = tables.execute_sql
     run("CREATE DATABASE lake.changing")
@@ -133,7 +133,7 @@ def test_rows_take_the_place_of_older_ones(catalog: CatalogLoader) -> None:
     assert rows(tables, "SELECT * FROM t") == [("a", 2), ("b", 1), ("c", 8)]
 
 
-def test_snapshots_expire_and_a_commit_comes_again(catalog: CatalogLoader) -> None:
+def test_repeated_commit_is_idempotent_after_snapshots_expire(catalog: CatalogLoader) -> None:
     loader = new_table(catalog, **{"history.expire.max-snapshot-age-ms": "0"})
     files = [data_file(loader, "quiet", 1), *[data_file(loader, "busy", n) for n in range(2, 6)]]
     committer = IcebergCommitter(loader)
@@ -159,7 +159,7 @@ def own_server() -> Iterator[Service]:
 
 
 @pytest.mark.external
-def test_a_commit_waits_for_a_catalog_that_is_away(own_server: Service) -> None:
+def test_commit_is_retried_while_catalog_is_unavailable(own_server: Service) -> None:
     uri = f"http://127.0.0.1:{own_server.port}"
     loader = new_table(CatalogLoader("lake", {"catalog-type": "rest", "uri": uri}))
     committer, files = IcebergCommitter(loader), [data_file(loader, "sink", 1)]

@@ -93,7 +93,7 @@ def cluster(start_cluster_of_module: Callable[..., Any]) -> Any:
         (3, ", at AS ts + INTERVAL '0' SECOND", "at"),
     ],
 )
-def test_windows_of_a_growing_table_have_all_rows_though_slots_die(
+def test_windows_over_growing_table_are_complete_when_slots_are_killed(
     parallelism: int,
     computed: str,
     column: str,
@@ -155,7 +155,7 @@ def test_windows_of_a_growing_table_have_all_rows_though_slots_die(
         job.cancel().result(DEADLINE_S)
 
 
-def test_a_query_goes_by_the_times_of_files(table: Table) -> None:
+def test_query_derives_watermarks_from_file_timestamps(table: Table) -> None:
     """With SOURCE_WATERMARK(), the table is read in event-time order, not in commit order."""
     for ms in (30_000, 10_000, 20_000):
         table.append([("a", ms), ("a", ms + 15_000)])
@@ -182,7 +182,7 @@ def test_a_query_goes_by_the_times_of_files(table: Table) -> None:
         read(by_zone, ", 'watermark-column' = 'ms'")
 
 
-def test_nothing_is_late_of_the_commits_that_are_there_at_the_start(table: Table) -> None:
+def test_rows_of_commits_that_exist_at_startup_are_not_late(table: Table) -> None:
     for ms in (30_000, 10_000, 20_000, 5_000):
         table.append([("a", ms)])
     tables = StreamTableEnvironment.create(StreamExecutionEnvironment.create_local_environment(1))
@@ -199,7 +199,7 @@ def test_nothing_is_late_of_the_commits_that_are_there_at_the_start(table: Table
         assert [row[0] for row in islice(rows, 4)] == [None] * 4
 
 
-def test_a_time_of_six_digits_meets_one_of_three(table: Table) -> None:
+def test_union_and_join_of_timestamp_precisions_3_and_6_keep_event_time(table: Table) -> None:
     """Lake tables use microsecond precision, whereas most other tables use milliseconds."""
     table.append([("a", 1_000), ("b", 5_000)])
     tables = StreamTableEnvironment.create(StreamExecutionEnvironment.create_local_environment(1))
@@ -226,7 +226,7 @@ class WithWatermark(ProcessFunction):
         yield value.ms, ctx.timer_service().current_watermark()
 
 
-def test_a_stream_goes_by_the_times_of_files(table: Table) -> None:
+def test_stream_derives_watermarks_from_file_timestamps(table: Table) -> None:
     for ms in (30, -10, 20):
         table.append([("a", ms)])
     if table.kind == "delta":
@@ -243,7 +243,7 @@ def test_a_stream_goes_by_the_times_of_files(table: Table) -> None:
         source.watermark_column("part").build().history().since(None)
 
 
-def test_later_commits_tell_their_times(table: Table) -> None:
+def test_later_commits_report_earliest_timestamps(table: Table) -> None:
     """For Delta, later commits are parsed from the log, and the library reads the initial table."""
     if table.kind == "delta":
         history = (

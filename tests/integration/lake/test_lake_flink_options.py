@@ -74,7 +74,7 @@ def append(orders: TableLoader, *numbers: int, **more: Any) -> int:
     return table.snapshots()[-1].snapshot_id
 
 
-def test_a_catalog_as_icebergs_guide_defines_it(
+def test_catalog_accepts_options_from_iceberg_documentation(
     orders: TableLoader, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     append(orders, 1)
@@ -96,7 +96,9 @@ def test_a_catalog_as_icebergs_guide_defines_it(
     assert found(session(orders, hadoop_conf_dir=str(tmp_path)), "orders") == [1]
 
 
-def test_unknown_options_are_refused_but_not_the_tables_own(orders: TableLoader) -> None:
+def test_unknown_options_are_rejected_but_table_properties_are_accepted(
+    orders: TableLoader,
+) -> None:
     append(orders, 1)
     tables = session(orders)
     with pytest.raises(FlowyarnError, match="has no option 'snapshot_id'") as caught:
@@ -114,7 +116,7 @@ def test_unknown_options_are_refused_but_not_the_tables_own(orders: TableLoader)
     assert found(tables, "timed", count=1) == [1]
 
 
-def test_a_branch_is_written_and_followed(orders: TableLoader) -> None:
+def test_branch_supports_writes_and_streaming_reads(orders: TableLoader) -> None:
     tables, audit = session(orders), "'branch' = 'audit'"
     with pytest.raises(FlowyarnError, match="no snapshot from which the branch 'audit' could"):
         tables.execute_sql(f"INSERT INTO orders /*+ OPTIONS({audit}) */ (id) VALUES (1)")
@@ -135,7 +137,7 @@ def test_a_branch_is_written_and_followed(orders: TableLoader) -> None:
         tables.execute_sql("INSERT INTO orders /*+ OPTIONS('branch' = 'first') */ (id) VALUES (4)")
 
 
-def test_where_reading_begins_and_ends(orders: TableLoader) -> None:
+def test_tags_and_starting_strategy_bound_the_scan(orders: TableLoader) -> None:
     for number in range(1, 5):
         snapshot_id = append(orders, number)
         orders.load().manage_snapshots().create_tag(snapshot_id, f"t{number}").commit()
@@ -145,7 +147,7 @@ def test_where_reading_begins_and_ends(orders: TableLoader) -> None:
     assert history.since(None) == (snapshot_id, [])
 
 
-def test_a_file_is_read_in_parts(tmp_path: Path) -> None:
+def test_file_is_read_in_multiple_splits(tmp_path: Path) -> None:
     orders = new_table(new_catalog(tmp_path), **{"write.parquet.row-group-limit": "1000"})
     append(orders, *range(10_000))
     env = StreamExecutionEnvironment.create_local_environment(1)
@@ -175,7 +177,7 @@ def test_a_file_is_read_in_parts(tmp_path: Path) -> None:
         ({"write.distribution-mode": "hash"}, "'write-parallelism' = '2'", 2),
     ],
 )
-def test_how_many_subtasks_write_a_partition(
+def test_write_parallelism_and_distribution_mode_determine_file_count(
     properties: dict[str, str], hint: str, files: int, tmp_path: Path
 ) -> None:
     orders = new_table(new_catalog(tmp_path), **properties)
@@ -193,7 +195,7 @@ def test_how_many_subtasks_write_a_partition(
     assert len(orders.load().scan().plan_files()) == files
 
 
-def test_a_program_says_what_a_hint_says(orders: TableLoader) -> None:
+def test_sink_builder_accepts_same_options_as_sql_hints(orders: TableLoader) -> None:
     def write(numbers: list[int], **options: str) -> None:
         env = StreamExecutionEnvironment.create_local_environment(1)
         env.set_runtime_mode(RuntimeExecutionMode.BATCH)
@@ -212,7 +214,7 @@ def test_a_program_says_what_a_hint_says(orders: TableLoader) -> None:
         write([4], overwrite="true")
 
 
-def test_delta_as_its_guide_to_flink_has_it(tmp_path: Path) -> None:
+def test_delta_accepts_options_from_flink_connector_documentation(tmp_path: Path) -> None:
     for number in (1, 2):
         write_deltalake(tmp_path, pa.table({"id": [number]}), mode="append")
     tables = TableEnvironment.create(EnvironmentSettings.in_streaming_mode())
@@ -224,7 +226,7 @@ def test_delta_as_its_guide_to_flink_has_it(tmp_path: Path) -> None:
     assert found(tables, "t", "'mode' = 'streaming', 'startingVersion' = 'latest'", 1) == [2]
 
 
-def test_a_commit_that_one_to_another_branch_overtakes_is_tried_again(
+def test_commit_is_retried_after_concurrent_commit_to_another_branch(
     orders: TableLoader, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     append(orders, 10)
@@ -243,7 +245,7 @@ def test_a_commit_that_one_to_another_branch_overtakes_is_tried_again(
     assert ids(orders) == [10, 20]
 
 
-def test_mistakes_have_their_mends(orders: TableLoader) -> None:
+def test_common_mistakes_raise_helpful_errors(orders: TableLoader) -> None:
     tables = session(orders)
     tables.execute_sql("CREATE TABLE by_number (id INT, x DOUBLE) PARTITIONED BY (x)")
     with pytest.raises(FlowyarnError, match="is divided by a floating-point number"):

@@ -46,7 +46,7 @@ def rows_of(tables: TableEnvironment, query: str) -> list[tuple[Any, ...]]:
 @pytest.mark.parametrize(
     ("kind", "option"), [("iceberg", "merge-schema"), ("delta", "mergeSchema")]
 )
-def test_columns_are_added_when_asked_for(
+def test_merge_schema_option_adds_columns(
     kind: str, option: str, tables: TableEnvironment, tmp_path: Path
 ) -> None:
     run, place = tables.execute_sql, place_of(kind, tmp_path)
@@ -72,7 +72,7 @@ def test_columns_are_added_when_asked_for(
         "at > TIMESTAMP '2024-01-02 00:00:00.000400'",
     ],
 )
-def test_files_of_delta_without_such_rows_are_not_read(
+def test_delta_files_without_matching_rows_are_pruned(
     condition: str, tables: TableEnvironment, tmp_path: Path
 ) -> None:
     columns = "id BIGINT, `a name` STRING, `day` DATE, at TIMESTAMP(6)"
@@ -102,7 +102,7 @@ FIELDS = DataTypes.ROW(
 
 
 @pytest.mark.parametrize("seed", range(3))
-def test_the_latest_row_of_each_key_is_left_in_delta(seed: int, tmp_path: Path) -> None:
+def test_delta_upsert_keeps_latest_row_per_key(seed: int, tmp_path: Path) -> None:
     """Write an updating stream with arbitrary checkpoint boundaries while jobs are killed."""
     rng, changes, left = Random(seed), [], {}
     for number in range(100):
@@ -131,7 +131,7 @@ def test_the_latest_row_of_each_key_is_left_in_delta(seed: int, tmp_path: Path) 
     assert not list(tmp_path.glob("*/*/*.parquet")), "files of changes are removed"
 
 
-def test_a_merge_that_changes_nothing_may_come_again(tmp_path: Path) -> None:
+def test_no_op_merge_can_be_committed_again(tmp_path: Path) -> None:
     write_deltalake(tmp_path, pa.table({"id": [1]}))
     keys = tmp_path / "keys.parquet"
     parquet.write_table(pa.table({"id": [2]}), keys)
@@ -142,7 +142,7 @@ def test_a_merge_that_changes_nothing_may_come_again(tmp_path: Path) -> None:
     assert not keys.exists()
 
 
-def test_a_query_that_changes_rows_of_delta(tables: TableEnvironment, tmp_path: Path) -> None:
+def test_updating_query_upserts_into_delta(tables: TableEnvironment, tmp_path: Path) -> None:
     run, place = tables.execute_sql, f"{place_of('delta', tmp_path)}, 'upsert-enabled' = 'true'"
     with pytest.raises(FlowyarnError, match="upsert-enabled needs a primary key"):
         run(f"CREATE TABLE t (k STRING, n BIGINT) WITH ({place})")
@@ -175,7 +175,7 @@ def found_by_the_library(kind: str, directory: Path) -> list[tuple[Any, ...]]:
 
 @pytest.mark.parametrize("kind", ["iceberg", "delta"])
 @pytest.mark.parametrize("parallelism", [1, 2, 3])
-def test_overwriting_replaces_the_partitions_that_get_rows_or_are_named(
+def test_overwrite_replaces_written_or_specified_partitions(
     kind: str, parallelism: int, tmp_path: Path
 ) -> None:
     rng, is_divided = Random(parallelism), parallelism > 1
@@ -214,7 +214,7 @@ def test_overwriting_replaces_the_partitions_that_get_rows_or_are_named(
 
 
 @pytest.mark.parametrize("kind", ["iceberg", "delta"])
-def test_an_overwrite_that_is_committed_again_removes_nothing(kind: str, tmp_path: Path) -> None:
+def test_repeated_overwrite_commit_removes_no_rows(kind: str, tmp_path: Path) -> None:
     """The JobManager fails after the commit, and other jobs write before the commit is repeated."""
     tables = TableEnvironment.create(EnvironmentSettings.in_batch_mode())
     place = place_of(kind, tmp_path)
@@ -230,7 +230,7 @@ def test_an_overwrite_that_is_committed_again_removes_nothing(kind: str, tmp_pat
         assert found_by_the_library(kind, tmp_path) == left
 
 
-def test_what_cannot_be_overwritten(tables: TableEnvironment, tmp_path: Path) -> None:
+def test_unsupported_overwrites_are_rejected(tables: TableEnvironment, tmp_path: Path) -> None:
     place = place_of("iceberg", tmp_path)
     columns = "id INT, k STRING, `day` DATE, PRIMARY KEY (id, k) NOT ENFORCED"
     create, values = f"CREATE TABLE t ({columns}) WITH ({place})", "VALUES (1, 'a', CURRENT_DATE)"

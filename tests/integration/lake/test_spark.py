@@ -188,7 +188,7 @@ def make_old(*paths: Path) -> None:
 
 
 @pytest.mark.parametrize(("kind", "parallelism"), [("iceberg", 3), ("delta", 2)])
-def test_spark_compacts_and_cleans_a_table_that_is_written_and_followed(
+def test_spark_compacts_and_cleans_table_during_streaming_write_and_read(
     kind: str,
     parallelism: int,
     spark: Spark,
@@ -312,7 +312,7 @@ def all_columns(table: str) -> str:
     return f"SELECT id, k, d, price, {seconds}, tags FROM {table}"
 
 
-def test_sparks_iceberg_table_is_read_with_its_position_deletes(
+def test_spark_iceberg_table_is_read_with_position_deletes(
     spark: Spark, tables: TableEnvironment, database: str
 ) -> None:
     name = f"lake.{database}.t"
@@ -347,7 +347,7 @@ def delta_table(tables: TableEnvironment, directory: Path) -> None:
     )
 
 
-def test_sparks_partitioned_delta_table_is_read(
+def test_spark_partitioned_delta_table_is_read(
     spark: Spark, tables: TableEnvironment, directory: Path
 ) -> None:
     name = f"delta.`{directory}/t`"
@@ -372,7 +372,7 @@ def test_sparks_partitioned_delta_table_is_read(
 @pytest.mark.parametrize(
     "feature", ["'delta.enableDeletionVectors' = 'true'", "'delta.columnMapping.mode' = 'name'"]
 )
-def test_sparks_delta_table_with_a_newer_feature_is_read(
+def test_spark_delta_table_is_read_with_deletion_vectors_or_column_mapping(
     feature: str, spark: Spark, tables: TableEnvironment, directory: Path
 ) -> None:
     name = f"delta.`{directory}/t`"

@@ -209,7 +209,7 @@ def discard(stream: DataStream) -> None:
 
 
 @pytest.mark.parametrize("count", [0, 50])
-def test_windows_that_wait_for_a_silent_source(start: Any, count: int) -> None:
+def test_diagnosis_reports_windows_waiting_for_idle_source(start: Any, count: int) -> None:
     env = environment()
     north = env.add_source(Readings("north"), "north")
     south = env.add_source(Readings("south", count), "south")
@@ -219,7 +219,7 @@ def test_windows_that_wait_for_a_silent_source(start: Any, count: int) -> None:
     assert finding_everywhere(start(env), sentence)["rule"] == "event-time"
 
 
-def test_a_key_that_has_nearly_all_records(start: Any) -> None:
+def test_diagnosis_reports_hot_key(start: Any) -> None:
     def score(click: Any) -> Any:
         # Only the hot key is slow, so that its subtask is the busiest on a loaded machine too.
         if click[0] == "/home":
@@ -233,7 +233,7 @@ def test_a_key_that_has_nearly_all_records(start: Any) -> None:
     assert finding_everywhere(start(env), skew)["rule"] == "bottleneck"
 
 
-def test_a_slow_sink(start: Any) -> None:
+def test_diagnosis_reports_slow_sink(start: Any) -> None:
     class Database(SinkFunction):
         def invoke(self, value: Any, context: Any) -> None:
             time.sleep(0.005)
@@ -246,7 +246,7 @@ def test_a_slow_sink(start: Any) -> None:
 
 
 @pytest.mark.parametrize("window", ["TUMBLE", "HOP", "SESSION"])
-def test_a_query_that_drops_late_rows(
+def test_diagnosis_reports_query_dropping_late_rows(
     start: Any, monkeypatch: pytest.MonkeyPatch, window: str
 ) -> None:
     def now_and_then_old(reading: Any) -> Row:
@@ -267,7 +267,7 @@ def test_a_query_that_drops_late_rows(
     assert " drops records that come late: " in found["sentence"]
 
 
-def test_a_slot_whose_memory_is_limited_tells_how_much_it_occupies(start_cluster: Any) -> None:
+def test_slot_with_memory_limit_reports_memory_usage(start_cluster: Any) -> None:
     options = "taskmanager.memory.process.size: 1 gb\nheartbeat.interval: 100 ms"
     cluster = start_cluster(task_managers=1, slots=2, options=options)
     env = cluster.environment(1)
@@ -282,7 +282,9 @@ def test_a_slot_whose_memory_is_limited_tells_how_much_it_occupies(start_cluster
     assert 10 << 20 < told("slotMemoryUsed")[0] < told("slotMemoryMax")[0] < 512 << 20
 
 
-def test_state_that_nobody_clears(start: Any, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_diagnosis_reports_unbounded_state_growth(
+    start: Any, monkeypatch: pytest.MonkeyPatch
+) -> None:
     class Remember(KeyedProcessFunction):
         def open(self, runtime_context: Any) -> None:
             self.last = runtime_context.get_state(ValueStateDescriptor("last", Types.STRING()))
@@ -303,7 +305,7 @@ def test_state_that_nobody_clears(start: Any, monkeypatch: pytest.MonkeyPatch) -
     assert found["rule"] == "state-grows"
 
 
-def test_a_kafka_source_that_falls_behind(
+def test_diagnosis_reports_lagging_kafka_source(
     start: Any, kafka: KafkaServer, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     def score(click: str) -> str:
@@ -331,7 +333,7 @@ def test_a_kafka_source_that_falls_behind(
     assert re.match(r"Source: clicks.* falls behind for .* records wait", found["sentence"])
 
 
-def test_a_record_that_no_restart_gets_over(start: Any) -> None:
+def test_diagnosis_reports_restart_loop_on_same_record(start: Any) -> None:
     env = environment()
     env.configure(
         Configuration()
@@ -346,7 +348,7 @@ def test_a_record_that_no_restart_gets_over(start: Any) -> None:
     assert found["sentence"].endswith(", with the same record each time")
 
 
-def test_healthy_jobs_have_nothing_wrong(start: Any) -> None:
+def test_healthy_job_has_no_findings(start: Any) -> None:
     env = environment()
     idle = IN_TIME.with_idleness(Duration.of_millis(200))
     north = env.add_source(Readings("north"), "north").assign_timestamps_and_watermarks(IN_TIME)
@@ -358,7 +360,7 @@ def test_healthy_jobs_have_nothing_wrong(start: Any) -> None:
     stay_healthy(start(env))
 
 
-def test_the_examples_have_nothing_wrong(start: Any, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_example_jobs_have_no_findings(start: Any, monkeypatch: pytest.MonkeyPatch) -> None:
     """Covers the unbounded examples. One processes slowly, and the other has idle input."""
     jobs: list[Job] = []
 

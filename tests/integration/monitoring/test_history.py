@@ -70,7 +70,7 @@ def history_server(archived: tuple[Path, str, str], tmp_path: Path) -> Iterator[
 
 
 @pytest.mark.external
-def test_a_history_server_shows_them_with_the_same_page(
+def test_history_server_shows_archived_jobs_in_web_ui(
     archived: tuple[Path, str, str], history_server: int, capsys: pytest.CaptureFixture[str]
 ) -> None:
     _, done, failed = archived
@@ -94,7 +94,7 @@ def test_a_history_server_shows_them_with_the_same_page(
         assert browser.complaints() == []
 
 
-def test_flow_list_finds_them_without_any_cluster(
+def test_flow_list_finds_archived_jobs_without_cluster(
     archived: tuple[Path, str, str],
     capsys: pytest.CaptureFixture[str],
     monkeypatch: pytest.MonkeyPatch,
@@ -147,7 +147,7 @@ class NoWorkers:
     async def close(self) -> None: ...
 
 
-def test_a_cluster_is_not_deleted_before_its_job_is_archived(
+def test_cluster_is_not_deleted_before_job_is_archived(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     def files_of(directory: str) -> Any:

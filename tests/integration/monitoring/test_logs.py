@@ -74,7 +74,7 @@ def logged(lines: list[str]) -> list[int]:
     return found
 
 
-def test_tasks_log_to_their_task_manager_and_flow_logs_shows_it(cluster: Cluster) -> None:
+def test_task_logs_appear_in_task_manager_log_and_flow_logs(cluster: Cluster) -> None:
     cluster.run()
     (file,) = cluster.directory.glob("*-taskmanager-*.log")
     written: list[str] = []
@@ -112,7 +112,7 @@ def hostile(number: int) -> int:
     raise ValueError("\x1b[2Jno")
 
 
-def test_text_of_a_job_is_only_text(cluster: Cluster) -> None:
+def test_control_characters_from_job_are_escaped(cluster: Cluster) -> None:
     """A job cannot forge log lines or send escape sequences to a terminal."""
     env = cluster.started.environment(1)
     env.from_collection([7]).map(hostile).print()
@@ -137,7 +137,7 @@ def test_text_of_a_job_is_only_text(cluster: Cluster) -> None:
     assert line.isprintable()
 
 
-def test_following_a_cluster_to_its_end(cluster: Cluster) -> None:
+def test_flow_logs_follows_until_cluster_stops(cluster: Cluster) -> None:
     lines: list[str] = []
     with subprocess.Popen(
         cluster.command("-f"), stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True

@@ -90,12 +90,12 @@ def read(node: Node, offset: int) -> bytes:
 
 
 @pytest.mark.parametrize("offset", [0, 1, 7, 99_999, 100_000])
-def test_from_an_offset_to_the_end(node: Node, offset: int) -> None:
+def test_read_returns_data_from_offset_to_end(node: Node, offset: int) -> None:
     node.data = bytes(range(250)) * 400
     assert read(node, offset) == node.data[offset:]
 
 
-def test_only_what_is_new_is_asked_for(node: Node) -> None:
+def test_read_requests_only_tail_of_file(node: Node) -> None:
     node.data = b"x" * 10_000_000
     assert len(read(node, 9_999_000)) == 1000
     (size,) = node.queries[-1]["size"]
@@ -103,7 +103,7 @@ def test_only_what_is_new_is_asked_for(node: Node) -> None:
 
 
 @pytest.mark.parametrize("growth", [1, 10_000, 1_000_000])
-def test_a_file_that_grows_meanwhile_has_no_gap(node: Node, growth: int) -> None:
+def test_read_of_growing_file_has_no_gap(node: Node, growth: int) -> None:
     node.data = b"0123456789" * 100
 
     def grow() -> None:
@@ -114,16 +114,16 @@ def test_a_file_that_grows_meanwhile_has_no_gap(node: Node, growth: int) -> None
     assert read(node, 995) == b"56789" + b"abc" * growth
 
 
-def test_an_empty_file_has_nothing(node: Node) -> None:
+def test_read_of_empty_file_returns_no_data(node: Node) -> None:
     assert read(node, 0) == b""
 
 
-def test_times_are_the_nodes(node: Node) -> None:
+def test_file_times_use_node_time_zone(node: Node) -> None:
     (file,) = node.manager.files(CONTAINER)
     assert (file.modified, file.utc_offset) == (1795473042.0, 3600)
 
 
-def test_who_is_asking_is_told(node: Node) -> None:
+def test_request_includes_user_name(node: Node) -> None:
     node.manager.files(CONTAINER)
     assert node.queries[-1]["user.name"] == ["anna"]
 
@@ -142,7 +142,7 @@ def test_who_is_asking_is_told(node: Node) -> None:
         (401, "Authentication required", AuthenticationError, "does not let anna read"),
     ],
 )
-def test_refusals(
+def test_http_errors_map_to_exceptions(
     node: Node, status: int, text: str, kind: type[Exception] | None, said: str
 ) -> None:
     node.status, node.text = status, text
@@ -150,7 +150,7 @@ def test_refusals(
         node.manager.files(CONTAINER)
 
 
-def test_an_answer_that_breaks_off_gives_what_came_and_says_so(node: Node) -> None:
+def test_truncated_response_yields_partial_data_then_raises(node: Node) -> None:
     node.data = b"line\n" * 100_000
     node.break_off = True
     got = []
@@ -160,7 +160,7 @@ def test_an_answer_that_breaks_off_gives_what_came_and_says_so(node: Node) -> No
     assert node.data.startswith(b"".join(got))
 
 
-def test_nobody_there() -> None:
+def test_connection_refused_raises_cluster_unreachable() -> None:
     with pytest.raises(ClusterUnreachableError, match="does not answer") as caught:
         NodeManager(f"http://127.0.0.1:{free_port()}", "anna").files(CONTAINER)
     assert "refused" in (caught.value.detail or "")

@@ -355,7 +355,7 @@ def job(request: pytest.FixtureRequest, cluster: Any, get: Get) -> Iterator[dict
         client.cancel().result(DEADLINE_S)
 
 
-def test_what_is_told_of_a_job_has_flinks_shape(job: dict[str, Any], get: Get) -> None:
+def test_job_responses_match_flink_schema(job: dict[str, Any], get: Get) -> None:
     wrong = {}
     for path, shape in {**JOB, **OF_STATE[job["state"]]}.items():
         for vertex in job["vertices"] if "{vertex}" in path else [{"id": ""}]:
@@ -365,7 +365,7 @@ def test_what_is_told_of_a_job_has_flinks_shape(job: dict[str, Any], get: Get) -
     assert wrong == {}
 
 
-def test_what_is_told_of_the_cluster_has_flinks_shape(job: dict[str, Any], get: Get) -> None:
+def test_cluster_responses_match_flink_schema(job: dict[str, Any], get: Get) -> None:
     manager = get("/taskmanagers")["taskmanagers"][0]["id"]
     answers = {path: get(path.format(manager=manager)) for path in CLUSTER}
     found = {path: differences(answers[path], shape) for path, shape in CLUSTER.items()}
@@ -401,7 +401,7 @@ SUBTASKS = {
 }
 
 
-def test_checkpoints_have_flinks_shape(cluster: Any, get: Get) -> None:
+def test_checkpoint_responses_match_flink_schema(cluster: Any, get: Get) -> None:
     env = cluster.environment()
     env.enable_checkpointing(50)
     numbers = env.generate_sequence(0, 10**9).map(lambda number: (time.sleep(0.001), number)[1])
@@ -425,7 +425,7 @@ def test_checkpoints_have_flinks_shape(cluster: Any, get: Get) -> None:
     assert (int(size["value"]) > 0, int(count["value"]) > 0) == (True, True)
 
 
-def test_the_operators_of_a_chain_are_counted_singly(cluster: Any, get: Get) -> None:
+def test_chained_operators_have_separate_record_counts(cluster: Any, get: Get) -> None:
     env = cluster.environment(1)
     large = env.from_collection([1, 2, 3]).filter(lambda n: n > 1).name("large ones: only")
     large.flat_map(lambda n: [n] * n).name("more").print().name("out")
@@ -440,7 +440,7 @@ def test_the_operators_of_a_chain_are_counted_singly(cluster: Any, get: Get) -> 
     assert [int(one["value"]) for one in found] == [3, 2, 2, 5, 5, 0]
 
 
-def test_logs_are_those_of_the_processes(cluster: Any, get: Get) -> None:
+def test_log_endpoints_serve_process_logs(cluster: Any, get: Get) -> None:
     manager = get("/taskmanagers")["taskmanagers"][0]["id"]
     assert b"JobManager is up" in get("/jobmanager/log")
     assert b"TaskManager" in get(f"/taskmanagers/{manager}/log")

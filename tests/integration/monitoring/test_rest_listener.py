@@ -102,12 +102,12 @@ def ask(port: int, path: str = "/") -> bytes:
         b"GET / HTTP/1.1\r\nHost: x\r\n\r\nGET / HTTP/1.1\r\n",
     ],
 )
-def test_who_says_half_of_it_is_hung_up_on(port: int, sent: bytes) -> None:
+def test_server_closes_connection_on_incomplete_request(port: int, sent: bytes) -> None:
     with connect(port, sent) as connection:
         assert rest_of(connection).count(b"hello") == sent.count(b"\r\n\r\nGET")
 
 
-def test_a_trickle_does_not_keep_a_connection_open(port: int) -> None:
+def test_trickled_headers_do_not_keep_connection_open(port: int) -> None:
     with connect(port, b"GET / HTTP/1.1\r\n") as connection:
         deadline = time.monotonic() + DEADLINE_S
         with pytest.raises(OSError):
@@ -117,7 +117,7 @@ def test_a_trickle_does_not_keep_a_connection_open(port: int) -> None:
                 time.sleep(0.1)
 
 
-def test_the_rest_of_a_body_that_nobody_wants_is_not_waited_for(port: int) -> None:
+def test_server_does_not_wait_for_unneeded_request_body(port: int) -> None:
     head = b"POST / HTTP/1.1\r\nHost: x\r\nContent-Length: 1000000\r\n\r\n"
     with connect(port, head) as connection:
         assert connection.recv(1000).startswith(b"HTTP/1.1 200")
@@ -129,7 +129,7 @@ def test_the_rest_of_a_body_that_nobody_wants_is_not_waited_for(port: int) -> No
                 time.sleep(0.1)
 
 
-def test_a_body_that_comes_slowly_is_read(port: int) -> None:
+def test_server_reads_slow_request_body(port: int) -> None:
     head = b"POST /read HTTP/1.1\r\nHost: x\r\nConnection: close\r\nContent-Length: 10\r\n\r\n"
     with connect(port, head) as connection:
         for _ in range(10):
@@ -138,7 +138,7 @@ def test_a_body_that_comes_slowly_is_read(port: int) -> None:
         assert rest_of(connection).endswith(b"\r\n\r\n10")
 
 
-def test_strangers_who_hold_connections_keep_nobody_out(
+def test_stalled_connections_do_not_block_other_clients(
     port: int, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(listener, "HEAD_TIMEOUT_S", HOUR_S)
@@ -150,14 +150,14 @@ def test_strangers_who_hold_connections_keep_nobody_out(
             one.close()
 
 
-def test_who_does_not_read_the_answer_is_hung_up_on(port: int) -> None:
+def test_server_disconnects_client_that_does_not_read_response(port: int) -> None:
     with connect(port, b"GET /large HTTP/1.1\r\nHost: x\r\n\r\n") as connection:
         # The response does not fit into the socket buffers.
         await_condition(lambda: not _is_open(connection), pause_s=0.05)
         assert len(rest_of(connection)) < len(LARGE)
 
 
-def test_who_asks_again_and_again_and_reads_nothing_keeps_nobody_out(port: int) -> None:
+def test_pipelining_clients_that_never_read_do_not_block_other_clients(port: int) -> None:
     """Each response is small, but is queued until the previous responses are read."""
     many = b"GET /page HTTP/1.1\r\nHost: x\r\n\r\n" * 400
     held = []
@@ -182,7 +182,7 @@ def _is_open(connection: socket.socket) -> bool:
         return any(line.split()[2].endswith(port) and line.split()[3] == "01" for line in table)
 
 
-def test_who_reads_slowly_gets_all(port: int) -> None:
+def test_slow_reader_receives_complete_response(port: int) -> None:
     request = b"GET /large HTTP/1.1\r\nHost: x\r\nConnection: close\r\n\r\n"
     with connect(port, request) as connection:
         received = 0
@@ -196,7 +196,7 @@ def test_who_reads_slowly_gets_all(port: int) -> None:
     "sent",
     [b"\x16\x03\x01\x02\x00\x01\x00", b"PRI * HTTP/2.0\r\n\r\n", b"\0" * 1000, b"A" * 200_000],
 )
-def test_garbage_harms_nobody(port: int, sent: bytes) -> None:
+def test_malformed_input_does_not_affect_other_clients(port: int, sent: bytes) -> None:
     with connect(port) as connection:
         try:
             connection.sendall(sent)
@@ -206,7 +206,7 @@ def test_garbage_harms_nobody(port: int, sent: bytes) -> None:
     assert ask(port).endswith(b"hello")
 
 
-def test_who_never_begins_with_tls_keeps_nobody_out(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_stalled_tls_handshakes_do_not_block_other_clients(monkeypatch: pytest.MonkeyPatch) -> None:
     """Each handshake uses a file descriptor and a buffer, so the oldest handshake is evicted."""
     monkeypatch.setattr(listener, "HANDSHAKES_MAX", 4)
     secret = b"s" * 32

@@ -126,7 +126,7 @@ def cluster() -> Iterator[StandaloneCluster]:
     cluster.stop()
 
 
-def test_each_stalled_job_names_its_cause(
+def test_diagnosis_reports_cause_of_each_stalled_job(
     cluster: StandaloneCluster, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setenv("FLOW_CONF_DIR", str(cluster.directory / "conf"))

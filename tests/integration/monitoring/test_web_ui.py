@@ -106,7 +106,7 @@ def failed(site: Site) -> str:
     return str(client.get_job_id())
 
 
-def test_the_overview_shows_the_cluster_and_its_jobs(
+def test_overview_shows_cluster_and_jobs(
     browser: Browser, site: Site, endless: str, failed: str
 ) -> None:
     browser.open(site.url)
@@ -118,7 +118,7 @@ def test_the_overview_shows_the_cluster_and_its_jobs(
     assert browser.driver.title == "Overview · flowyarn"
 
 
-def test_a_job_is_drawn_as_a_graph(browser: Browser, site: Site, endless: str) -> None:
+def test_job_page_draws_job_graph(browser: Browser, site: Site, endless: str) -> None:
     browser.open(site.url)
     browser.click("a", EVIL)
     browser.find("h1", EVIL)
@@ -138,7 +138,7 @@ def test_a_job_is_drawn_as_a_graph(browser: Browser, site: Site, endless: str) -
     browser.wait(lambda: records() > before, "more records")
 
 
-def test_a_vertex_is_opened_by_keyboard(browser: Browser, site: Site, endless: str) -> None:
+def test_vertex_opens_with_keyboard(browser: Browser, site: Site, endless: str) -> None:
     browser.open(f"{site.url}/#/jobs/{endless}")
     vertex = browser.find("svg .node", "join")
     browser.run("document.querySelector('svg .node:last-of-type').focus()")
@@ -151,7 +151,7 @@ def test_a_vertex_is_opened_by_keyboard(browser: Browser, site: Site, endless: s
     browser.find(".facts dd", "of work")
 
 
-def test_a_job_is_profiled(browser: Browser, site: Site, endless: str) -> None:
+def test_profile_tab_shows_flame_graph(browser: Browser, site: Site, endless: str) -> None:
     browser.open(f"{site.url}/#/jobs/{endless}")
     browser.click(".tabs a", "Profile")
     browser.click("button", "Look for 10 s")
@@ -164,9 +164,7 @@ def test_a_job_is_profiled(browser: Browser, site: Site, endless: str) -> None:
         assert browser.run(f"return parseFloat({calls}.getAttribute('width')) > 100") is is_wide
 
 
-def test_a_failure_is_shown_with_the_users_traceback(
-    browser: Browser, site: Site, failed: str
-) -> None:
+def test_exceptions_tab_shows_user_traceback(browser: Browser, site: Site, failed: str) -> None:
     browser.open(f"{site.url}/#/jobs/{failed}")
     browser.click(".tabs a", "Exceptions")
     trace = browser.find("pre.trace").text
@@ -175,7 +173,7 @@ def test_a_failure_is_shown_with_the_users_traceback(
     browser.find("h2", "ValueError")
 
 
-def test_a_job_is_cancelled_after_a_question(browser: Browser, site: Site) -> None:
+def test_job_is_canceled_after_confirmation(browser: Browser, site: Site) -> None:
     env = site.cluster.environment(1)
     env.generate_sequence(0, 10**9).map(lambda n: (time.sleep(0.01), n)[1]).print()
     client = env.execute_async("to be cancelled")
@@ -189,7 +187,7 @@ def test_a_job_is_cancelled_after_a_question(browser: Browser, site: Site) -> No
     browser.wait(lambda: not browser.all("#cancel"), "page without the button")
 
 
-def test_a_job_gets_a_savepoint_another_parallelism_and_is_stopped(
+def test_buttons_trigger_savepoint_rescale_and_stop(
     browser: Browser, site: Site, tmp_path: Path
 ) -> None:
     env = site.cluster.environment(1)
@@ -215,7 +213,9 @@ def test_a_job_gets_a_savepoint_another_parallelism_and_is_stopped(
 
 
 @pytest.mark.parametrize("name", ["  ", "long " * 200, "日本語 \u202e🚀", "constructor"])
-def test_a_job_of_any_name_is_found_and_read(browser: Browser, site: Site, name: str) -> None:
+def test_job_with_unusual_name_is_listed_and_displayed(
+    browser: Browser, site: Site, name: str
+) -> None:
     env = site.cluster.environment(1)
     env.from_collection([7]).print()
     client = env.execute_async(name)
@@ -230,9 +230,7 @@ def test_a_job_of_any_name_is_found_and_read(browser: Browser, site: Site, name:
 
 
 @pytest.mark.parametrize("address", ["jobs/%E0%A4", "constructor", "%"])
-def test_an_address_that_is_broken_leads_somewhere(
-    browser: Browser, site: Site, address: str
-) -> None:
+def test_malformed_url_shows_fallback_page(browser: Browser, site: Site, address: str) -> None:
     browser.open(f"{site.url}/#/{address}")
     browser.find("h1", "Not here") if "jobs" in address else browser.find(".tile", "TaskManagers")
     browser.open("about:blank")  # abort requests whose 400 would arrive after the test
@@ -251,7 +249,7 @@ def test_task_managers_are_shown(browser: Browser, site: Site, endless: str) -> 
     browser.see("task_manager.py")
 
 
-def test_a_log_is_followed_and_searched(browser: Browser, site: Site) -> None:
+def test_log_view_supports_follow_and_search(browser: Browser, site: Site) -> None:
     browser.open(f"{site.url}/#/logs")
     browser.see("JobManager is up")
     (log,) = site.logs.glob("*jobmanager*.log")
@@ -283,7 +281,7 @@ def test_secrets_are_hidden(browser: Browser, site: Site) -> None:
     browser.wait(lambda: len(browser.all("tbody tr")) == 1, "one option")
 
 
-def test_what_does_not_exist_is_said_to(browser: Browser, site: Site) -> None:
+def test_unknown_job_shows_not_found(browser: Browser, site: Site) -> None:
     browser.open(f"{site.url}/#/jobs/{'0' * 32}")
     browser.see(f"Job {'0' * 32} not found")
     browser.open("about:blank")  # abort requests whose 404 would arrive after the test
@@ -293,7 +291,7 @@ def test_what_does_not_exist_is_said_to(browser: Browser, site: Site) -> None:
 
 @pytest.mark.parametrize("width", [900, 360])
 @pytest.mark.parametrize("page", ["", "jobs", "taskmanagers", "logs", "configuration"])
-def test_nothing_is_wider_than_the_window(
+def test_pages_do_not_overflow_narrow_window(
     browser: Browser, site: Site, endless: str, width: int, page: str
 ) -> None:
     browser.resize(width)
@@ -356,7 +354,7 @@ def with_checkpoints(manager: JobManager) -> Any:
     return create_app(manager, Configuration(), token=None)
 
 
-def test_checkpoints_and_restarts_are_told(browser: Browser) -> None:
+def test_checkpoints_tab_shows_checkpoints_and_restarts(browser: Browser) -> None:
     with served(with_checkpoints) as port:
         browser.open(f"http://localhost:{port}/#/jobs/{'1' * 32}/checkpoints")
         browser.find("dl", "Last completed\n1 · 2 d 2 h ago\nSize\n30 B\nTook\n300 ms")
@@ -384,7 +382,7 @@ def with_an_error_that_comes_again(manager: JobManager) -> Any:
     return create_app(manager, Configuration(), token=None)
 
 
-def test_what_is_wrong_with_a_job_is_told_on_both_pages(browser: Browser) -> None:
+def test_diagnosis_is_shown_on_overview_and_job_page(browser: Browser) -> None:
     with served(with_an_error_that_comes_again) as port:
         told = "Restarted 3 times for the same error: ValueError"
         browser.open(f"http://localhost:{port}/")
@@ -415,7 +413,7 @@ def with_a_past(manager: JobManager) -> Any:
     return create_app(manager, Configuration(), token=None)
 
 
-def test_equal_errors_are_told_once_and_the_last_hour_is_drawn(browser: Browser) -> None:
+def test_job_page_groups_identical_errors_and_charts_metric_history(browser: Browser) -> None:
     with served(with_a_past) as port:
         browser.open(f"http://localhost:{port}/#/jobs/{'1' * 32}/exceptions")
         browser.find("h2", "ValueError3 times, with different records")
@@ -427,7 +425,7 @@ def test_equal_errors_are_told_once_and_the_last_hour_is_drawn(browser: Browser)
         assert len(browser.all(".trend path")) == 3
 
 
-def test_where_a_token_is_needed_the_page_asks_for_it(browser: Browser) -> None:
+def test_web_ui_prompts_for_required_token(browser: Browser) -> None:
     def make(manager: JobManager) -> Any:
         return create_app(manager, Configuration(), token="right", token_for_all=True)
 
@@ -446,7 +444,7 @@ def test_where_a_token_is_needed_the_page_asks_for_it(browser: Browser) -> None:
         browser.find(".tile", "TaskManagers")
 
 
-def test_behind_a_prefix_all_addresses_are_relative(browser: Browser) -> None:
+def test_web_ui_uses_relative_urls_behind_proxy_prefix(browser: Browser) -> None:
     prefix = "c0ffee" * 6
 
     def make(manager: JobManager) -> Any:
@@ -492,7 +490,7 @@ class _Squatter(http.server.BaseHTTPRequestHandler):
         pass
 
 
-def test_what_a_stranger_left_in_the_browser_is_not_the_owner(browser: Browser) -> None:
+def test_foreign_service_worker_does_not_gain_owner_access(browser: Browser) -> None:
     """An attacker listened on the port while no cluster ran, and the owner's browser visited it."""
     squatter = http.server.ThreadingHTTPServer(("127.0.0.1", 0), _Squatter)
     thread = threading.Thread(target=squatter.serve_forever, args=(0.01,))

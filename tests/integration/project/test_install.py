@@ -67,7 +67,7 @@ def read_until(terminal: int, text: str) -> str:
     return said.decode()
 
 
-def test_a_terminal_shows_how_it_goes(checkout: Path) -> None:
+def test_install_shows_progress_on_terminal(checkout: Path) -> None:
     script, terminal = install(checkout)
     read_until(terminal, "Collecting something")
     (checkout / "finish").touch()
@@ -77,7 +77,7 @@ def test_a_terminal_shows_how_it_goes(checkout: Path) -> None:
     assert subprocess.run(["scripts/install"], cwd=checkout, timeout=DEADLINE_S).returncode == 0
 
 
-def test_ctrl_c_leaves_nothing_behind(checkout: Path) -> None:
+def test_ctrl_c_terminates_pip(checkout: Path) -> None:
     script, terminal = install(checkout)
     read_until(terminal, "Collecting something")
     os.killpg(script.pid, signal.SIGINT)

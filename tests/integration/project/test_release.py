@@ -43,7 +43,7 @@ def released(tmp_path_factory: pytest.TempPathFactory) -> Path:
     return directory
 
 
-def test_sources_and_wheel_are_whole(released: Path) -> None:
+def test_sdist_and_wheel_are_complete(released: Path) -> None:
     [sources], [wheel] = released.glob("*.tar.gz"), released.glob("*.whl")
     with tarfile.open(sources) as archive:
         in_sources = {name.partition("/")[2] for name in archive.getnames()}
@@ -62,7 +62,7 @@ def test_sources_and_wheel_are_whole(released: Path) -> None:
     assert packages == {"flowyarn", "flowyarn_engine"}
 
 
-def test_installed_by_pip_it_runs_examples_and_a_cluster(released: Path, tmp_path: Path) -> None:
+def test_pip_installed_wheel_runs_example_and_cluster(released: Path, tmp_path: Path) -> None:
     run(sys.executable, "-m", "venv", "new", directory=tmp_path)
     python, flow = tmp_path / "new/bin/python", tmp_path / "new/bin/flow"
     # Pin the dependencies to the versions that CI uses. Newer releases are not tested here.

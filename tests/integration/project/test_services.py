@@ -30,7 +30,7 @@ def _logs_in(port: int, user: str) -> str:
     return ""
 
 
-def test_nobody_runs_commands_by_the_database(postgresql: DatabaseServer) -> None:
+def test_postgresql_does_not_allow_command_execution(postgresql: DatabaseServer) -> None:
     for user in ("flow", "postgres"):
         assert "password" in as_stranger(_logs_in, postgresql.port, user)
     # A client that has the password is not a superuser either.
@@ -40,7 +40,7 @@ def test_nobody_runs_commands_by_the_database(postgresql: DatabaseServer) -> Non
 
 
 @pytest.mark.skipif(os.getuid() != 0, reason="needs root")
-def test_no_server_has_rights_of_roots(postgresql: DatabaseServer, redis: Service) -> None:
+def test_servers_run_without_root_privileges(postgresql: DatabaseServer, redis: Service) -> None:
     for server in (postgresql, redis):
         process = psutil.Process(int((server.directory / "pid").read_text()))
         assert 0 not in process.uids()
@@ -52,7 +52,7 @@ def test_no_server_has_rights_of_roots(postgresql: DatabaseServer, redis: Servic
             as_stranger(Path.read_text, server.directory / "password")
 
 
-def test_data_of_a_server_that_let_everybody_in_are_not_served() -> None:
+def test_start_rejects_data_directory_created_without_authentication() -> None:
     with service_directory() as directory:
         (directory / "redis" / "data").mkdir(parents=True)
         done = _services(directory, "start", "redis")
@@ -79,7 +79,7 @@ def _databases_as_told(told: str, directory: Path) -> str:
     return subprocess.check_output(["bash", "-ec", script], env=environ, text=True).strip()
 
 
-def test_one_command_starts_a_metastore_with_kerberos(tmp_path: Path) -> None:
+def test_single_command_starts_metastore_with_kerberos(tmp_path: Path) -> None:
     """Later commands use Kerberos without the `--kerberos` option."""
     name = "hive-metastore"
     with service_directory() as directory:
@@ -101,7 +101,7 @@ def test_one_command_starts_a_metastore_with_kerberos(tmp_path: Path) -> None:
                 _services(directory, "stop", one)
 
 
-def test_kerberos_is_refused_where_it_would_have_no_effect(metastore: Service) -> None:
+def test_kerberos_option_is_rejected_where_it_has_no_effect(metastore: Service) -> None:
     directory = metastore.directory.parent
     done = _services(directory, "start", "hive-metastore", "--kerberos")
     assert done.returncode == 1 and "were made without Kerberos" in done.stderr

@@ -34,21 +34,21 @@ def _short_trials(monkeypatch: pytest.MonkeyPatch) -> None:
 
 
 @pytest.mark.slow
-def test_the_results_are_right_whatever_is_broken() -> None:
+def test_results_are_correct_under_random_faults() -> None:
     assert Trial(1).run() == []
 
 
 @pytest.mark.extended
-def test_the_results_are_right_whoever_leads() -> None:
+def test_results_are_correct_under_leader_changes() -> None:
     assert MasterTrial(1).run() == []
 
 
 @pytest.mark.extended
-def test_the_copy_of_a_topic_is_right_whatever_is_broken() -> None:
+def test_kafka_topic_copy_is_correct_under_random_faults() -> None:
     assert KafkaTrial(1).run() == []
 
 
-def test_a_single_wrong_copy_is_found() -> None:
+def test_kafka_copy_check_detects_single_wrong_record() -> None:
     all_records = [record(number) for number in range(200)]
     counts: Counter[int] = Counter()
     rows = []
@@ -82,7 +82,7 @@ def without_one_and_with_one_twice(file: Path) -> Iterator[bytes]:
 
 @pytest.mark.parametrize("job", JOBS)
 @pytest.mark.slow
-def test_a_single_wrong_record_is_found(job: str, tmp_path: Path) -> None:
+def test_result_check_detects_single_wrong_record(job: str, tmp_path: Path) -> None:
     out = tmp_path / "out"
     program, options = PROGRAMS / job, ["--records", "3000", "--per-second", "5000"]
     command = [sys.executable, "-m", "flowyarn.cli.main", "run", "-t", "local"]

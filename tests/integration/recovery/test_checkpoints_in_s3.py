@@ -24,6 +24,6 @@ def place(bucket: str, request: pytest.FixtureRequest) -> Place:
     return Place(files, directory)
 
 
-def test_a_bucket_that_is_missing_is_named(bucket: str) -> None:
+def test_missing_bucket_is_named_in_error(bucket: str) -> None:
     with pytest.raises(FlowyarnError, match="s3://nix/job/.directory does not exist"):
         files_of("s3://nix/job").make_directories("s3://nix/job")

@@ -48,7 +48,7 @@ class Producer(FlatMapFunction, CheckpointedFunction):
 
 
 @pytest.mark.parametrize(("rest_s", "rows_of_one"), [(0.001, 1), (0.05, 1), (0.002, 50)])
-def test_a_checkpoint_passes_a_slow_sink(
+def test_backlog_ahead_of_barrier_is_bounded_with_slow_sink(
     start_cluster: Callable[..., Any],
     tmp_path: Path,
     capsys: pytest.CaptureFixture[str],

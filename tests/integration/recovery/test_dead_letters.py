@@ -82,7 +82,7 @@ def test_failed_write_fails_the_job(tmp_path: Path) -> None:
 
 
 @pytest.mark.slow
-def test_large_record_is_stored_complete(tmp_path: Path) -> None:
+def test_large_record_is_stored_without_truncation(tmp_path: Path) -> None:
     record = [{"n": n} for n in range(120_000)]
     run("payments", [record], ENABLED | {"task.failed-records.dir": str(tmp_path / "records")})
     [store] = DeadLetterStore.search(str(tmp_path / "records"), "payments")

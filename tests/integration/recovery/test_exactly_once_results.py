@@ -56,7 +56,9 @@ def written(directory: Path) -> list[int]:
 
 @pytest.mark.parametrize("parallelism", [1, 2])
 @pytest.mark.parametrize("sink", ["files", "text", "client"])
-def test_functions_fail(sink: str, parallelism: int, tmp_path: Path) -> None:
+def test_results_are_exactly_once_after_function_failures(
+    sink: str, parallelism: int, tmp_path: Path
+) -> None:
     def fails_twice(value: int) -> int:
         time.sleep(0.0005)
         tried = tmp_path / f"tried {value}"
@@ -86,7 +88,9 @@ def forked_by(process: subprocess.Popen[bytes]) -> list[psutil.Process]:
     return [one for one in family if one.ppid() != process.pid]
 
 
-def test_processes_are_killed(start_cluster: Callable[..., Any], tmp_path: Path) -> None:
+def test_results_are_exactly_once_after_processes_are_killed(
+    start_cluster: Callable[..., Any], tmp_path: Path
+) -> None:
     cluster = start_cluster(task_managers=2, slots=2)
     out, go = tmp_path / "out", tmp_path / "go"
 
@@ -120,7 +124,7 @@ def test_processes_are_killed(start_cluster: Callable[..., Any], tmp_path: Path)
 
 
 @pytest.mark.slow
-def test_a_job_that_loses_a_slot_disturbs_no_other(
+def test_slot_loss_does_not_affect_other_jobs(
     start_cluster: Callable[..., Any], tmp_path: Path
 ) -> None:
     cluster = start_cluster(task_managers=1, slots=4)
@@ -160,7 +164,7 @@ def test_a_job_that_loses_a_slot_disturbs_no_other(
     assert job("lucky")["restarts"] == 0
 
 
-def test_at_least_once_loses_nothing(tmp_path: Path) -> None:
+def test_at_least_once_mode_loses_no_records(tmp_path: Path) -> None:
     def fails_once(value: int) -> int:
         time.sleep(0.0005)
         tried = tmp_path / "tried"
@@ -181,7 +185,7 @@ def test_at_least_once_loses_nothing(tmp_path: Path) -> None:
     assert set(written(tmp_path / "out")) == set(range(NUMBERS))
 
 
-def test_a_savepoint_keeps_what_a_cancelled_job_has_written(tmp_path: Path) -> None:
+def test_savepoint_preserves_in_progress_file_of_canceled_job(tmp_path: Path) -> None:
     """Cancellation deletes the hidden in-progress file unless a savepoint references it."""
     go, out = tmp_path / "go", tmp_path / "out"
 

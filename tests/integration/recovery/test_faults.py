@@ -206,7 +206,7 @@ def ended(process: subprocess.Popen[str]) -> tuple[int, str, str]:
 
 @pytest.mark.parametrize("parallelism", ["1", "2"])
 @pytest.mark.parametrize("options", [(), ("-sae",)], ids=["plain", "sae"])
-def test_ctrl_c_ends_an_embedded_job(place: Place, parallelism: str, options: tuple[str]) -> None:
+def test_ctrl_c_stops_embedded_job(place: Place, parallelism: str, options: tuple[str]) -> None:
     process = place.flow(SLEEPS, "-t", "local", "-p", parallelism, *options)
     os.killpg(process.pid, signal.SIGINT)
     code, _, err = ended(process)
@@ -215,7 +215,7 @@ def test_ctrl_c_ends_an_embedded_job(place: Place, parallelism: str, options: tu
 
 
 @pytest.mark.parametrize("parallelism", ["1", "2"])
-def test_ctrl_c_ends_a_program_that_was_started_by_itself(place: Place, parallelism: str) -> None:
+def test_ctrl_c_stops_program_run_directly_with_python(place: Place, parallelism: str) -> None:
     text = f"env.set_parallelism({parallelism})\n{SLEEPS}"
     process = place.start(text, sys.executable)
     os.killpg(process.pid, signal.SIGINT)
@@ -226,7 +226,7 @@ def test_ctrl_c_ends_a_program_that_was_started_by_itself(place: Place, parallel
 
 
 @pytest.mark.slow
-def test_a_job_with_sae_does_not_outlive_a_client_that_is_killed(cluster: Cluster) -> None:
+def test_job_with_sae_is_suspended_when_client_is_killed(cluster: Cluster) -> None:
     process = cluster.flow(SLEEPS, "-p", "2", "-sae")
     job_id = cluster.only_job()
     await_condition(
@@ -264,7 +264,7 @@ WORK = {
 
 
 @pytest.mark.parametrize("work", WORK)
-def test_cancellation_ends_user_code_that_never_returns(cluster: Cluster, work: str) -> None:
+def test_cancellation_stops_user_code_that_never_returns(cluster: Cluster, work: str) -> None:
     body = textwrap.indent(textwrap.dedent(WORK[work]).strip(), "    ")
     text = (
         f"def work(value):\n    {RUNS}\n{body}\n"
@@ -277,7 +277,7 @@ def test_cancellation_ends_user_code_that_never_returns(cluster: Cluster, work: 
     assert re.search("^error: job [0-9a-f]{32} was cancelled$", err, re.M)
 
 
-def test_a_blocked_source_is_cancelled(cluster: Cluster) -> None:
+def test_cancellation_stops_blocked_source(cluster: Cluster) -> None:
     text = f"""
     class Blocked(SourceFunction):
         def run(self, ctx):
@@ -295,7 +295,7 @@ def test_a_blocked_source_is_cancelled(cluster: Cluster) -> None:
 
 
 @pytest.mark.slow
-def test_a_job_with_full_outputs_is_cancelled(cluster: Cluster) -> None:
+def test_cancellation_stops_backpressured_job(cluster: Cluster) -> None:
     text = f"""
     def slowly(text):
         {RUNS}
@@ -312,7 +312,7 @@ def test_a_job_with_full_outputs_is_cancelled(cluster: Cluster) -> None:
 # -------------------------------------------------------------------------------- killed processes
 
 
-def test_a_killed_slot_fails_the_job(cluster: Cluster) -> None:
+def test_killed_slot_fails_job(cluster: Cluster) -> None:
     process = cluster.flow(SLEEPS, "-p", "2")
     job_id, slot = cluster.only_job(), cluster.slots()[0]
     slot.kill()
@@ -323,7 +323,7 @@ def test_a_killed_slot_fails_the_job(cluster: Cluster) -> None:
     assert len(re.findall("^error: ", err, re.M)) == 1
 
 
-def test_a_killed_slot_fails_an_embedded_job(place: Place) -> None:
+def test_killed_slot_fails_embedded_job(place: Place) -> None:
     process = place.flow(SLEEPS, "-t", "local", "-p", "2")
     [driver] = psutil.Process(process.pid).children()
     slot = next(slot for zygote in driver.children() for slot in zygote.children())
@@ -334,7 +334,7 @@ def test_a_killed_slot_fails_an_embedded_job(place: Place) -> None:
     assert place.results() == []
 
 
-def test_a_killed_task_manager_fails_the_job_without_a_heartbeat_timeout(cluster: Cluster) -> None:
+def test_killed_task_manager_fails_job_without_heartbeat_timeout(cluster: Cluster) -> None:
     process = cluster.flow(SLEEPS, "-p", "2")
     job_id, slots = cluster.only_job(), cluster.slots()
     [view] = cluster.get("/taskmanagers")["taskmanagers"]
@@ -349,7 +349,7 @@ def test_a_killed_task_manager_fails_the_job_without_a_heartbeat_timeout(cluster
 
 
 @pytest.mark.slow
-def test_a_silent_task_manager_is_given_up_after_the_timeout(place: Place) -> None:
+def test_unresponsive_task_manager_fails_job_after_heartbeat_timeout(place: Place) -> None:
     cluster = Cluster(place.directory / "own", heartbeat_timeout="3 s")
     cluster.script("jobmanager", "start")
     try:
@@ -372,7 +372,7 @@ def test_a_silent_task_manager_is_given_up_after_the_timeout(place: Place) -> No
 
 
 @pytest.mark.slow
-def test_a_killed_job_manager_is_told_and_nothing_leaks(place: Place) -> None:
+def test_killed_job_manager_is_reported_and_nothing_leaks(place: Place) -> None:
     cluster = Cluster(place.directory / "own")
     cluster.script("jobmanager", "start")
     try:
@@ -392,7 +392,7 @@ def test_a_killed_job_manager_is_told_and_nothing_leaks(place: Place) -> None:
     cluster.check_nothing_is_left()
 
 
-def test_a_cluster_starts_on_this_machine_where_no_hosts_are_named(place: Place) -> None:
+def test_start_cluster_defaults_to_localhost(place: Place) -> None:
     cluster = Cluster(place.directory / "own")  # conf has no masters or workers file
     cluster.script("start-cluster")
     try:
@@ -417,7 +417,7 @@ def test_a_cluster_starts_on_this_machine_where_no_hosts_are_named(place: Place)
     ],
     ids=["fails before its slot runs", "reduce"],
 )
-def test_programs_end_however_their_threads_meet(place: Place, text: str) -> None:
+def test_repeated_jobs_terminate_regardless_of_thread_timing(place: Place, text: str) -> None:
     program = (
         BEGIN.replace("env = ", "")
         + "for _ in range(30):\n"

@@ -128,7 +128,7 @@ def slots_of(process: Any) -> list[psutil.Process]:
     return [one for one in family if one.ppid() != process.pid]
 
 
-def test_a_slot_and_a_task_manager_are_lost_and_the_parallelism_changes(
+def test_state_survives_slot_loss_task_manager_loss_and_rescaling(
     start_cluster: Callable[..., Any], tmp_path: Path
 ) -> None:
     cluster, job = start_cluster(task_managers=2, slots=3), Job(tmp_path)
@@ -157,7 +157,7 @@ def test_a_slot_and_a_task_manager_are_lost_and_the_parallelism_changes(
     await_condition(lambda: not list(job.checkpoints.iterdir()))
 
 
-def test_what_a_cancelled_job_leaves_is_what_its_last_checkpoint_needs(
+def test_canceled_job_retains_only_files_of_last_checkpoint(
     start_cluster: Callable[..., Any], tmp_path: Path
 ) -> None:
     cluster, job = start_cluster(task_managers=1, slots=3), Job(tmp_path)

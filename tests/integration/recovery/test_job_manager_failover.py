@@ -66,7 +66,7 @@ def completed(client: Any) -> int:
     return latest["id"] if latest else 0
 
 
-def test_a_job_goes_on_after_its_job_manager_was_killed_or_stopped(
+def test_job_resumes_after_job_manager_is_killed_or_stopped(
     start_cluster: Callable[..., Any], tmp_path: Path
 ) -> None:
     kept = tmp_path / "ha"
@@ -115,7 +115,7 @@ class HaltingSink(FileSink):
 
 
 @pytest.mark.slow
-def test_a_job_in_batch_mode_shows_its_results_once(
+def test_batch_job_commits_results_exactly_once(
     start_cluster: Callable[..., Any], tmp_path: Path
 ) -> None:
     """Kills the TaskManager, then the JobManager, then the next JobManager during the commit."""
@@ -175,7 +175,7 @@ env.execute("followed")
 
 
 @pytest.mark.slow
-def test_flow_run_stays_attached_and_says_what_happened(
+def test_flow_run_stays_attached_and_reports_failover(
     start_cluster: Callable[..., Any], tmp_path: Path
 ) -> None:
     cluster = start_cluster(
@@ -198,7 +198,7 @@ def test_flow_run_stays_attached_and_says_what_happened(
     assert line.endswith("(1st time): JobManagerLost: another JobManager has taken the job over")
 
 
-def test_results_on_their_way_to_a_client_are_missed(
+def test_collect_fails_when_in_flight_results_are_lost_in_failover(
     start_cluster: Callable[..., Any], tmp_path: Path
 ) -> None:
     cluster = start_cluster(
@@ -215,7 +215,7 @@ def test_results_on_their_way_to_a_client_are_missed(
         list(results)
 
 
-def test_what_is_wrong_with_the_directory_is_said(
+def test_job_manager_reports_locked_or_corrupt_storage_directory(
     start_cluster: Callable[..., Any], tmp_path: Path
 ) -> None:
     option = f"high-availability.storageDir: {tmp_path}/ha"
@@ -242,7 +242,7 @@ def zookeeper() -> Iterator[Service]:
 
 
 @pytest.mark.external
-def test_two_clusters_do_not_take_turns_with_the_jobs(
+def test_two_clusters_cannot_share_storage_directory(
     zookeeper: Service, start_cluster: Callable[..., Any], tmp_path: Path
 ) -> None:
     """The clusters have separate leader elections but the same storage directory."""
@@ -267,7 +267,7 @@ def test_two_clusters_do_not_take_turns_with_the_jobs(
 
 
 @pytest.mark.external
-def test_one_that_stands_by_takes_over(
+def test_standby_job_manager_takes_over(
     zookeeper: Service, start_cluster: Callable[..., Any], tmp_path: Path
 ) -> None:
     """The first leader is killed, and the second is paused until it loses leadership."""

@@ -46,7 +46,7 @@ env.execute()
 """
 
 
-def test_a_job_whose_command_is_killed_goes_on_with_the_one_that_is_printed(tmp_path: Path) -> None:
+def test_job_resumes_with_printed_command_after_flow_run_is_killed(tmp_path: Path) -> None:
     (tmp_path / "job.py").write_text(PROGRAM)
     flow = [sys.executable, "-m", "flowyarn.cli.main"]
     options = {"interval": "50 ms", "dir": str(tmp_path / "checkpoints")}
@@ -65,7 +65,7 @@ def test_a_job_whose_command_is_killed_goes_on_with_the_one_that_is_printed(tmp_
     assert sorted(shown) == [*range(1, NUMBERS + 1)]
 
 
-def test_a_machine_that_wakes_up_replaces_no_newer_rows(
+def test_resumed_task_manager_does_not_overwrite_newer_rows(
     start_cluster: Callable[..., Any], tmp_path: Path
 ) -> None:
     """The job finishes on another TaskManager while the first TaskManager is suspended."""

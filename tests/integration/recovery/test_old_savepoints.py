@@ -83,7 +83,7 @@ def right() -> tuple[set[str], set[str]]:
 
 @pytest.mark.parametrize("backend", ["hashmap", "rocksdb"])
 @pytest.mark.parametrize("path", sorted(SAVEPOINTS.iterdir()), ids=lambda path: path.name)
-def test_a_job_goes_on_from_it(path: Path, backend: str) -> None:
+def test_job_restores_from_old_savepoint(path: Path, backend: str) -> None:
     options = Configuration().set_string("execution.state-recovery.path", str(path))
     options.set_string("state.backend.type", backend)
     env = StreamExecutionEnvironment.get_execution_environment(options)
@@ -97,7 +97,7 @@ def test_a_job_goes_on_from_it(path: Path, backend: str) -> None:
 
 
 @pytest.mark.parametrize("path", sorted(SAVEPOINTS.iterdir()), ids=lambda path: path.name)
-def test_its_state_is_read_as_tables(path: Path) -> None:
+def test_old_savepoint_state_is_readable_as_tables(path: Path) -> None:
     savepoint = SavepointReader.read(str(path))
 
     def of(operator: str, name: str) -> dict[int, Any]:

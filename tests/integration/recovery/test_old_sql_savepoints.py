@@ -98,7 +98,7 @@ class Change:
 
 @pytest.mark.parametrize("parallelism", [1, 3])
 @pytest.mark.parametrize("path", sorted(SAVEPOINTS.iterdir()), ids=lambda path: path.name)
-def test_a_query_goes_on_from_it(path: Path, parallelism: int) -> None:
+def test_sql_queries_restore_from_old_savepoint(path: Path, parallelism: int) -> None:
     options = Configuration().set_string("execution.state-recovery.path", str(path))
     env = StreamExecutionEnvironment.get_execution_environment(options)
     env.set_parallelism(parallelism)

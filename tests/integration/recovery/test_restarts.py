@@ -38,7 +38,7 @@ def forked_by(process: subprocess.Popen[bytes]) -> list[psutil.Process]:
     return [one for one in family if one.ppid() != process.pid]
 
 
-def test_a_job_survives_a_slot_a_task_manager_and_its_coordinators(
+def test_job_survives_loss_of_coordinator_slot_and_task_manager(
     start_cluster: Callable[..., Any], tmp_path: Path
 ) -> None:
     cluster = start_cluster(task_managers=2, slots=2)
@@ -117,7 +117,9 @@ class Tally(MapFunction, CheckpointedFunction):
 
 
 @pytest.mark.slow
-def test_a_line_of_many_restarts_alone(start_cluster: Callable[..., Any], tmp_path: Path) -> None:
+def test_only_failed_pipeline_region_restarts(
+    start_cluster: Callable[..., Any], tmp_path: Path
+) -> None:
     cluster = start_cluster(task_managers=1, slots=3)
     env = cluster.environment()
     env.set_parallelism(3)
@@ -148,7 +150,7 @@ def test_a_line_of_many_restarts_alone(start_cluster: Callable[..., Any], tmp_pa
 
 
 @pytest.mark.parametrize("parallelism", [1, 2])
-def test_an_embedded_job_restarts(parallelism: int, tmp_path: Path) -> None:
+def test_embedded_job_restarts_up_to_attempt_limit(parallelism: int, tmp_path: Path) -> None:
     tries = tmp_path / "tries"
 
     def fails_twice(value: int) -> int:
@@ -175,7 +177,7 @@ def test_an_embedded_job_restarts(parallelism: int, tmp_path: Path) -> None:
         env.execute()
 
 
-def test_too_many_failures_in_a_while_end_the_job(tmp_path: Path) -> None:
+def test_job_fails_when_failure_rate_is_exceeded(tmp_path: Path) -> None:
     tries = tmp_path / "tries"
 
     def fails(value: int) -> int:
@@ -191,7 +193,7 @@ def test_too_many_failures_in_a_while_end_the_job(tmp_path: Path) -> None:
     assert tries.read_text() == "xxx"
 
 
-def test_a_file_that_may_not_be_overwritten_is_not_by_a_restart_either(tmp_path: Path) -> None:
+def test_restart_does_not_overwrite_existing_output_file(tmp_path: Path) -> None:
     (tmp_path / "out").write_text("old")
     env = StreamExecutionEnvironment.get_execution_environment()
     env.enable_checkpointing(1000)
@@ -217,7 +219,7 @@ env.execute()
 """
 
 
-def test_flow_run_says_why_a_job_was_restarted(tmp_path: Path) -> None:
+def test_flow_run_reports_restart_cause(tmp_path: Path) -> None:
     (tmp_path / "job.py").write_text(PROGRAM)
     command = [sys.executable, "-m", "flowyarn.cli.main", "run", "-t", "local"]
     command += ["-D", "restart-strategy.type=fixed-delay", "job.py"]
@@ -231,7 +233,7 @@ def test_flow_run_says_why_a_job_was_restarted(tmp_path: Path) -> None:
     )
 
 
-def test_a_program_run_by_python_says_why_its_job_was_restarted(tmp_path: Path) -> None:
+def test_program_run_with_python_reports_restart_cause(tmp_path: Path) -> None:
     once = "env.set_restart_strategy(RestartStrategies.fixed_delay_restart(1, 10))\nenv.execute()"
     program = "from flowyarn.common import RestartStrategies" + PROGRAM
     command = [sys.executable, "-c", program.replace("env.execute()", once)]
@@ -269,7 +271,7 @@ env.execute()
 """
 
 
-def test_a_function_that_cannot_snapshot_is_shown_with_each_cause(tmp_path: Path) -> None:
+def test_snapshot_state_error_is_reported_on_each_failure(tmp_path: Path) -> None:
     """As in Flink, the task fails regardless of `tolerable-failed-checkpoints`."""
     (tmp_path / "job.py").write_text(ALWAYS_FAILS)
     (tmp_path / "flowyarn").mkdir()  # a checkout that Python mistakes for a package

@@ -143,7 +143,7 @@ class Job:
 
 
 @pytest.mark.parametrize("compacted", [0, pytest.param(3, marks=pytest.mark.slow)])
-def test_a_job_is_stopped_changed_and_started_with_another_parallelism(
+def test_job_restores_with_new_operator_and_different_parallelism(
     start_cluster: Callable[..., Any], tmp_path: Path, compacted: int
 ) -> None:
     cluster, job = start_cluster(task_managers=1, slots=3), Job(tmp_path, compacted)
@@ -161,7 +161,7 @@ def test_a_job_is_stopped_changed_and_started_with_another_parallelism(
 
 
 @pytest.mark.slow
-def test_files_that_wait_for_others_outlive_their_job(
+def test_files_awaiting_compaction_are_restored_from_savepoint(
     start_cluster: Callable[..., Any], tmp_path: Path
 ) -> None:
     """After the whole cluster is killed, only the savepoint references these files."""
@@ -180,7 +180,7 @@ def test_files_that_wait_for_others_outlive_their_job(
 
 
 @pytest.mark.slow
-def test_a_running_job_gets_another_parallelism(
+def test_running_job_is_rescaled(
     start_cluster: Callable[..., Any], tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
     cluster, job = start_cluster(task_managers=1, slots=3), Job(tmp_path)
@@ -209,7 +209,7 @@ def test_a_running_job_gets_another_parallelism(
 
 @pytest.mark.parametrize("source", [NumberSequenceSource, EndlessNumbers])
 @pytest.mark.slow
-def test_a_job_without_an_interval_moves_too(
+def test_job_without_checkpoint_interval_is_restored_and_rescaled(
     start_cluster: Callable[..., Any], tmp_path: Path, source: type[NumberSequenceSource]
 ) -> None:
     """Files are committed exactly once: at the end, or periodically for an unbounded source."""
@@ -239,7 +239,7 @@ def test_a_job_without_an_interval_moves_too(
     job.check()
 
 
-def test_savepoints_by_the_command(
+def test_cli_triggers_inspects_and_disposes_savepoints(
     start_cluster: Callable[..., Any], tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
     cluster, job = start_cluster(task_managers=1, slots=1), Job(tmp_path)
@@ -275,7 +275,7 @@ def test_savepoints_by_the_command(
     job.check()
 
 
-def test_an_embedded_job_is_drained(tmp_path: Path) -> None:
+def test_embedded_job_stops_with_drain(tmp_path: Path) -> None:
     job = Job(tmp_path)
     env = StreamExecutionEnvironment.get_execution_environment()
     env.set_parallelism(2)
@@ -296,7 +296,7 @@ def test_an_embedded_job_is_drained(tmp_path: Path) -> None:
     assert sum(sums) == sum(range(NUMBERS)), "windows that were cut short have fired, and no other"
 
 
-def test_what_does_not_fit_is_told_before_anything_starts(tmp_path: Path) -> None:
+def test_savepoint_with_unmatched_state_is_rejected_before_job_starts(tmp_path: Path) -> None:
     job = Job(tmp_path)
     env = StreamExecutionEnvironment.get_execution_environment()
     env.set_parallelism(1)

@@ -79,7 +79,7 @@ class Job:
         assert lines == sorted(f"{key} {NUMBERS // KEYS}" for key in range(KEYS))
 
 
-def test_a_reactive_job_uses_all_slots_there_are(
+def test_reactive_mode_uses_all_available_slots(
     start_cluster: Callable[..., Any], tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
     cluster = start_cluster(
@@ -101,7 +101,7 @@ def test_a_reactive_job_uses_all_slots_there_are(
     job.check_end()
 
 
-def test_a_job_that_has_too_much_to_do_gets_more_subtasks(
+def test_autoscaler_scales_up_overloaded_job(
     start_cluster: Callable[..., Any], tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
     cluster = start_cluster(task_managers=1, slots=3, options="heartbeat.interval: 500 ms\n")

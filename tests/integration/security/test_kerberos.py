@@ -48,7 +48,7 @@ def _no_ticket(kdc: Kdc, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Ite
 
 
 @pytest.mark.parametrize("kind", ["FILE", "DIR"])
-def test_any_type_of_cache_serves_java_too(
+def test_ticket_is_copied_from_any_cache_type_to_file_cache(
     kdc: Kdc, tmp_path: Path, kind: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     cache = f"{kind}:{tmp_path}/{'tickets' if kind == 'DIR' else 'ticket'}"
@@ -61,7 +61,7 @@ def test_any_type_of_cache_serves_java_too(
     assert kerberos.principal() == f"alice@{REALM}"
 
 
-def test_the_jvm_that_submits_finds_the_ticket(
+def test_submitting_jvm_receives_ticket_and_krb5_conf(
     kdc: Kdc, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """A stub `java` script records its arguments and its ticket cache."""
@@ -84,7 +84,7 @@ def test_the_jvm_that_submits_finds_the_ticket(
     assert "Ticket cache: FILE:" in said and f"alice@{REALM}" in said
 
 
-def test_no_ticket_and_one_that_has_expired_are_told_apart(kdc: Kdc) -> None:
+def test_missing_and_expired_tickets_raise_different_errors(kdc: Kdc) -> None:
     with pytest.raises(AuthenticationError, match="you have no Kerberos ticket"):
         kerberos.principal()
     assert kdc.log_in("alice", os.environ["KRB5CCNAME"], "-l", "1s") == 0
@@ -98,7 +98,7 @@ def test_no_ticket_and_one_that_has_expired_are_told_apart(kdc: Kdc) -> None:
     assert wait_until(expired, "the ticket ends") == "your Kerberos ticket has expired"
 
 
-def test_the_user_of_a_cluster_is_the_principal(kdc: Kdc, tmp_path: Path) -> None:
+def test_hadoop_user_is_derived_from_principal(kdc: Kdc, tmp_path: Path) -> None:
     (tmp_path / "core-site.xml").write_text(
         "<configuration><property><name>hadoop.security.authentication</name>"
         "<value>kerberos</value></property></configuration>"
@@ -110,7 +110,7 @@ def test_the_user_of_a_cluster_is_the_principal(kdc: Kdc, tmp_path: Path) -> Non
     assert HadoopConfiguration.load(environ).user == "bob"
 
 
-def test_a_keytab_logs_in_without_a_ticket(kdc: Kdc) -> None:
+def test_keytab_login_needs_no_ticket(kdc: Kdc) -> None:
     services = str(kdc.realm.services)
     kerberos.log_in(services, f"HTTP/localhost@{REALM}", None)
     assert kerberos.principal() == f"HTTP/localhost@{REALM}"  # not the keytab's first entry
@@ -140,7 +140,7 @@ class Guarded(BaseHTTPRequestHandler):
         pass
 
 
-def test_web_servers_that_ask_are_told(kdc: Kdc) -> None:
+def test_cluster_opener_answers_spnego_challenge(kdc: Kdc) -> None:
     server = HTTPServer(("127.0.0.1", 0), Guarded)
     thread = threading.Thread(target=server.serve_forever, args=(0.01,))
     thread.start()

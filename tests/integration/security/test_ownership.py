@@ -97,7 +97,7 @@ def test_iceberg_snapshots_expire_only_on_request(
     assert len(lake.table.refresh().snapshots()) == (2 if expires else 4)
 
 
-def test_iceberg_table_that_flowyarn_creates_asks_for_expiry(lake: Lake) -> None:
+def test_iceberg_table_created_by_flowyarn_enables_snapshot_expiry(lake: Lake) -> None:
     lake.tables.execute_sql("CREATE TABLE own (id BIGINT)")
     assert lake.catalog.load_table("sales.own").properties["flowyarn.expire-snapshots"] == "true"
 
@@ -142,7 +142,7 @@ def canary(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[str]:
     assert not marker.exists()
 
 
-def test_iceberg_properties_select_no_code(lake: Lake, canary: str) -> None:
+def test_iceberg_properties_cannot_load_code(lake: Lake, canary: str) -> None:
     lake.table.append(ROW)
     lake.edit({"py-io-impl": canary})
     lake.insert()
@@ -159,7 +159,7 @@ def test_iceberg_location_provider_blocks_only_writes(lake: Lake, canary: str) -
             lake.tables.execute_sql(statement)
 
 
-def test_iceberg_hadoop_table_selects_no_code(lake: Lake, canary: str, tmp_path: Path) -> None:
+def test_iceberg_hadoop_table_cannot_load_code(lake: Lake, canary: str, tmp_path: Path) -> None:
     lake.table.append(ROW)
     lake.edit({"py-io-impl": canary})
     metadata = Path(lake.table.metadata_location.removeprefix("file://"))
@@ -168,7 +168,7 @@ def test_iceberg_hadoop_table_selects_no_code(lake: Lake, canary: str, tmp_path:
     assert loader.load_table(metadata.parents[2].name, "t").scan().to_arrow().num_rows == 1
 
 
-def test_iceberg_rest_table_selects_no_code(iceberg_rest: Service, canary: str) -> None:
+def test_iceberg_rest_table_cannot_load_code(iceberg_rest: Service, canary: str) -> None:
     options = {"catalog-type": "rest", "uri": f"http://127.0.0.1:{iceberg_rest.port}"}
     catalog = CatalogLoader("lake", options).load()
     catalog.create_namespace("hostile")

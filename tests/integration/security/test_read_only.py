@@ -114,7 +114,7 @@ def system_cases() -> Iterator[Any]:
 
 
 @pytest.mark.parametrize("names, server, command", list(system_cases()))
-def test_inspecting_command_leaves_system_unchanged(
+def test_read_only_command_leaves_external_system_unchanged(
     names: list[str],
     server: str | None,
     command: str,

@@ -123,7 +123,7 @@ def statuses(answers: list[bytes]) -> list[int]:
     return [int(one.split()[1]) for one in answers]
 
 
-def test_only_rest_listens(cluster: Cluster) -> None:
+def test_cluster_listens_only_on_rest_port(cluster: Cluster) -> None:
     listening = {
         one.laddr.port
         for pid in cluster.processes()
@@ -142,7 +142,7 @@ def _can_connect(paths: list[str]) -> list[str]:
     return found
 
 
-def test_sockets_and_files_are_behind_directories_of_the_owners(cluster: Cluster) -> None:
+def test_sockets_and_secret_are_accessible_only_to_owner(cluster: Cluster) -> None:
     sockets = [str(one) for one in cluster.cluster.directory.glob("flowyarn-*/slot-*/data-*.sock")]
     sockets.append(str(socket_path("rest", cluster.port)))
     assert len(sockets) == 3 and _can_connect(sockets) == sockets, "their owner can"
@@ -152,7 +152,7 @@ def test_sockets_and_files_are_behind_directories_of_the_owners(cluster: Cluster
 
 
 @pytest.mark.parametrize("tail", ["", "%0a", "%0d%0a", "/", "//", "%00", ";", "%2e", "?a=%0a"])
-def test_no_job_is_submitted_and_nothing_ended(cluster: Cluster, tail: str) -> None:
+def test_other_user_cannot_submit_cancel_or_shut_down(cluster: Cluster, tail: str) -> None:
     before = cluster.get("/jobs")
     own = f"localhost:{cluster.port}"
     requests = [
@@ -171,7 +171,7 @@ def test_no_job_is_submitted_and_nothing_ended(cluster: Cluster, tail: str) -> N
     assert cluster.get("/jobs") == before
 
 
-def test_results_and_logs_are_their_owners(cluster: Cluster) -> None:
+def test_other_user_cannot_read_results_or_logs(cluster: Cluster) -> None:
     ids = set(re.findall(r"[0-9a-f]{32}", json.dumps(cluster.get(f"/jobs/{cluster.job_id}/plan"))))
     (manager,) = cluster.get("/taskmanagers")["taskmanagers"]
     paths = [f"/jobs/{cluster.job_id}/coordinators/{one}" for one in ids]
@@ -212,9 +212,7 @@ asyncio.run(main())
 
 
 @pytest.mark.parametrize("kind", ["port", "socket"])
-def test_who_reaches_the_near_end_of_a_tunnel_can_look_and_no_more(
-    cluster: Cluster, kind: str
-) -> None:
+def test_tunnel_client_has_view_only_access(cluster: Cluster, kind: str) -> None:
     """The cluster's owner owns both the connecting process and the socket."""
     end = cluster.port if kind == "port" else socket_path("rest", cluster.port)
     tunnel = subprocess.Popen(
@@ -285,7 +283,7 @@ def _own_status(host: str, port: int, **headers: str) -> int:
     return status
 
 
-def test_the_owners_programs_need_no_token_and_his_browser_an_address_of_its_own(
+def test_owner_programs_need_no_token_but_browser_needs_dedicated_host_name(
     cluster: Cluster,
 ) -> None:
     """A service worker planted at localhost:8081 by another user runs in the owner's browser."""
@@ -311,7 +309,7 @@ def test_the_owners_programs_need_no_token_and_his_browser_an_address_of_its_own
     assert statuses(cluster.ask(requests)) == [200, 401], "it submits no job"
 
 
-def test_long_names_end_no_process(cluster: Cluster) -> None:
+def test_invalid_log_names_do_not_crash_processes(cluster: Cluster) -> None:
     """The requests are sent by the owner, who is authenticated through the kernel."""
     (manager,) = cluster.get("/taskmanagers")["taskmanagers"]
     for name in ("a" * 300, "%00", "..%2f..%2fsecret", "a%0ab"):
@@ -321,7 +319,7 @@ def test_long_names_end_no_process(cluster: Cluster) -> None:
         caught.value.close()
 
 
-def test_large_bodies_take_no_memory(cluster: Cluster) -> None:
+def test_large_request_bodies_are_not_buffered(cluster: Cluster) -> None:
     manager = psutil.Process(cluster.cluster.job_manager.pid)
     before = manager.memory_info().rss
     path = f"/jobs/{cluster.job_id}/coordinators/x"
@@ -331,7 +329,7 @@ def test_large_bodies_take_no_memory(cluster: Cluster) -> None:
 
 
 @pytest.mark.slow
-def test_idle_connections_keep_nobody_out(cluster: Cluster) -> None:
+def test_idle_connections_do_not_block_other_clients(cluster: Cluster) -> None:
     # test_rest_listener.py checks that a request does not wait for idle connections to time out.
     with stranger.idle_connections(cluster.rest, b"GET /jobs HT", 1500):
         assert cluster.get("/overview")["taskmanagers"] == 1
@@ -345,7 +343,7 @@ class _Careless(http.client.HTTPConnection):
 
 
 @pytest.mark.slow
-def test_ten_thousand_strange_requests_are_no_failure_of_the_server(cluster: Cluster) -> None:
+def test_fuzzed_requests_cause_no_server_errors(cluster: Cluster) -> None:
     """The requests are sent as the owner, so that they get past authentication."""
     templates = [
         re.sub(r"\{(\w+)(?::\w+)?\}", "{}", one) for one in _paths(cluster) if "yarn-" not in one
@@ -456,7 +454,7 @@ class Pretender:
 
 
 @pytest.mark.parametrize("command", ["run", "list"])
-def test_a_stranger_behind_an_address_gets_neither_token_nor_program(
+def test_client_sends_neither_token_nor_program_to_unverified_server(
     cluster: Cluster, tmp_path: Path, command: str
 ) -> None:
     pretender = Pretender("127.0.0.1")
@@ -498,7 +496,7 @@ def shared(monkeypatch: pytest.MonkeyPatch) -> Iterator[Path]:
     shutil.rmtree(directory)
 
 
-def test_modules_that_a_stranger_leaves_are_not_run(shared: Path, tmp_path: Path) -> None:
+def test_modules_planted_by_other_user_are_not_imported(shared: Path, tmp_path: Path) -> None:
     check_interpreter(sys.executable)
     requirements = tmp_path / "requirements.txt"
     requirements.touch()
@@ -508,7 +506,7 @@ def test_modules_that_a_stranger_leaves_are_not_run(shared: Path, tmp_path: Path
         assert "Usage" in subprocess.run(command, capture_output=True, text=True).stdout
 
 
-def test_files_that_a_stranger_leaves_are_neither_believed_nor_written(
+def test_files_planted_by_other_user_are_neither_trusted_nor_overwritten(
     shared: Path, tmp_path: Path
 ) -> None:
     """The PID directory is world-writable, like the former default /tmp."""

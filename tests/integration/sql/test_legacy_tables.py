@@ -46,7 +46,7 @@ def rows(table: Table) -> list[tuple[Any, ...]]:
 
 
 @pytest.mark.parametrize("parallelism", [1, 3])
-def test_words_are_counted_into_one_file_a_subtask(tmp_path: Path, parallelism: int) -> None:
+def test_word_count_writes_one_file_per_subtask(tmp_path: Path, parallelism: int) -> None:
     source, target = tmp_path / "words", tmp_path / "counts"
     source.write_text('to\nbe\n"or\nto\n')
     tables = tables_at(parallelism, batch=True)
@@ -75,20 +75,22 @@ def test_words_are_counted_into_one_file_a_subtask(tmp_path: Path, parallelism: 
         ("1,a,b\nx,c\n3\n4,d\n", {"lenient": True}, [(1, "a"), (4, "d")]),
     ],
 )  # fmt: skip
-def test_lines_of_a_source(tmp_path: Path, text: str, options: Any, expected: Any) -> None:
+def test_csv_table_source_applies_parsing_options(
+    tmp_path: Path, text: str, options: Any, expected: Any
+) -> None:
     (tmp_path / "in").write_bytes(text.encode())
     source = CsvTableSource(tmp_path / "in", ["n", "s"], [INT, STRING], **options)
     assert rows(tables_at(1).from_table_source(source)) == expected
 
 
-def test_a_line_with_too_few_columns_is_named(tmp_path: Path) -> None:
+def test_csv_table_source_reports_line_with_too_few_columns(tmp_path: Path) -> None:
     (tmp_path / "in").write_text("1,a,b\n2\n3,c\n")
     source = CsvTableSource(tmp_path / "in", ["n", "s"], [INT, STRING])
     with pytest.raises(FlowyarnError, match="line 2 .* is not a record"):
         rows(tables_at(1).from_table_source(source))
 
 
-def test_a_sink_replaces_its_file_only_if_it_may(tmp_path: Path) -> None:
+def test_csv_table_sink_replaces_file_only_in_overwrite_mode(tmp_path: Path) -> None:
     tables, target = tables_at(2), tmp_path / "out"
     target.write_text("older")
     names, types = ["n", "s", "t"], [INT, STRING, DataTypes.TIMESTAMP(3)]
@@ -104,7 +106,7 @@ def test_a_sink_replaces_its_file_only_if_it_may(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize("parallelism", [1, 2, 3])
-def test_event_time_of_milliseconds(tmp_path: Path, parallelism: int) -> None:
+def test_rowtime_descriptor_reads_epoch_milliseconds(tmp_path: Path, parallelism: int) -> None:
     events = [("a", 1000, 1), ("b", 1500, 2), ("a", 1200, 4), ("a", 61_000, 8)]
     lines = [json.dumps({"k": key, "millis": ms, "n": n}) for key, ms, n in events]
     (tmp_path / "in").write_text("\n".join(lines))
@@ -126,7 +128,7 @@ def test_event_time_of_milliseconds(tmp_path: Path, parallelism: int) -> None:
     assert rows(sums) == [(1, 1), (2, 2), (4, 5), (8, 12)]
 
 
-def test_topics(kafka: KafkaServer) -> None:
+def test_kafka_descriptor_reads_and_writes_topics(kafka: KafkaServer) -> None:
     given, made = kafka.new_topic(), kafka.new_topic()
     kafka.write(given, [json.dumps({"n": n, "time": f"2026-01-02T03:04:0{n}Z"}) for n in range(3)])
     tables = tables_at(1)
@@ -166,14 +168,14 @@ def test_topics(kafka: KafkaServer) -> None:
         assert tuple(next(found)) == ("a", sent)
 
 
-def test_any_connector_by_its_name() -> None:
+def test_custom_connector_descriptor_selects_connector_by_name() -> None:
     tables = tables_at(1)
     numbers = CustomConnectorDescriptor("datagen", 1, False).property("number-of-rows", "2")
     tables.connect(numbers).with_schema(Schema(fields={"n": INT})).register_table_source("t")
     assert len(rows(tables.from_path("t"))) == 2
 
 
-def test_what_is_wrong_is_said(tmp_path: Path) -> None:
+def test_invalid_legacy_table_definitions_are_rejected(tmp_path: Path) -> None:
     tables = tables_at(1)
     files = tables.connect(FileSystem(str(tmp_path))).with_format(OldCsv().field("n", STRING))
     with pytest.raises(ProgramError, match="with_schema"):

@@ -43,11 +43,11 @@ def values(table: Table) -> list[int]:
         ("SELECT x FROM t AS u WHERE x = (SELECT MAX(x) FROM t WHERE t.x = u.x AND {})", 1),
     ],
 )
-def test_in_sql(query: str, parallelism: int) -> None:
+def test_sql_supports_long_conditions(query: str, parallelism: int) -> None:
     assert values(tables_at(parallelism).sql_query(query.format(NONE_OF))) == [-1, 1100]
 
 
-def test_in_the_table_api() -> None:
+def test_table_api_supports_long_conditions() -> None:
     table = tables_at(1).from_path("t")
     assert values(table.where(and_(*[col("x") != number for number in MANY]))) == [-1, 1100]
     any_of = reduce(operator.or_, [col("x") == number for number in MANY])
@@ -55,6 +55,6 @@ def test_in_the_table_api() -> None:
 
 
 @pytest.mark.parametrize("terms", [150, 1100])
-def test_what_is_too_deep_is_said(terms: int) -> None:
+def test_too_deeply_nested_expression_is_rejected(terms: int) -> None:
     with pytest.raises(FlowyarnError, match="nested too deeply"):
         values(tables_at(1).sql_query(f"SELECT {' + '.join(['x'] * terms)} FROM t"))

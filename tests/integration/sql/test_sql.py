@@ -112,15 +112,13 @@ def result(tables: TableEnvironment, query: str) -> Counter[tuple[Any, ...]]:
     ],
 )
 @pytest.mark.slow
-def test_queries_give_what_sqlite_gives(
-    query: str, batch: bool, database: sqlite3.Connection
-) -> None:
+def test_query_results_match_sqlite(query: str, batch: bool, database: sqlite3.Connection) -> None:
     assert result(session(batch), query) == Counter(database.execute(query).fetchall())
 
 
 @pytest.mark.parametrize("batch", [False, True], ids=["streaming", "batch"])
 @pytest.mark.slow
-def test_rows_are_counted_with_all(batch: bool) -> None:
+def test_except_all_and_intersect_all_respect_duplicates(batch: bool) -> None:
     tables = session(batch)
     a, b = [Counter((v, s) for _, v, s in TABLES[name]) for name in "ab"]
     query = "SELECT v, s FROM a {} ALL SELECT v, s FROM b"
@@ -132,7 +130,7 @@ def test_rows_are_counted_with_all(batch: bool) -> None:
 
 
 @pytest.mark.parametrize("batch", [False, True], ids=["streaming", "batch"])
-def test_groups_as_json(batch: bool) -> None:
+def test_json_aggregates_build_arrays_and_objects(batch: bool) -> None:
     found = result(
         session(batch),
         """SELECT k, JSON_ARRAYAGG(v), JSON_ARRAYAGG(v NULL ON NULL), JSON_OBJECTAGG(KEY s VALUE v),
@@ -148,14 +146,14 @@ def test_groups_as_json(batch: bool) -> None:
     )
 
 
-def test_of_no_rows_there_is_an_aggregate_in_the_end() -> None:
+def test_global_aggregate_of_empty_input_emits_row_only_in_batch_mode() -> None:
     query = "SELECT COUNT(*), SUM(v) FROM a WHERE k > 100"
     assert result(session(batch=True), query) == Counter([(0, None)])
     assert result(session(batch=False), query) == Counter()
 
 
 @pytest.mark.parametrize("batch", [False, True], ids=["streaming", "batch"])
-def test_of_no_rows_there_is_no_grand_total(batch: bool) -> None:
+def test_rollup_of_empty_input_has_no_grand_total(batch: bool) -> None:
     tables = session(batch)
     query = "SELECT k, COUNT(*) FROM a WHERE v > {} GROUP BY ROLLUP (k)"
     assert result(tables, query.format(100)) == Counter()
@@ -164,7 +162,7 @@ def test_of_no_rows_there_is_no_grand_total(batch: bool) -> None:
     )
 
 
-def test_order_and_limit(database: sqlite3.Connection) -> None:
+def test_order_by_with_limit_matches_sqlite(database: sqlite3.Connection) -> None:
     query = "SELECT k, v, s FROM a WHERE k IS NOT NULL ORDER BY k DESC, v, s LIMIT 7"
     rows = list(map(tuple, session(True).execute_sql(query).collect()))
     assert rows == database.execute(query).fetchall()
@@ -189,7 +187,7 @@ WINDOWS = {
 
 @pytest.mark.parametrize("batch", [False, True], ids=["streaming", "batch"])
 @pytest.mark.parametrize("kind", WINDOWS)
-def test_windows_of_a_file(kind: str, batch: bool, tmp_path: Path) -> None:
+def test_window_tvf_aggregates_file_source(kind: str, batch: bool, tmp_path: Path) -> None:
     readings = [(f"2026-01-01 00:{n // 6:02}:{n % 6 * 10:02}", n % 2, n) for n in range(60)]
     lines = [json.dumps({"ts": ts, "sensor": sensor, "x": x}) for ts, sensor, x in readings]
     (tmp_path / "readings").write_text("\n".join(lines))
@@ -235,7 +233,9 @@ def test_windows_of_a_file(kind: str, batch: bool, tmp_path: Path) -> None:
     ids=["join", "join by window_time", "top n", "groups of windows", "groups", "hop"],
 )
 @pytest.mark.slow
-def test_windows_in_local_time(query: str, tmp_path: Path) -> None:
+def test_windows_across_dst_change_match_in_batch_and_streaming_mode(
+    query: str, tmp_path: Path
+) -> None:
     """New York skips an hour on this night. A watermark is emitted after each row."""
     times = [f"2026-03-08 {4 + n // 6:02}:{n % 6}0:00Z" for n in range(36)]
     rows = [{"n": n, "k": n % 2, "ts": time} for n, time in enumerate(times)]
@@ -255,7 +255,7 @@ def test_windows_in_local_time(query: str, tmp_path: Path) -> None:
     assert len(found[0]) >= 5
 
 
-def test_windows_of_a_batch_need_no_watermark() -> None:
+def test_batch_windows_need_no_watermark() -> None:
     """The input rows are out of order."""
     tables = session(batch=True)
     tables.execute_sql("""CREATE VIEW t (n, ts) AS VALUES
@@ -279,7 +279,7 @@ def test_windows_of_a_batch_need_no_watermark() -> None:
         tables.execute_sql(query)
 
 
-def test_rows_that_are_late_can_be_filtered(tmp_path: Path) -> None:
+def test_current_watermark_filters_late_rows(tmp_path: Path) -> None:
     times = [f"{n},2026-12-21 00:00:{second:02}" for n, second in enumerate((10, 30, 19, 20, 30))]
     (tmp_path / "rows").write_text("\n".join(times))
     tables = TableEnvironment.create(EnvironmentSettings.in_streaming_mode())
@@ -296,7 +296,7 @@ def test_rows_that_are_late_can_be_filtered(tmp_path: Path) -> None:
         tables.execute_sql("SELECT CURRENT_WATERMARK(n) FROM t")
 
 
-def test_rows_without_a_value_that_a_table_needs(tmp_path: Path) -> None:
+def test_not_null_enforcer_fails_or_drops_rows(tmp_path: Path) -> None:
     tables = TableEnvironment.create()
     options = f"('connector' = 'filesystem', 'path' = '{tmp_path}', 'format' = 'csv')"
     tables.execute_sql(f"CREATE TABLE t (a INT NOT NULL, b INT) WITH {options}")
@@ -308,7 +308,7 @@ def test_rows_without_a_value_that_a_table_needs(tmp_path: Path) -> None:
     assert result(tables, "SELECT * FROM t") == Counter([(1, 1), (3, None)])
 
 
-def test_table_api_with_windows() -> None:
+def test_table_api_computes_tumbling_and_over_windows() -> None:
     env = StreamExecutionEnvironment.get_execution_environment()
     tables = StreamTableEnvironment.create(env)
     start = datetime.datetime(2026, 1, 1)
@@ -333,7 +333,7 @@ def test_table_api_with_windows() -> None:
 
 @pytest.mark.parametrize("batch", [False, True], ids=["streaming", "batch"])
 @pytest.mark.slow
-def test_sessions_grouped_by_other_columns(batch: bool) -> None:
+def test_session_windows_can_be_grouped_by_other_columns(batch: bool) -> None:
     rng, start = random.Random(5), datetime.datetime(2026, 1, 1)
     gap = datetime.timedelta(seconds=20)
     clicks = [
@@ -368,7 +368,7 @@ def test_sessions_grouped_by_other_columns(batch: bool) -> None:
     assert result(tables, together) == Counter((*row, count) for row, count in whole.items())
 
 
-def test_a_stream_with_its_timestamps_and_some_of_its_fields() -> None:
+def test_view_of_stream_selects_fields_and_rowtime() -> None:
     env = StreamExecutionEnvironment.get_execution_environment()
     tables = StreamTableEnvironment.create(env)
     types = Types.ROW_NAMED(["a", "b", "at"], [Types.STRING(), Types.INT(), Types.INSTANT()])
@@ -388,7 +388,7 @@ def test_a_stream_with_its_timestamps_and_some_of_its_fields() -> None:
         result(tables, "SELECT ts FROM u")
 
 
-def test_lookups_in_a_database(tmp_path: Path) -> None:
+def test_jdbc_lookup_join_with_and_without_cache(tmp_path: Path) -> None:
     database = sqlite3.connect(tmp_path / "shop.db")
     database.execute("CREATE TABLE customers (id INT, name TEXT, city TEXT)")
     customers = [(n % 1500, f"customer {n}", "ab"[n % 2]) for n in range(2000)]
@@ -417,7 +417,7 @@ def test_lookups_in_a_database(tmp_path: Path) -> None:
         assert Counter(map(tuple, found)) == expected
 
 
-def test_a_row_moves_from_one_subtask_to_another(tmp_path: Path) -> None:
+def test_upsert_sink_keeps_latest_row_when_join_key_changes(tmp_path: Path) -> None:
     """When an order's customer changes, two subtasks send changes to the sink in any order."""
     rng = random.Random(1)
     changes = [(rng.randrange(200), rng.randrange(20), n) for n in range(6_000)]
@@ -443,7 +443,7 @@ def test_a_row_moves_from_one_subtask_to_another(tmp_path: Path) -> None:
     }
 
 
-def test_versions_of_a_view(tmp_path: Path) -> None:
+def test_temporal_join_with_versioned_view(tmp_path: Path) -> None:
     (tmp_path / "rates").write_text(
         "EUR,1,2026-01-01 00:00:00\nUSD,2,2026-01-01 00:00:01\nEUR,3,2026-01-01 00:00:10\n"
     )
@@ -502,7 +502,7 @@ def words(text: str) -> Any:
         yield word, len(word)
 
 
-def test_functions_of_the_users() -> None:
+def test_scalar_table_aggregate_and_pandas_udfs() -> None:
     tables = TableEnvironment.create(EnvironmentSettings.in_batch_mode())
 
     @udf(result_type=DataTypes.DOUBLE(), func_type="pandas")
@@ -540,7 +540,7 @@ class Top2(TableAggregateFunction):
             yield Row(place + 1, value)
 
 
-def test_functions_of_whole_rows() -> None:
+def test_row_based_map_and_flat_aggregate() -> None:
     tables = TableEnvironment.create(EnvironmentSettings.in_batch_mode())
     table = tables.from_elements([("a", 1), ("a", 3), ("a", 2), ("b", 5)], ["k", "n"])
     fields = [DataTypes.FIELD("place", DataTypes.INT()), DataTypes.FIELD("n", DataTypes.BIGINT())]
@@ -562,7 +562,7 @@ def test_functions_of_whole_rows() -> None:
     assert rows(tables.sql_query(f"SELECT n FROM {table} WHERE k = 'b'")) == {(5,)}
 
 
-def test_an_error_in_a_function_is_shown_with_its_line() -> None:
+def test_udf_error_includes_source_line() -> None:
     tables = TableEnvironment.create()
 
     @udf(result_type=DataTypes.INT())
@@ -577,7 +577,7 @@ def test_an_error_in_a_function_is_shown_with_its_line() -> None:
 # -------------------------------------------------------------------------------------- streams
 
 
-def test_tables_and_streams_in_one_job() -> None:
+def test_job_mixes_table_and_datastream_apis() -> None:
     env = StreamExecutionEnvironment.get_execution_environment()
     tables = StreamTableEnvironment.create(env)
     words = env.from_collection(["a", "b", "a"], Types.STRING()).map(
@@ -619,7 +619,7 @@ def counted(
     )
 
 
-def test_a_query_goes_on_from_its_savepoint(tmp_path: Path) -> None:
+def test_query_restores_from_savepoint(tmp_path: Path) -> None:
     database = sqlite3.connect(tmp_path / "counts.db", isolation_level=None)
     database.execute("CREATE TABLE counts (k INTEGER PRIMARY KEY, n INT, total INT)")
 
@@ -648,7 +648,7 @@ def test_a_query_goes_on_from_its_savepoint(tmp_path: Path) -> None:
 # ---------------------------------------------------------------------------------------- flow sql
 
 
-def test_flow_sql_on_a_cluster(
+def test_flow_sql_runs_and_stops_jobs_on_cluster(
     start_cluster: Callable[..., StandaloneCluster], tmp_path: Path
 ) -> None:
     cluster = start_cluster(task_managers=1, slots=2)
@@ -680,7 +680,7 @@ def test_flow_sql_on_a_cluster(
 
 
 @pytest.mark.slow
-def test_rows_follow_patterns_as_in_flink(tmp_path: Path) -> None:
+def test_match_recognize_results_match_flink(tmp_path: Path) -> None:
     """The expected results were recorded with Flink 1.20.5."""
     known = json.loads((Path(__file__).parent / "flinks_matches.json").read_text())
     (tmp_path / "rows.csv").write_text("\n".join(known["rows"]))

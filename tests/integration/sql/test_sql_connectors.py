@@ -103,7 +103,7 @@ def test_upsert_kafka_keeps_the_latest_row_of_each_key(kafka: KafkaServer, rows:
     assert rows_left(tables, "SELECT * FROM counts") == [(1, 1, 10), (2, 2, 21)]
 
 
-def test_changes_of_debezium(kafka: KafkaServer) -> None:
+def test_debezium_json_is_read_as_changelog(kafka: KafkaServer) -> None:
     topic = kafka.new_topic()
     before, after = {"id": 1, "total": 5}, {"id": 1, "total": 7}
     changes = [
@@ -124,7 +124,7 @@ def test_changes_of_debezium(kafka: KafkaServer) -> None:
 
 
 @pytest.mark.parametrize("form", ["canal-json", "debezium-json"])
-def test_changes_are_written_and_read(kafka: KafkaServer, form: str) -> None:
+def test_changelog_formats_round_trip(kafka: KafkaServer, form: str) -> None:
     tables = session()
     tables.execute_sql(f"""
         CREATE TABLE counts (k INT, n BIGINT, last_v INT) WITH (
@@ -135,7 +135,7 @@ def test_changes_are_written_and_read(kafka: KafkaServer, form: str) -> None:
     assert rows_left(tables, "SELECT SUM(n), SUM(last_v) FROM counts") == [(3, 31)]
 
 
-def test_rows_of_a_database_are_written_replaced_and_deleted(database: DatabaseServer) -> None:
+def test_jdbc_sink_inserts_updates_and_deletes_rows(database: DatabaseServer) -> None:
     name = database.new_table("k INT PRIMARY KEY, n BIGINT, last_v INT")
     tables = session()
     tables.execute_sql(f"""
@@ -152,7 +152,7 @@ def test_rows_of_a_database_are_written_replaced_and_deleted(database: DatabaseS
 @pytest.mark.parametrize(
     ("name", "fixture"), [("elasticsearch-7", "elasticsearch"), ("opensearch", "opensearch")]
 )
-def test_documents_are_written_replaced_and_deleted(
+def test_search_sink_inserts_updates_and_deletes_documents(
     name: str, fixture: str, request: pytest.FixtureRequest
 ) -> None:
     server: SearchServer = request.getfixturevalue(fixture)
@@ -195,7 +195,7 @@ COLUMNS = """(id STRING, n INT, big BIGINT, price DECIMAL(10, 2), at_ TIMESTAMP(
 
 
 @pytest.mark.parametrize("with_registry", [False, True])
-def test_avro(kafka: KafkaServer, registry: str, with_registry: bool) -> None:
+def test_avro_formats_round_trip(kafka: KafkaServer, registry: str, with_registry: bool) -> None:
     topic = kafka.new_topic()
     options = "'format' = 'avro'"
     if with_registry:
@@ -218,7 +218,7 @@ def test_avro(kafka: KafkaServer, registry: str, with_registry: bool) -> None:
         assert rows_left(tables, "SELECT * FROM some_of_them") == [(5000000000, None)]
 
 
-def test_a_catalog_shows_the_tables_of_a_database(database: DatabaseServer) -> None:
+def test_jdbc_catalog_exposes_database_tables(database: DatabaseServer) -> None:
     is_postgresql = database.kind == "postgresql"
     columns = {
         "id": "INT PRIMARY KEY",

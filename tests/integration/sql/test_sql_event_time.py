@@ -46,7 +46,7 @@ def write(kafka: KafkaServer, topic: str, partition: int, seconds: range) -> Non
 
 
 @pytest.mark.parametrize("parallelism", [1, 2, 3])
-def test_no_row_of_a_backlog_is_late(kafka: KafkaServer, parallelism: int) -> None:
+def test_backlog_produces_no_late_rows(kafka: KafkaServer, parallelism: int) -> None:
     topic = kafka.new_topic(4)  # the last partition stays empty
     for partition in range(3):
         write(kafka, topic, partition, range(partition, ROWS, 3))
@@ -61,7 +61,7 @@ def test_no_row_of_a_backlog_is_late(kafka: KafkaServer, parallelism: int) -> No
     assert counted == dict.fromkeys(QUERIES, ROWS)
 
 
-def test_partitions_without_rows_are_not_waited_for(kafka: KafkaServer) -> None:
+def test_idle_partitions_do_not_stall_watermark(kafka: KafkaServer) -> None:
     topic = kafka.new_topic(3)  # partition 1 becomes idle and partition 2 stays empty
     write(kafka, topic, 0, range(300))
     write(kafka, topic, 1, range(70))

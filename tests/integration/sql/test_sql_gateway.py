@@ -103,7 +103,7 @@ def gateway(start_cluster_of_module: Callable[..., StandaloneCluster]) -> Iterat
     assert gateway.process.wait(DEADLINE_S) == 0
 
 
-def test_statements_are_carried_out_in_their_order(gateway: Gateway, tmp_path: Path) -> None:
+def test_statements_execute_in_submission_order(gateway: Gateway, tmp_path: Path) -> None:
     """Clients such as dbt do not wait for SET or CREATE TABLE to finish."""
     columns = "(n INT, s STRING)"
     where = f"WITH ('connector' = 'filesystem', 'path' = '{tmp_path}/t', 'format' = 'csv')"
@@ -118,14 +118,14 @@ def test_statements_are_carried_out_in_their_order(gateway: Gateway, tmp_path: P
     assert many[-1] == [9]
 
 
-def test_more_rows_than_a_page_has(gateway: Gateway) -> None:
+def test_large_result_is_paginated(gateway: Gateway) -> None:
     options = "'connector' = 'datagen', 'number-of-rows' = '12345', 'fields.n.kind' = 'sequence'"
     ends = "'fields.n.start' = '1', 'fields.n.end' = '12345'"
     gateway.rows(f"CREATE TEMPORARY TABLE numbers (n BIGINT) WITH ({options}, {ends})")
     assert sorted(gateway.rows("SELECT n FROM numbers")) == [[n] for n in range(1, 12346)]
 
 
-def test_a_query_that_nobody_reads_any_more_ends(gateway: Gateway) -> None:
+def test_closing_operation_cancels_query(gateway: Gateway) -> None:
     gateway.rows(ENDLESS)
     operation = gateway.begin("SELECT n FROM endless")
     await_condition(lambda: gateway.ask("GET", f"{operation}/status")["status"] == "FINISHED")
@@ -136,7 +136,7 @@ def test_a_query_that_nobody_reads_any_more_ends(gateway: Gateway) -> None:
     await_condition(lambda: gateway.jobs()[page["jobID"]] == "CANCELED")
 
 
-def test_queries_end_with_the_gateway(gateway: Gateway) -> None:
+def test_gateway_shutdown_cancels_queries(gateway: Gateway) -> None:
     """Otherwise the jobs would occupy their slots indefinitely, with no client to read results."""
     other = Gateway(gateway.cluster, "other")
     other.rows(ENDLESS)
@@ -148,11 +148,11 @@ def test_queries_end_with_the_gateway(gateway: Gateway) -> None:
     await_condition(lambda: gateway.jobs()[page["jobID"]] == "CANCELED")
 
 
-def test_a_long_statement(gateway: Gateway) -> None:
+def test_gateway_accepts_long_statement(gateway: Gateway) -> None:
     assert gateway.rows(f"SELECT CHAR_LENGTH('{'x' * 100_000}')") == [[100_000]]
 
 
-def test_what_is_wrong_is_said(gateway: Gateway) -> None:
+def test_gateway_reports_invalid_query_and_unknown_session(gateway: Gateway) -> None:
     with pytest.raises(urllib.error.HTTPError) as raised:
         gateway.rows("SELECT missing FROM (VALUES (1)) AS t (there)")
     (text,) = json.load(raised.value)["errors"]
@@ -162,7 +162,7 @@ def test_what_is_wrong_is_said(gateway: Gateway) -> None:
 
 
 @pytest.mark.external
-def test_flinks_jdbc_driver(gateway: Gateway) -> None:
+def test_flink_jdbc_driver_runs_queries(gateway: Gateway) -> None:
     require_java()
     jars = CACHE / "jdbc"
     if not jars.exists():
@@ -219,7 +219,7 @@ def python_for_dbt() -> str | None:
 
 
 @pytest.mark.external
-def test_dbt(gateway: Gateway, tmp_path: Path) -> None:
+def test_dbt_runs_and_tests_project(gateway: Gateway, tmp_path: Path) -> None:
     dbt = CACHE / "dbt" / "bin" / "dbt"
     if not dbt.exists():
         python = python_for_dbt()

@@ -78,7 +78,7 @@ def rows(table: Table) -> list[Row]:
 # ------------------------------------------------------------------------------------- functions
 
 
-def test_functions_of_whole_rows(tables: TableEnvironment) -> None:
+def test_row_based_map_flat_map_and_lateral_join(tables: TableEnvironment) -> None:
     table = tables.from_elements(READINGS, row_of(a=DataTypes.TINYINT(), b=INT, c=STRING))
     squares = udf(lambda n: Row(a=n, b=n * n), result_type=PAIR)
     more = udf(lambda pair: Row(pair.a + 1, pair.b + 1), result_type=PAIR)
@@ -95,7 +95,7 @@ def test_functions_of_whole_rows(tables: TableEnvironment) -> None:
     assert len(rows(beside)) == 6
 
 
-def test_functions_of_whole_rows_for_pandas(tables: TableEnvironment) -> None:
+def test_row_based_map_with_pandas_udf(tables: TableEnvironment) -> None:
     inner = row_of(c=INT, d=INT)
     table = tables.from_elements([(1, Row(2, 3)), (2, Row(1, 3))], row_of(a=INT, b=inner))
 
@@ -109,7 +109,7 @@ def test_functions_of_whole_rows_for_pandas(tables: TableEnvironment) -> None:
     assert rows(found) == [Row(2, 10), Row(4, 8)]
 
 
-def test_functions_get_points_in_time_by_the_sessions_clocks(tables: TableEnvironment) -> None:
+def test_udfs_receive_timestamp_ltz_in_session_time_zone(tables: TableEnvironment) -> None:
     tokyo, moment = ZoneInfo("Asia/Tokyo"), DataTypes.TIMESTAMP_LTZ(3)
     given = datetime.datetime(2026, 1, 1, 23, tzinfo=tokyo)
 
@@ -158,7 +158,7 @@ def test_functions_get_points_in_time_by_the_sessions_clocks(tables: TableEnviro
 
 
 @pytest.mark.slow
-def test_arrays_are_those_of_numpy_for_pandas(tables: TableEnvironment) -> None:
+def test_pandas_udf_receives_arrays_as_numpy_arrays(tables: TableEnvironment) -> None:
     numbers, texts = DataTypes.ARRAY(INT), DataTypes.ARRAY(DataTypes.ARRAY(STRING))
     kind = row_of(a=numbers, b=texts, r=row_of(n=INT, c=numbers))
     table = tables.from_elements([([1, 2], [["x", None], ["y", "z"]], Row(3, [4]))], kind)
@@ -175,7 +175,7 @@ def test_arrays_are_those_of_numpy_for_pandas(tables: TableEnvironment) -> None:
     assert rows(tables.from_pandas(frame)) == [Row([["x", None], ["y", "z"]])]
 
 
-def test_a_function_for_pandas_gives_a_value_for_each_row(tables: TableEnvironment) -> None:
+def test_pandas_udf_must_return_one_value_per_row(tables: TableEnvironment) -> None:
     table = tables.from_elements([(1,)], ["a"])
     for function, message in ((lambda a: a[0], "one int64 for all"), (lambda a: a[1:], "0 values")):
         wrong = udf(function, result_type=BIGINT, func_type="pandas", name="wrong")
@@ -183,7 +183,7 @@ def test_a_function_for_pandas_gives_a_value_for_each_row(tables: TableEnvironme
             rows(table.select(wrong(table.a)))
 
 
-def test_aggregates_of_whole_rows(streams: StreamTableEnvironment) -> None:
+def test_row_based_and_pandas_aggregates(streams: StreamTableEnvironment) -> None:
     batch = TableEnvironment.create(EnvironmentSettings.in_batch_mode())
     mean = udaf(
         lambda frame: (frame.b.mean(), frame.a.max()),
@@ -232,7 +232,7 @@ def test_aggregates_of_whole_rows(streams: StreamTableEnvironment) -> None:
     assert_frame_equal(frame.sort_values("a").reset_index(drop=True), expected)
 
 
-def test_functions_that_know_their_types_need_no_wrapper(tables: TableEnvironment) -> None:
+def test_function_with_result_type_needs_no_udaf_wrapper(tables: TableEnvironment) -> None:
     class Longest(AggregateFunction):
         def create_accumulator(self) -> list[str]:
             return [""]
@@ -252,7 +252,7 @@ def test_functions_that_know_their_types_need_no_wrapper(tables: TableEnvironmen
     assert found.iloc[-1, 0] == "u,v,w"
 
 
-def test_rows_of_a_group(streams: StreamTableEnvironment) -> None:
+def test_chained_flat_aggregate_handles_retractions(streams: StreamTableEnvironment) -> None:
     class Top(TableAggregateFunction):
         def create_accumulator(self) -> list[int]:
             return []
@@ -279,7 +279,7 @@ def test_rows_of_a_group(streams: StreamTableEnvironment) -> None:
 # ------------------------------------------------------------------------------------------ rows
 
 
-def test_rows_come_back_as_they_went_in(tables: TableEnvironment) -> None:
+def test_from_elements_round_trips_values(tables: TableEnvironment) -> None:
     inner = row_of(a=STRING, b=DataTypes.BOOLEAN())
     kinds = row_of(
         tiny=DataTypes.TINYINT(),
@@ -304,7 +304,7 @@ def test_rows_come_back_as_they_went_in(tables: TableEnvironment) -> None:
             tables.from_elements([(*given[:5], [make("x", "y")], {}, None)], kinds)
 
 
-def test_points_in_time_are_those_of_the_sessions_clocks(tables: TableEnvironment) -> None:
+def test_from_elements_reads_naive_datetimes_in_session_time_zone(tables: TableEnvironment) -> None:
     noon = datetime.datetime(2026, 1, 1, 12)
     given = [(noon,), (noon.replace(tzinfo=datetime.UTC),), (None,)]
     tables.get_config().set_local_timezone("Asia/Tokyo")
@@ -318,12 +318,12 @@ def test_points_in_time_are_those_of_the_sessions_clocks(tables: TableEnvironmen
     assert found == [Row("2026-01-01 12:00:00.000"), Row("2026-01-01 21:00:00.000"), Row(None)]
 
 
-def test_rows_that_are_computed(tables: TableEnvironment) -> None:
+def test_from_elements_accepts_row_expressions(tables: TableEnvironment) -> None:
     table = tables.from_elements([row(1, "a"), row(2, "b")], row_of(n=INT, s=STRING))
     assert rows(table) == [Row(1, "a"), Row(2, "b")]
 
 
-def test_frames(tables: TableEnvironment) -> None:
+def test_pandas_dataframe_round_trips(tables: TableEnvironment) -> None:
     frame = pd.DataFrame({"a": [1, 2], "b": ["x", None], "c": [0.5, float("nan")]})
     frame["a"] = frame["a"].astype("int8")
     table = tables.from_pandas(frame)
@@ -337,7 +337,7 @@ def test_frames(tables: TableEnvironment) -> None:
     assert table.filter(table.a > 5).to_pandas().empty
 
 
-def test_functions_of_columns(tables: TableEnvironment) -> None:
+def test_with_columns_and_without_columns_select_ranges(tables: TableEnvironment) -> None:
     table = tables.from_elements([(1, 2, 3, 4)], ["a", "b", "c", "d"])
     assert rows(table.select(with_columns(range_("b", "c")), table.a)) == [Row(2, 3, 1)]
     assert rows(table.select(without_columns(range_(1, 2)))) == [Row(3, 4)]
@@ -346,7 +346,7 @@ def test_functions_of_columns(tables: TableEnvironment) -> None:
 # ----------------------------------------------------------------------------------------- names
 
 
-def test_rows_whose_value_is_in_a_table(tables: TableEnvironment) -> None:
+def test_in_expression_accepts_table(tables: TableEnvironment) -> None:
     numbers = tables.from_elements([(1,), (2,), (3,)], ["n"])
     large = numbers.where(numbers.n > 1)
     for condition, expected in ((numbers.n.in_(large), [2, 3]), (~numbers.n.in_(large), [1])):
@@ -356,7 +356,7 @@ def test_rows_whose_value_is_in_a_table(tables: TableEnvironment) -> None:
         assert sorted(counts.elements()) == expected
 
 
-def test_tables_and_catalogs_have_names(tables: TableEnvironment) -> None:
+def test_tables_and_catalogs_are_managed_by_name(tables: TableEnvironment) -> None:
     schema = Schema.new_builder().column("n", INT).build()
     numbers = TableDescriptor.for_connector("datagen").schema(schema).build()
     tables.create_table("numbers", numbers)
@@ -379,14 +379,14 @@ def test_tables_and_catalogs_have_names(tables: TableEnvironment) -> None:
     assert tables.get_catalog("yours") is None
 
 
-def test_all_that_a_plan_tells(tables: TableEnvironment) -> None:
+def test_explain_includes_requested_details(tables: TableEnvironment) -> None:
     table = tables.from_elements([], row_of(a=INT))
     details = (ExplainDetail.ESTIMATED_COST, ExplainDetail.JSON_EXECUTION_PLAN)
     plan = table.select(table.a + 1).explain(*details)
     assert "Calc" in plan and '"nodes"' in plan and "No costs are estimated" in plan
 
 
-def test_a_stream_of_values_has_one_column() -> None:
+def test_stream_of_atomic_type_becomes_single_column_table() -> None:
     env = StreamExecutionEnvironment.create_local_environment(2)
     tables = StreamTableEnvironment.create(env)
     numbers = env.from_collection([1, 2, 3], Types.INT()).rebalance()
@@ -396,7 +396,9 @@ def test_a_stream_of_values_has_one_column() -> None:
         tables.from_data_stream(numbers.map(lambda n: n * 2))
 
 
-def test_a_stream_with_a_column_for_its_time(streams: StreamTableEnvironment) -> None:
+def test_from_changelog_stream_exposes_timestamp_as_metadata_column(
+    streams: StreamTableEnvironment,
+) -> None:
     class First(TimestampAssigner):
         def extract_timestamp(self, value: Any, record_timestamp: int) -> int:
             return int(value[0])
@@ -424,7 +426,9 @@ def test_a_stream_with_a_column_for_its_time(streams: StreamTableEnvironment) ->
     ]
 
 
-def test_the_timestamp_of_a_changelog_is_metadata(streams: StreamTableEnvironment) -> None:
+def test_to_changelog_stream_writes_rowtime_metadata_as_timestamp(
+    streams: StreamTableEnvironment,
+) -> None:
     class Timestamp(ProcessFunction):
         def process_element(self, value: Row, ctx: ProcessFunction.Context) -> Any:
             yield repr((ctx.timestamp(), value))
@@ -443,7 +447,7 @@ def test_the_timestamp_of_a_changelog_is_metadata(streams: StreamTableEnvironmen
         streams.to_changelog_stream(streams.from_path("instants"), target.build())
 
 
-def test_pairs_of_a_retract_stream_have_rows_with_names(streams: StreamTableEnvironment) -> None:
+def test_retract_stream_rows_have_field_names(streams: StreamTableEnvironment) -> None:
     counts = streams.sql_query("SELECT COUNT(*), 'a' FROM (VALUES (1), (1)) AS t (n)")
     pairs = streams.to_retract_stream(counts, Types.ROW([Types.LONG(), Types.STRING()]))
     with pairs.map(
@@ -452,7 +456,7 @@ def test_pairs_of_a_retract_stream_have_rows_with_names(streams: StreamTableEnvi
         assert list(found)[-1] == "True 2 a"
 
 
-def test_a_stream_that_tells_the_latest_row_of_each_key(streams: StreamTableEnvironment) -> None:
+def test_upsert_stream_is_normalized_to_full_changelog(streams: StreamTableEnvironment) -> None:
     given = streams._env.from_collection(
         [
             Row.of_kind(RowKind.INSERT, "Alice", 12),
@@ -472,7 +476,7 @@ def test_a_stream_that_tells_the_latest_row_of_each_key(streams: StreamTableEnvi
         ]
 
 
-def test_a_program_for_pyflink_1_13(capfd: pytest.CaptureFixture[str]) -> None:
+def test_pyflink_1_13_batch_program_runs(capfd: pytest.CaptureFixture[str]) -> None:
     data_sets = ExecutionEnvironment.get_execution_environment()
     data_sets.set_parallelism(1)
     tables = BatchTableEnvironment.create(data_sets, TableConfig())
@@ -484,7 +488,7 @@ def test_a_program_for_pyflink_1_13(capfd: pytest.CaptureFixture[str]) -> None:
     assert sorted(capfd.readouterr().out.split("\n")) == ["", "+I[==, 4]", "+I[a, 4]"]
 
 
-def test_fields_of_rows_are_attributes(tables: TableEnvironment) -> None:
+def test_nested_row_fields_are_accessible_as_attributes(tables: TableEnvironment) -> None:
     place = row_of(name=STRING, at=row_of(lat=DataTypes.DOUBLE()))
     given = tables.from_elements([(("Berlin", (52.5,)),)], row_of(place=place))
     columns = given.select(given.place.name, col("place").get("at").lat.round(0))
@@ -501,7 +505,7 @@ def test_collect_counts_values(tables: TableEnvironment) -> None:
 
 
 @pytest.mark.parametrize("parallelism", [1, 3])
-def test_a_lateral_join_has_a_condition(parallelism: int) -> None:
+def test_only_inner_lateral_join_supports_condition(parallelism: int) -> None:
     env = StreamExecutionEnvironment.create_local_environment(parallelism)
     tables = StreamTableEnvironment.create(env)
     upto = udtf(lambda n: range(n), result_types=[BIGINT])

@@ -65,7 +65,7 @@ def rows(table: Table) -> list[tuple[Any, ...]]:
         (True, "t", {1: [3, 12], 2: [3], 4: [3]}, {1: [7, 28], 4: [7]}),
     ],
 )
-def test_windows_of_rows(
+def test_tumbling_and_sliding_count_windows(
     tmp_path: Path, parallelism: int, batch: bool, time: str, pairs: Any, triples: Any
 ) -> None:
     table = readings(tmp_path, batch, parallelism)
@@ -78,7 +78,7 @@ def test_windows_of_rows(
 
 
 @pytest.mark.parametrize("parallelism", [1, 3])
-def test_a_batch_has_windows_by_any_times(tmp_path: Path, parallelism: int) -> None:
+def test_batch_windows_accept_any_time_column(tmp_path: Path, parallelism: int) -> None:
     table = readings(tmp_path, True, parallelism)
 
     def sums(window: Any) -> list[tuple[Any, ...]]:
@@ -91,7 +91,7 @@ def test_a_batch_has_windows_by_any_times(tmp_path: Path, parallelism: int) -> N
     assert sums(sliding) == [(1, one) for one in (1, 3, 6, 8, 12, 16, 16)]
 
 
-def test_lengths_as_older_programs_write_them() -> None:
+def test_window_sizes_accept_legacy_string_syntax() -> None:
     pairs = (
         (Tumble.over("10.minutes"), Tumble.over(lit(10).minutes)),
         (Slide.over("3.rows").every("1.rows"), Slide.over(row_interval(3)).every(row_interval(1))),
@@ -104,7 +104,7 @@ def test_lengths_as_older_programs_write_them() -> None:
             Tumble.over(wrong)
 
 
-def test_the_time_of_a_window_beside_a_function_of_its_rows(tmp_path: Path) -> None:
+def test_window_rowtime_can_be_selected_with_pandas_aggregate(tmp_path: Path) -> None:
     table = readings(tmp_path, True, 1)
     count = udaf(lambda frame: len(frame), result_type="BIGINT", func_type="pandas")
     window = Tumble.over(lit(5).seconds).on(table.t).alias("w")
@@ -113,7 +113,7 @@ def test_the_time_of_a_window_beside_a_function_of_its_rows(tmp_path: Path) -> N
     assert told == [(4, 9), (9, 2)]
 
 
-def test_what_windows_of_rows_have_not(tmp_path: Path) -> None:
+def test_count_windows_require_proctime_and_have_no_start(tmp_path: Path) -> None:
     table = readings(tmp_path, False, 1)
     window = Tumble.over(row_interval(2))
     by_value = table.window(window.on(table.v).alias("w")).group_by(col("w"))

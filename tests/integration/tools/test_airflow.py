@@ -45,7 +45,9 @@ def airflow() -> Path:
     return python
 
 
-def test_a_dag(tmp_path: Path, start_cluster: Callable[..., StandaloneCluster]) -> None:
+def test_dag_runs_operators_and_sensor(
+    tmp_path: Path, start_cluster: Callable[..., StandaloneCluster]
+) -> None:
     python = airflow()
     cluster = start_cluster(task_managers=1, slots=2)
     shutil.copy(Path(__file__).parent / "airflow" / "shop.py", tmp_path)

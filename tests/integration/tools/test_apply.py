@@ -41,7 +41,7 @@ def lines_in(directory: Path) -> list[str]:
 
 
 @pytest.mark.parametrize("parallelism", [pytest.param(1, marks=pytest.mark.slow), 2])
-def test_changes_good_and_bad_lose_nothing(
+def test_successful_and_failed_upgrades_lose_no_records(
     tmp_path: Path,
     start_cluster: Callable[..., Any],
     capfd: pytest.CaptureFixture[str],

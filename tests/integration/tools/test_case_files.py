@@ -58,7 +58,7 @@ def instance(name: str, **attributes: Any) -> dict[str, Any]:
     ],
     ids=["alias", "method", "import", "finalizer", "module", "function", "part"],
 )
-def test_case_file_selects_no_code(
+def test_case_file_cannot_execute_code(
     change: dict[str, Any], tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.chdir(tmp_path)
@@ -121,7 +121,7 @@ def test_mask_replaces_a_value_wherever_it_occurs(secret: Any) -> None:
     assert call.said["state"][0][3] == [call.said["key"]]
 
 
-def test_mask_keeps_short_values_out_of_other_words() -> None:
+def test_mask_does_not_replace_short_values_inside_words() -> None:
     [record] = masked({"secret": "ann", "note": "ann plans an annual visit"}).said["arguments"]
     assert record == {"secret": "secret-1", "note": "secret-1 plans an annual visit"}
 
@@ -140,7 +140,7 @@ def test_mask_rejects_a_value_that_it_cannot_replace(other: Any) -> None:
         masked({"secret": CARD, "other": other})
 
 
-def test_mask_writes_no_test_whose_result_has_the_value(tmp_path: Path) -> None:
+def test_mask_writes_no_test_if_result_contains_masked_value(tmp_path: Path) -> None:
     (tmp_path / "job.py").write_text(PROGRAM.replace("len(text)", repr(f"owner of {IBAN}")))
     (tmp_path / "case").write_text(repr(CALL | {"arguments": [IBAN]}))
     options = ("--case", tmp_path / "case", "--mask", "value", "--test", tmp_path / "test.py")

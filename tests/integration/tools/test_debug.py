@@ -292,18 +292,18 @@ def check_fails_again(kind: str, told: str) -> FailedCall:
 
 
 @pytest.mark.parametrize("kind", KINDS)
-def test_a_call_fails_again_as_it_did(kind: str, run_directory: Path) -> None:
+def test_replayed_call_fails_with_same_error(kind: str, run_directory: Path) -> None:
     check_fails_again(kind, failed(kind))
 
 
-def test_state_of_a_key_in_rocksdb_at_parallelism_2(run_directory: Path) -> None:
+def test_failed_call_captures_rocksdb_keyed_state_at_parallelism_2(run_directory: Path) -> None:
     call = check_fails_again("process", failed("process", parallelism=2, backend="rocksdb"))
     state = {name: value for name, _, _, value in call.said["state"]}
     assert state["last"] == [1, 4, 7] and state["paid"] == 12 and state["most"] == 7
     assert call.said["key"] == "c1"
 
 
-def test_files_are_the_owners_alone(run_directory: Path) -> None:
+def test_failed_call_files_are_accessible_only_to_owner(run_directory: Path) -> None:
     failed("map")
     directory = find_local("map")
     assert directory is not None
@@ -353,7 +353,7 @@ ASKED = {
 
 @pytest.mark.parametrize("kind", ASKED)
 @pytest.mark.slow
-def test_the_command_alone_opens_pdb_at_the_failing_line(kind: str, run_directory: Path) -> None:
+def test_debug_without_arguments_opens_pdb_at_failing_line(kind: str, run_directory: Path) -> None:
     failed(kind)
     question, answer = ASKED[kind]
     shown = flow("debug", said=f"p {question}\nq\n")
@@ -362,7 +362,7 @@ def test_the_command_alone_opens_pdb_at_the_failing_line(kind: str, run_director
     assert f"{answer}\n" in shown.partition("(Pdb)")[2]
 
 
-def test_a_failure_is_debugged_mended_and_kept_as_a_test(
+def test_failure_is_debugged_fixed_and_saved_as_test(
     run_directory: Path, tmp_path: Path, refunds: str
 ) -> None:
     program, test = tmp_path / "refunds.py", tmp_path / "test_refunds.py"
@@ -384,7 +384,9 @@ def test_a_failure_is_debugged_mended_and_kept_as_a_test(
         written()
 
 
-def test_a_job_of_a_cluster(start_cluster: Callable[..., StandaloneCluster]) -> None:
+def test_debug_fetches_failed_call_from_cluster(
+    start_cluster: Callable[..., StandaloneCluster],
+) -> None:
     cluster = start_cluster(task_managers=1, slots=2)
     environment = cluster.environment()
     KINDS["window"](environment.from_collection(PAYMENTS)).print()
@@ -418,7 +420,9 @@ def odd(value):
 
 
 @pytest.mark.parametrize("seed", range(3))
-def test_records_are_put_aside_once_each(seed: int, run_directory: Path, tmp_path: Path) -> None:
+def test_records_are_dead_lettered_exactly_once(
+    seed: int, run_directory: Path, tmp_path: Path
+) -> None:
     """No record is lost or duplicated when the job fails and recovers from a checkpoint."""
     rng = random.Random(seed)
     count, fails_at = 3000, rng.randrange(500, 3000)
@@ -481,9 +485,7 @@ class Sieve(KeyedProcessFunction):
 
 @pytest.mark.parametrize("seed", range(3))
 @pytest.mark.slow
-def test_a_mended_job_gets_what_was_put_aside(
-    seed: int, run_directory: Path, tmp_path: Path
-) -> None:
+def test_fixed_job_reprocesses_dead_letters(seed: int, run_directory: Path, tmp_path: Path) -> None:
     """Each record is processed exactly once, despite a killed process and rescaling."""
     rng = random.Random(seed)
     count, fails = 3000, tmp_path / "fails"
@@ -554,7 +556,7 @@ class Hasty(KeyedProcessFunction):
             raise ValueError(list(self.seen.get()))
 
 
-def test_the_second_failure_has_state_as_it_was_before(run_directory: Path) -> None:
+def test_second_failure_captures_state_before_call(run_directory: Path) -> None:
     configuration = Configuration()
     configuration.set_string("restart-strategy.type", "fixed-delay")
     configuration.set_string("restart-strategy.fixed-delay.attempts", "1")
@@ -592,7 +594,9 @@ env.execute("shares")
 """
 
 
-def test_records_of_the_programs_own_classes(run_directory: Path, tmp_path: Path) -> None:
+def test_debug_restores_records_of_user_defined_classes(
+    run_directory: Path, tmp_path: Path
+) -> None:
     program = tmp_path / "shares.py"
     program.write_text(OWN_CLASSES)
     subprocess.run([sys.executable, program], capture_output=True, check=False)

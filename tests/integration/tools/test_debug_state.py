@@ -32,7 +32,7 @@ def where(start_cluster_of_module: Callable[..., StandaloneCluster]) -> tuple[st
     return "-m", f"localhost:{start_cluster_of_module(task_managers=1, slots=4).rest_port}"
 
 
-def test_a_running_job_gets_a_record_and_is_replayed(
+def test_debug_record_and_replay_use_state_of_running_job(
     where: tuple[str, str], tmp_path: Path
 ) -> None:
     """The checkpoints consist of native RocksDB files, and each is deleted after 100 ms."""
@@ -66,7 +66,9 @@ def test_a_running_job_gets_a_record_and_is_replayed(
     flow("cancel", *where, job_id)
 
 
-def test_a_window_of_a_job_without_checkpoints(where: tuple[str, str], tmp_path: Path) -> None:
+def test_debug_record_uses_window_state_of_job_without_checkpoints(
+    where: tuple[str, str], tmp_path: Path
+) -> None:
     program, source, sink = (tmp_path / name for name in ("takings.py", "sales", "takings"))
     program.write_text(TAKINGS)
     write(source, "a", sales(0, 90))
@@ -89,7 +91,7 @@ def test_a_window_of_a_job_without_checkpoints(where: tuple[str, str], tmp_path:
         assert error in told and "Traceback" not in told
 
 
-def test_a_failed_job_leaves_its_program_with_its_checkpoint(tmp_path: Path) -> None:
+def test_failed_job_stores_program_with_checkpoint(tmp_path: Path) -> None:
     """An embedded job can be debugged even after its run directory is lost, as in a pod."""
     program, source, sink = (tmp_path / name for name in ("balances.py", "payments", "balances"))
     text = program_of("rehearsing.md")
@@ -123,7 +125,7 @@ def test_a_failed_job_leaves_its_program_with_its_checkpoint(tmp_path: Path) -> 
         ("--replay --operator a --record 1", "--operator does not go with --replay"),
     ],
 )
-def test_options_without_a_meaning_are_refused(arguments: str, error: str) -> None:
+def test_invalid_option_combinations_are_rejected(arguments: str, error: str) -> None:
     assert error in flow("debug", "job", *arguments.split(), code=2)
 
 
@@ -180,7 +182,7 @@ class Editor:
             yield json.loads(self._file.read(int(header.split(b":")[1])))
 
 
-def test_an_editor_opens_at_the_failing_line(tmp_path: Path) -> None:
+def test_editor_attaches_at_failing_line(tmp_path: Path) -> None:
     program = tmp_path / "refunds.py"
     program.write_text(program_of("debugging.md"))
     subprocess.run([sys.executable, program], capture_output=True, check=False)

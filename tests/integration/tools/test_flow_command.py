@@ -163,7 +163,7 @@ def submitted(out: str) -> str:
     return found[1]
 
 
-def test_an_attached_job_says_what_flinks_client_says(flow):
+def test_attached_job_output_matches_flink_client(flow):
     code, out, err = flow.run("count.py", "-p", "x")
     assert (code, err) == (0, "")
     job_id = submitted(out)
@@ -172,7 +172,7 @@ def test_an_attached_job_says_what_flinks_client_says(flow):
     assert out.endswith("ms\n\nafter ['-p', 'x']\n")
 
 
-def test_a_failed_job_shows_the_users_own_traceback(flow):
+def test_failed_job_prints_user_traceback(flow):
     code, _, err = flow.run("fail.py")
     assert code == 1
     assert err.startswith("Traceback (most recent call last):\n")
@@ -189,7 +189,7 @@ def test_a_failed_job_shows_the_users_own_traceback(flow):
         ("raises.py", 1, "ValueError: mine\n"),
     ],
 )
-def test_programs_that_start_no_job(flow, program, code, text):
+def test_exit_code_and_message_of_program_without_job(flow, program, code, text):
     found, _, err = flow.run(program)
     assert found == code
     assert text in err
@@ -209,20 +209,20 @@ def test_programs_that_start_no_job(flow, program, code, text):
     ],
 )
 @pytest.mark.slow
-def test_programs_travel_with_their_modules_and_records_come_back(flow, line):
+def test_program_is_shipped_with_modules_and_results_are_collected(flow, line):
     code, out, err = flow.run(*line.split())
     assert (code, err) == (0, "")
     assert out.endswith("[101, 102]\n")
 
 
-def test_programs_for_pyflink_run_as_they_are(flow):
+def test_pyflink_program_runs_unchanged(flow):
     code, out, err = flow.run("-pyfs", "theirs", "theirs.py")
     assert (code, err) == (0, "The program imports pyflink: flowyarn takes its place.\n")
     assert out.endswith("[101, 102]\n")
 
 
 @pytest.mark.parametrize("program", ["-", "/dev/stdin", "<(cat)"])
-def test_a_program_may_come_through_a_pipe(flow, program):
+def test_program_can_be_read_from_pipe(flow, program):
     command = f"cat count.py | {shlex.join([*FLOW, 'run', *flow.cluster])} {program} x"
     done = subprocess.run(
         ["bash", "-c", command],
@@ -258,7 +258,7 @@ def wait_for_state(flow: Flow, job_id: str, state: str) -> None:
 
 
 @pytest.mark.parametrize("command", [[*FLOW, "run"], [sys.executable]])
-def test_closed_streams_are_no_error(flow, command):
+def test_program_runs_with_closed_standard_streams(flow, command):
     (flow.directory / "job.py").write_text(COUNT)
     closed = f"{shlex.join(command)} job.py >&- 2>&- <&-"
     done = subprocess.run(
@@ -269,19 +269,19 @@ def test_closed_streams_are_no_error(flow, command):
 
 @pytest.mark.parametrize("parallelism", ["1", "2"])
 @pytest.mark.parametrize("line", ["next(found())", "kept = found(); next(kept)"])
-def test_records_that_a_program_leaves_do_not_keep_it(directory, parallelism, line):
+def test_unconsumed_results_do_not_block_program_exit(directory, parallelism, line):
     body = "found = env.generate_sequence(1, 10**9).map(str).execute_and_collect\n"
     (directory / "leaves.py").write_text(JOB.format(body=body + line))
     code, _, err = Flow(directory, ["-t", "local"]).run("-p", parallelism, "leaves.py")
     assert (code, err) == (0, "")
 
 
-def test_ctrl_c_ends_an_embedded_job(directory):
+def test_ctrl_c_stops_embedded_job(directory):
     _, err = interrupted(Flow(directory, []).start("run", "-t", "local", "endless.py"))
     assert err == ""
 
 
-def test_a_command_that_is_killed_leaves_no_program_behind(directory):
+def test_killed_command_leaves_no_processes(directory):
     process = Flow(directory, []).start("run", "-t", "local", "-p", "2", "endless.py")
     assert process.stdout is not None
     submitted(process.stdout.readline())
@@ -289,7 +289,7 @@ def test_a_command_that_is_killed_leaves_no_program_behind(directory):
     process.communicate(timeout=DEADLINE_S)  # returns once every process has closed the pipes
 
 
-def test_ctrl_c_leaves_a_job_on_a_cluster_which_cancel_ends(standalone):
+def test_ctrl_c_leaves_cluster_job_running_until_canceled(standalone):
     out, err = interrupted(standalone.start("run", "endless.py"))
     job_id = submitted(out)
     assert f"job {job_id} goes on" in err
@@ -304,14 +304,14 @@ def test_ctrl_c_leaves_a_job_on_a_cluster_which_cancel_ends(standalone):
     wait_for_state(standalone, job_id, "CANCELED")
 
 
-def test_ctrl_c_with_sae_cancels(standalone):
+def test_ctrl_c_with_sae_cancels_job(standalone):
     out, err = interrupted(standalone.start("run", "-sae", "endless.py"))
     job_id = submitted(out)
     assert err == f"Cancelling job {job_id}.\nCancelled job {job_id}.\n"
     wait_for_state(standalone, job_id, "CANCELED")
 
 
-def test_detached_jobs_are_left_and_found_by_the_rpc_port_too(standalone):
+def test_detached_job_can_be_submitted_and_canceled_via_rpc_port(standalone):
     conf = (standalone.directory / "conf" / "flow-conf.yaml").read_text()
     rpc = re.search(r"jobmanager.rpc.port: (\d+)", conf)[1]
     code, out, _ = standalone("run", "-d", "-m", f"127.0.0.1:{rpc}", "endless.py")
@@ -322,7 +322,7 @@ def test_detached_jobs_are_left_and_found_by_the_rpc_port_too(standalone):
     wait_for_state(standalone, job_id, "CANCELED")
 
 
-def test_a_job_that_waits_for_slots_says_so(standalone):
+def test_job_waiting_for_slots_prints_notice(standalone):
     process = standalone.start("run", "-sae", "-p", "5", "endless.py")
     assert process.stderr is not None
     assert process.stderr.readline().startswith("waiting: asked for 5 slots")

@@ -23,7 +23,7 @@ with interruptible():
 """
 
 
-def test_who_loses_the_terminal_still_undoes_what_was_begun(tmp_path: Path) -> None:
+def test_cleanup_runs_after_terminal_is_closed(tmp_path: Path) -> None:
     pid, terminal = pty.fork()
     if pid == 0:
         signal.signal(signal.SIGHUP, signal.SIG_DFL)  # the test runner may ignore SIGHUP

@@ -69,7 +69,7 @@ def written(sink: Path) -> dict[int, int]:
 
 
 @pytest.mark.parametrize("parallelism", [pytest.param(1, marks=pytest.mark.slow), 3])
-def test_a_new_version_against_a_running_job(
+def test_rehearsal_compares_new_version_with_running_job(
     parallelism: int, start_cluster: Callable[..., StandaloneCluster], tmp_path: Path
 ) -> None:
     """The old version reproduces the live job's output, even though that job was killed once."""
@@ -115,7 +115,7 @@ def kept_rows(kept: Path, sink: str) -> list[Any]:
 
 
 @pytest.mark.slow
-def test_windows_are_rehearsed_by_jobs_of_the_cluster(
+def test_windowed_job_is_rehearsed_on_cluster(
     start_cluster: Callable[..., StandaloneCluster], tmp_path: Path
 ) -> None:
     cluster = start_cluster(task_managers=1, slots=4)
@@ -164,7 +164,7 @@ INSERT INTO alerts SELECT * FROM readings WHERE degrees > 80;
 """
 
 
-def test_a_query_of_kafka(
+def test_rehearsal_of_sql_job_with_kafka_source(
     start_cluster: Callable[..., StandaloneCluster], kafka: KafkaServer, tmp_path: Path
 ) -> None:
     where = "-m", f"localhost:{start_cluster(task_managers=1, slots=1).rest_port}"
@@ -189,7 +189,7 @@ def test_a_query_of_kafka(
 
 
 @pytest.mark.slow
-def test_a_version_takes_the_jobs_place_or_the_old_one_goes_on(
+def test_promote_replaces_job_or_keeps_old_version_running(
     start_cluster: Callable[..., StandaloneCluster], tmp_path: Path
 ) -> None:
     cluster = start_cluster(task_managers=1, slots=1)
@@ -247,7 +247,7 @@ env.execute()
 """
 
 
-def test_functions_reach_nobody_unless_allowed(tmp_path: Path, kafka: KafkaServer) -> None:
+def test_rehearsal_blocks_connections_unless_allowed(tmp_path: Path, kafka: KafkaServer) -> None:
     program = tmp_path / "pings.py"
     program.write_text(PINGS.replace("PORT", kafka.address.rpartition(":")[2]))
     against = "rehearse", "--against", program
@@ -279,7 +279,7 @@ env.execute()
 """
 
 
-def test_connections_are_named_though_errors_are_caught_or_in_tasks(
+def test_blocked_connections_are_reported_if_caught_or_in_async_tasks(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setenv("no_proxy", "*")
@@ -290,7 +290,7 @@ def test_connections_are_named_though_errors_are_caught_or_in_tasks(
     assert "pass --allow 127.0.0.2 --allow 127.0.0.3" in told
 
 
-def test_records_that_are_put_aside_are_counted_and_not_kept(tmp_path: Path) -> None:
+def test_rehearsal_counts_dead_letters_without_storing_them(tmp_path: Path) -> None:
     old, new = tmp_path / "old.py", tmp_path / "new.py"
     old.write_text(
         "from flowyarn.datastream import StreamExecutionEnvironment\n"
@@ -304,7 +304,7 @@ def test_records_that_are_put_aside_are_counted_and_not_kept(tmp_path: Path) -> 
     assert find_local("parts") is find_local("parts (tried out: new)") is None
 
 
-def test_what_cannot_be_read_again_is_refused(tmp_path: Path) -> None:
+def test_rehearsal_rejects_non_replayable_source(tmp_path: Path) -> None:
     program = tmp_path / "job.py"
     program.write_text(
         "from flowyarn.datastream import StreamExecutionEnvironment\n"
@@ -315,7 +315,7 @@ def test_what_cannot_be_read_again_is_refused(tmp_path: Path) -> None:
     assert "again" in flow("rehearse", "--against", program, program, code=1)
 
 
-def test_kafka_is_read_again_to_the_same_end(kafka: KafkaServer, tmp_path: Path) -> None:
+def test_kafka_replay_stops_at_same_end_offsets(kafka: KafkaServer, tmp_path: Path) -> None:
     topic = kafka.new_topic(2)
     kafka.write(topic, list("ab"), partition=0)
     builder = KafkaSource.builder().set_bootstrap_servers(kafka.address).set_topics(topic)

@@ -10,12 +10,12 @@ ALL = [kind for _, kind in inspect.getmembers(errors, inspect.isclass)]
 
 
 @pytest.mark.parametrize("kind", ALL)
-def test_the_tree_in_the_docstring_is_the_tree(kind):
+def test_error_class_is_documented_and_has_expected_base(kind):
     assert f" {kind.__name__}" in f" {errors.__doc__}"
     assert issubclass(kind, FlowyarnError) != (kind is TaskCancelled)
 
 
-def test_the_text_has_line_detail_and_hint():
+def test_error_string_includes_message_detail_and_hint():
     assert str(FlowyarnError("it failed")) == "it failed"
     assert str(FlowyarnError("it failed", detail="so", hint="do")) == "it failed\nso\nHint: do"
 
@@ -31,5 +31,5 @@ def test_errors_survive_pickling():
     assert (again.cause_traceback, again.task) == ("t", "Map (1/2)")
 
 
-def test_a_users_except_does_not_swallow_cancellation():
+def test_except_exception_does_not_catch_task_cancelled():
     assert not issubclass(TaskCancelled, Exception)

@@ -70,14 +70,14 @@ def run(page: Path, given: str = "") -> None:
 
 
 @pytest.mark.parametrize("name", RUN)
-def test_a_guide_whose_jobs_run(name: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_guide_examples_run(name: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.chdir(tmp_path)
     run(HOME / "docs" / "guides" / f"{name}.md")
 
 
 @pytest.mark.usefixtures("context")
 @pytest.mark.parametrize("name", GIVEN)
-def test_a_guide_whose_jobs_need_a_server(
+def test_guide_examples_that_need_server_build_their_jobs(
     name: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.chdir(tmp_path)
@@ -90,13 +90,15 @@ def test_a_guide_whose_jobs_need_a_server(
     run(HOME / "docs" / "guides" / f"{name}.md", environment + GIVEN[name])
 
 
-def test_the_readme(monkeypatch: pytest.MonkeyPatch, capfd: pytest.CaptureFixture[str]) -> None:
+def test_readme_examples_run(
+    monkeypatch: pytest.MonkeyPatch, capfd: pytest.CaptureFixture[str]
+) -> None:
     monkeypatch.chdir(HOME)
     run(HOME / "README.md")
     assert "('License', 1)" in capfd.readouterr().out
 
 
-def test_the_first_day_shows_a_records_real_way(capfd: pytest.CaptureFixture[str]) -> None:
+def test_first_day_guide_matches_actual_call_stack(capfd: pytest.CaptureFixture[str]) -> None:
     page = HOME / "docs" / "internals" / "first-day.md"
     walk = page.read_text().partition("the stack has:")[2].partition("\n\n`key_by`")[0]
     run(page)
@@ -107,7 +109,7 @@ def test_the_first_day_shows_a_records_real_way(capfd: pytest.CaptureFixture[str
     assert [call for call in stack if call in named] == named
 
 
-def test_the_first_day_names_functions_that_exist() -> None:
+def test_first_day_guide_references_existing_functions() -> None:
     text = (HOME / "docs" / "internals" / "first-day.md").read_text()
     missing = []
     for path, name in re.findall(r"`([\w/]+\.py)(?::(\w+))?`", text):
@@ -118,7 +120,7 @@ def test_the_first_day_names_functions_that_exist() -> None:
     assert missing == []
 
 
-def test_the_site_leads_to_every_page() -> None:
+def test_site_navigation_lists_every_page() -> None:
     settings = yaml.safe_load((HOME / "scripts" / "docs.d" / "mkdocs.yml").read_text())
     named = set(re.findall(r"[\w/.-]+\.md", str(settings["nav"])))
     pages = {str(path.relative_to(HOME / "docs")) for path in (HOME / "docs").rglob("*.md")}
@@ -128,7 +130,7 @@ def test_the_site_leads_to_every_page() -> None:
     }
 
 
-def test_links_of_pages_lead_somewhere() -> None:
+def test_relative_links_in_docs_resolve() -> None:
     missing = [
         (str(page.relative_to(HOME)), link)
         for page in (HOME / "docs").rglob("*.md")
@@ -138,7 +140,7 @@ def test_links_of_pages_lead_somewhere() -> None:
     assert missing == []
 
 
-def test_no_guide_is_left_out() -> None:
+def test_every_guide_with_python_code_is_tested() -> None:
     tested = {
         *RUN,
         *GIVEN,

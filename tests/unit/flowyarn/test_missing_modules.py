@@ -18,7 +18,7 @@ from flowyarn.system.error_text import program_traceback
         ("from flowyarn.table.module import Module", "table.module is not there"),
     ],
 )
-def test_what_pyflink_has_and_flowyarn_not_is_explained(line: str, message: str) -> None:
+def test_import_of_unsupported_pyflink_module_is_explained(line: str, message: str) -> None:
     with pytest.raises(ModuleNotFoundError, match=message) as raised:
         exec(compile(line, "job.py", "exec"), {})
     shown = program_traceback(raised.value).splitlines()
@@ -38,12 +38,12 @@ def test_what_pyflink_has_and_flowyarn_not_is_explained(line: str, message: str)
         ("table.types", "no_such", "cannot import name"),
     ],
 )
-def test_names_that_are_not_there_say_what_to_write(module: str, name: str, advice: str) -> None:
+def test_import_of_missing_name_suggests_alternative(module: str, name: str, advice: str) -> None:
     with pytest.raises(ImportError, match=advice):
         exec(f"from flowyarn.{module} import {name}", {})
 
 
-def test_other_names_are_pythons_to_explain() -> None:
+def test_other_missing_names_raise_standard_import_errors() -> None:
     with pytest.raises(ModuleNotFoundError, match="No module named 'flowyarn.no_such'"):
         importlib.import_module("flowyarn.no_such")
     with pytest.raises(ImportError, match="cannot import name 'no_such'"):
@@ -51,7 +51,7 @@ def test_other_names_are_pythons_to_explain() -> None:
     assert importlib.util.find_spec("no_such_package") is None
 
 
-def test_a_program_written_for_pyflink_is_told_what_to_change() -> None:
+def test_failed_pyflink_import_shows_migration_hint() -> None:
     with pytest.raises(ModuleNotFoundError) as raised:
         importlib.import_module("pyflink.datastream")
     hint = "\nHint: `flow run` runs the program as it is; for `python` import flowyarn where"

@@ -117,7 +117,7 @@ def _is_absent(name: str) -> bool:
 
 
 @pytest.mark.parametrize("module", sorted({name.partition(":")[0] for name in NAMES}))
-def test_pyflinks_names_are_here(module: str) -> None:
+def test_pyflink_names_exist_with_compatible_signatures(module: str) -> None:
     if not any(name.startswith(f"{module}:") and not _is_absent(name) for name in NAMES):
         return  # the whole module is absent
     wrong = []
@@ -138,7 +138,7 @@ def test_pyflinks_names_are_here(module: str) -> None:
 
 
 @pytest.mark.parametrize("package", ["common", "datastream", "metrics", "table"])
-def test_packages_export_them(package: str) -> None:
+def test_packages_export_pyflink_names(package: str) -> None:
     exported = importlib.import_module(f"flowyarn.{package}").__all__
     begin = f"pyflink.{package}:"
     assert {
@@ -146,7 +146,7 @@ def test_packages_export_them(package: str) -> None:
     } <= set(exported)
 
 
-def test_expressions_have_its_methods() -> None:
+def test_expression_has_pyflink_methods() -> None:
     begin, missing = "pyflink.table.expression:Expression.", []
     for name in [one.removeprefix(begin) for one in NAMES if one.startswith(begin)]:
         if name in ("start", "end", "rowtime", "proctime"):
@@ -162,17 +162,17 @@ def test_expressions_have_its_methods() -> None:
     assert missing == ["flatten"]
 
 
-def test_data_types_are_there() -> None:
+def test_data_types_has_pyflink_methods() -> None:
     begin = "pyflink.table.types:DataTypes."
     names = {one.removeprefix(begin) for one in NAMES if one.startswith(begin)}
     assert [one for one in names if not hasattr(DataTypes, one)] == []
 
 
-def test_what_is_said_to_be_absent_is_pyflinks() -> None:
+def test_every_absent_prefix_matches_a_pyflink_name() -> None:
     assert [one for one in ABSENT if not any(name.startswith(one) for name in NAMES)] == []
 
 
-def test_an_unknown_name_is_an_attribute_error() -> None:
+def test_unknown_name_raises_attribute_error() -> None:
     for package in ("common", "datastream"):
         module = importlib.import_module(f"flowyarn.{package}")
         with pytest.raises(AttributeError, match="no_such_name"):
@@ -196,7 +196,7 @@ def test_an_unknown_name_is_an_attribute_error() -> None:
         "from flowyarn.datastream.connectors import FlinkKafkaConsumer, KafkaSource",
     ],
 )
-def test_names_are_found_where_programs_import_them(line: str) -> None:
+def test_names_are_importable_from_alternative_pyflink_modules(line: str) -> None:
     exec(line, {})
     with pytest.raises(ImportError):
         exec(line.partition(" import ")[0] + " import NoSuchName", {})

@@ -25,7 +25,9 @@ def standing_in(monkeypatch: pytest.MonkeyPatch) -> Iterator[None]:
             del sys.modules[name]
 
 
-def test_names_are_those_of_flowyarn(standing_in: None, capsys: pytest.CaptureFixture[str]) -> None:
+def test_pyflink_imports_resolve_to_flowyarn_modules(
+    standing_in: None, capsys: pytest.CaptureFixture[str]
+) -> None:
     assert sum(isinstance(one, PyFlinkNames) for one in sys.meta_path) == 1
     names: dict[str, object] = {}
     exec("import pyflink.common.types as types; from pyflink.datastream import connectors", names)
@@ -36,7 +38,7 @@ def test_names_are_those_of_flowyarn(standing_in: None, capsys: pytest.CaptureFi
     assert capsys.readouterr().err == "The program imports pyflink: flowyarn takes its place.\n"
 
 
-def test_what_is_not_there_is_said_by_the_name_that_was_imported(standing_in: None) -> None:
+def test_missing_module_error_names_the_requested_import(standing_in: None) -> None:
     with pytest.raises(ModuleNotFoundError, match="flowyarn has no module pyflink.ml"):
         importlib.import_module("pyflink.ml")
     with pytest.raises(ModuleNotFoundError, match="flowyarn has no connector to Pulsar yet"):

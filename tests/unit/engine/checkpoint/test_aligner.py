@@ -13,7 +13,7 @@ TRANSCRIPTS = sorted((Path(__file__).parent / "testdata" / "aligner").glob("*.tx
 
 
 @pytest.mark.parametrize("path", TRANSCRIPTS, ids=lambda path: path.stem)
-def test_transcript(path: Path, check_transcript: Callable[..., None]) -> None:
+def test_aligner_matches_transcript(path: Path, check_transcript: Callable[..., None]) -> None:
     check_transcript(path, AlignerDriver().run)
 
 

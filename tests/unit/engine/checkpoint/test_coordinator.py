@@ -15,7 +15,7 @@ TRANSCRIPTS = sorted((Path(__file__).parent / "testdata" / "coordinator").glob("
 
 
 @pytest.mark.parametrize("path", TRANSCRIPTS, ids=lambda path: path.stem)
-def test_transcript(path: Path, check_transcript: Callable[..., None]) -> None:
+def test_coordinator_matches_transcript(path: Path, check_transcript: Callable[..., None]) -> None:
     check_transcript(path, CoordinatorDriver().run)
 
 
@@ -105,7 +105,7 @@ class CoordinatorDriver:
         return f"fail job: {command.reason}"
 
 
-def test_who_does_not_answer_is_named() -> None:
+def test_checkpoint_timeout_names_unacknowledged_tasks() -> None:
     settings = CheckpointSettings(interval_ms=10, timeout_ms=10)
     coordinator = CheckpointCoordinator("job", settings, first_id=1)
     tasks = {str(index): f"Map ({index}/5)" for index in range(1, 6)}

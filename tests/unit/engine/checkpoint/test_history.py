@@ -13,7 +13,7 @@ def told(history: CheckpointHistory) -> list[tuple[int, str, str]]:
     return [(one.checkpoint_id, one.status.value, one.failure) for one in history.checkpoints]
 
 
-def test_what_a_checkpoint_waits_for_now() -> None:
+def test_pending_checkpoint_reports_current_wait_reason() -> None:
     job = WatchedJob()
     record = job.hear(msg.TimerFired(1000))
     assert record is not None
@@ -30,7 +30,7 @@ def test_what_a_checkpoint_waits_for_now() -> None:
     assert job.hear(msg.Published(1, 1300)) is None
 
 
-def test_complete_ones_are_told_with_their_size_and_duration() -> None:
+def test_completed_checkpoints_report_size_and_duration() -> None:
     job = WatchedJob()
     job.checkpoint(1, at_ms=1000)
     job.checkpoint(2, at_ms=2000)
@@ -42,7 +42,7 @@ def test_complete_ones_are_told_with_their_size_and_duration() -> None:
     assert list(job.history.spread) == [(30, 30, 300), (30, 30, 300)]
 
 
-def test_failures_have_a_reason() -> None:
+def test_failed_checkpoints_report_reason() -> None:
     job = WatchedJob()
     job.hear(msg.TimerFired(1000), msg.Declined(1, "Map (1/2): disk full", 1200))
     job.hear(msg.TimerFired(2000), msg.TimerFired(2500))
@@ -59,7 +59,7 @@ def test_failures_have_a_reason() -> None:
 
 
 @pytest.mark.parametrize("restored", [True, False])
-def test_one_that_is_complete_after_all_has_not_failed(restored: bool) -> None:
+def test_late_completion_clears_checkpoint_failure(restored: bool) -> None:
     """The job stops during the metadata write. A late reply or a restore reveals the success."""
     job = WatchedJob()
     job.begin(1, at_ms=1000)
@@ -76,7 +76,7 @@ def test_one_that_is_complete_after_all_has_not_failed(restored: bool) -> None:
     assert list(history.restores) == [Restored(1, 2000, "/c/chk-1", False)] * restored
 
 
-def test_old_ones_are_forgotten_but_counted() -> None:
+def test_old_checkpoints_are_evicted_but_counted() -> None:
     job = WatchedJob(shown=2, retained=2)
     for number in range(1, 5):
         job.checkpoint(number, at_ms=number * 1000)
@@ -85,7 +85,7 @@ def test_old_ones_are_forgotten_but_counted() -> None:
     assert job.history.completed == 4
 
 
-def test_a_savepoint_stays_when_newer_checkpoints_come() -> None:
+def test_savepoint_is_not_discarded_by_newer_checkpoints() -> None:
     job = WatchedJob()
     job.hear(msg.SavepointRequested(msg.Savepoint("request", "/s"), 500), msg.DirectoryCreated(1))
     job.hear(msg.CoordinatorSnapshot(1, "c", b""))

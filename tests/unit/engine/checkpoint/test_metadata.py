@@ -15,7 +15,7 @@ def checkpoint(file: str = "1.state") -> pb.CheckpointMetadata:
     return pb.CheckpointMetadata(job_id="job", checkpoint_id=7, operators=[operator])
 
 
-def test_what_is_written_is_read() -> None:
+def test_metadata_round_trips() -> None:
     written = checkpoint()
     read = metadata.read(metadata.write(written), "_metadata")
     assert read == written
@@ -29,7 +29,7 @@ def test_checkpoint_of_a_development_version_is_rejected() -> None:
     assert not isinstance(error.value, metadata.DamagedCheckpointError)
 
 
-def test_a_newer_version_is_refused_by_name() -> None:
+def test_newer_format_version_is_rejected_with_version_number() -> None:
     data = bytearray(metadata.write(checkpoint()))
     data[8] = 9
     with pytest.raises(StateError, match="version 9 of the checkpoint format") as error:
@@ -38,7 +38,7 @@ def test_a_newer_version_is_refused_by_name() -> None:
     assert error.value.detail == f"flowyarn {__version__} reads versions up to 3"
 
 
-def test_damage_is_noticed_wherever_it_is() -> None:
+def test_truncated_or_corrupted_metadata_is_detected() -> None:
     data = metadata.write(checkpoint())
     for length in range(len(data)):
         with pytest.raises(metadata.DamagedCheckpointError):
@@ -51,7 +51,7 @@ def test_damage_is_noticed_wherever_it_is() -> None:
 
 
 @pytest.mark.parametrize("file", ["/etc/passwd", "../other/1.state", "hdfs://nn/1.state"])
-def test_a_savepoint_refers_to_nothing_outside_of_its_directory(
+def test_metadata_rejects_paths_outside_its_directory(
     file: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     with monkeypatch.context() as patch:

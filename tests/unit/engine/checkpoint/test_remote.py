@@ -8,7 +8,7 @@ from flowyarn.errors import ClusterError, ClusterUnreachableError
 from flowyarn_engine.checkpoint import remote
 
 
-def test_a_call_that_takes_too_long_is_given_up_and_goes_on() -> None:
+def test_slow_call_times_out_and_continues_in_background() -> None:
     allowed, done = threading.Event(), threading.Event()
 
     def call() -> None:
@@ -31,7 +31,7 @@ class Full(io.BytesIO):
         raise ValueError("no space")
 
 
-def test_nothing_more_is_asked_of_a_file_that_failed() -> None:
+def test_writer_stops_using_file_after_failure() -> None:
     full = Full()
     file = remote.writer("s3://a/b", full)
     file.write(b"a")

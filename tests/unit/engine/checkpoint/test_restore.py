@@ -38,7 +38,7 @@ def checkpoint(
     return content
 
 
-def test_each_subtask_gets_its_own_state() -> None:
+def test_each_subtask_restores_its_own_state() -> None:
     job = graph("source*2 -HASH-> sum*2")
     restore = Restore(checkpoint("sum"), "/chk-7", job)
     source, total = job.vertices
@@ -49,14 +49,14 @@ def test_each_subtask_gets_its_own_state() -> None:
     assert [share.section.file for share in begins.operators[0].shares] == ["sum-1"]
 
 
-def test_with_fewer_subtasks_each_gets_several() -> None:
+def test_scale_down_assigns_state_of_several_subtasks() -> None:
     job = graph("source*1 -HASH-> sum*1")
     begins = Restore(checkpoint("sum"), "/chk-7", job).of(job.vertices[1], 0)
     assert begins is not None and begins.watermark == 100, "the least"
     assert [share.section.file for share in begins.operators[0].shares] == ["sum-0", "sum-1"]
 
 
-def test_state_that_nobody_takes_is_named() -> None:
+def test_non_restored_state_is_named_in_error_unless_allowed() -> None:
     job = graph("source*1 -HASH-> total*1")
     with pytest.raises(StateError, match="has state of sum, which") as error:
         Restore(checkpoint("sum"), "/chk-7", job)
@@ -65,7 +65,7 @@ def test_state_that_nobody_takes_is_named() -> None:
     assert Restore(checkpoint("sum"), "/chk-7", job).of(job.vertices[1], 0) is None
 
 
-def test_what_is_of_another_kind_is_another_operator() -> None:
+def test_state_is_not_restored_to_different_operator_kind() -> None:
     job = graph("source*1 -HASH-> sum*1")
     job.vertices[1].operators[0].kind = "ReduceSpec"
     with pytest.raises(StateError, match="has state of sum, which"):
@@ -74,13 +74,13 @@ def test_what_is_of_another_kind_is_another_operator() -> None:
     assert Restore(checkpoint("sum"), "/chk-7", job).operators == {}
 
 
-def test_state_of_a_table_is_for_any_kind_of_operator() -> None:
+def test_state_without_kind_is_restored_to_any_operator_kind() -> None:
     job, content = graph("source*1 -HASH-> sum*1"), checkpoint("sum")
     content.operators[0].kind = ""
     assert Restore(content, "/chk-7", job).of(job.vertices[1], 0) is not None
 
 
-def test_the_state_says_how_many_key_groups_there_are_if_the_program_does_not() -> None:
+def test_unset_max_parallelism_is_read_from_checkpoint() -> None:
     job = graph("source*1 -HASH-> sum*4")
     Restore(checkpoint("sum", max_parallelism=8), "/chk-7", job)
     assert job.vertices[1].max_parallelism == 8
@@ -88,14 +88,14 @@ def test_the_state_says_how_many_key_groups_there_are_if_the_program_does_not() 
         Restore(checkpoint("sum", max_parallelism=8), "/chk-7", graph("source*1 -HASH-> sum*9"))
 
 
-def test_another_number_of_key_groups_is_refused() -> None:
+def test_changed_max_parallelism_is_rejected() -> None:
     job = graph("source*1 -HASH-> sum*1")
     job.vertices[1].max_parallelism_set = True
     with pytest.raises(StateError, match="sum had 256 key groups in the checkpoint, and has 128"):
         Restore(checkpoint("sum", max_parallelism=256), "/chk-7", job)
 
 
-def test_a_task_has_ended_if_all_of_it_had() -> None:
+def test_task_is_restored_as_ended_only_if_all_its_subtasks_ended() -> None:
     job = graph("sum*1")
     content = checkpoint("sum")
     content.operators[0].subtasks[0].ended = True
@@ -106,7 +106,7 @@ def test_a_task_has_ended_if_all_of_it_had() -> None:
     assert begins is not None and begins.ended
 
 
-def test_with_another_parallelism_nothing_has_ended_before_its_producers() -> None:
+def test_rescaled_task_is_not_restored_as_ended_before_its_producers() -> None:
     content = checkpoint("source", "map")
     for index in (0, 1):
         content.operators[1].subtasks[index].ended = True

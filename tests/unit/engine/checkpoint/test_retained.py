@@ -22,32 +22,32 @@ UNDER_WAY = StoredCheckpoint(6, complete=False)
 ALL = [COMMITTED, GIVEN_UP, COMPLETE, UNDER_WAY]
 
 
-def test_ids_that_were_given_up_are_not_used_again() -> None:
+def test_aborted_checkpoint_ids_are_not_reused() -> None:
     assert next_id(ALL) == 7
     assert next_id([]) == 1
 
 
-def test_a_published_checkpoint_makes_older_ones_superfluous() -> None:
+def test_published_checkpoint_supersedes_older_checkpoints() -> None:
     assert superseded(ALL, newest=5) == (3, 4)
     assert superseded(ALL, newest=5, retained=2) == (4,)
 
 
-def test_nothing_goes_before_the_newer_one_is_there() -> None:
+def test_incomplete_checkpoint_supersedes_nothing() -> None:
     assert superseded(ALL, newest=6) == ()
 
 
-def test_the_newest_complete_one_is_restored() -> None:
+def test_newest_complete_checkpoint_is_restored() -> None:
     assert to_restore(ALL) == 5
     assert to_restore([GIVEN_UP]) is None
 
 
-def test_a_damaged_one_is_passed_over_if_nothing_would_be_doubled() -> None:
+def test_damaged_checkpoint_is_skipped_only_if_uncommitted() -> None:
     assert to_restore(ALL, unreadable={5}) == 3
     with pytest.raises(StateError, match="checkpoint 3 cannot be read"):
         to_restore(ALL, unreadable={5, 3})
 
 
-def test_a_job_does_not_begin_anew_since_all_is_damaged() -> None:
+def test_restore_fails_if_all_checkpoints_are_damaged() -> None:
     with pytest.raises(StateError, match="none of the job's checkpoints can be read"):
         to_restore([COMPLETE], unreadable={5})
 
@@ -60,7 +60,9 @@ def test_a_job_does_not_begin_anew_since_all_is_damaged() -> None:
         (Retention.RETAIN_ON_CANCELLATION, {JobStatus.FAILED, JobStatus.CANCELED}),
     ],
 )
-def test_what_outlives_the_job(retention: Retention, kept: set[JobStatus]) -> None:
+def test_checkpoint_retention_depends_on_final_job_status(
+    retention: Retention, kept: set[JobStatus]
+) -> None:
     ends = {JobStatus.FINISHED, JobStatus.CANCELED, JobStatus.FAILED}
     assert {status for status in ends if kept_at_end(status, retention)} == kept
     assert kept_at_end(JobStatus.SUSPENDED, retention), "nobody wanted the end of the job"

@@ -12,7 +12,7 @@ from flowyarn_engine.checkpoint.shared import StoredFiles
 from flowyarn_engine.checkpoint.store import CheckpointStore
 
 
-def test_only_what_is_new_is_stored() -> None:
+def test_only_new_files_are_stored() -> None:
     stored = StoredFiles(0)
     assert stored.take(1, 0, ["a", "b"]) == (
         {"a": "1.0-a", "b": "1.0-b"},
@@ -22,33 +22,33 @@ def test_only_what_is_new_is_stored() -> None:
     assert stored.take(3, 2, ["b", "c"]).new == {}
 
 
-def test_what_was_given_up_is_stored_again() -> None:
+def test_files_of_aborted_checkpoint_are_stored_again() -> None:
     stored = StoredFiles(0)
     stored.take(1, 0, ["a"])
     stored.take(2, 1, ["a", "b"])
     assert stored.take(3, 1, ["a", "b"]) == ({"a": "1.0-a", "b": "3.0-b"}, {"b": "3.0-b"})
 
 
-def test_operators_of_a_task_take_their_files_one_after_the_other() -> None:
+def test_operators_of_one_task_register_files_separately() -> None:
     stored = StoredFiles(0)
     stored.take(1, 0, ["a"])
     stored.take(1, 0, ["b"])
     assert stored.take(2, 1, ["a", "b"]).new == {}
 
 
-def test_a_restored_task_refers_to_what_it_began_with() -> None:
+def test_restored_task_reuses_files_of_base_checkpoint() -> None:
     stored = StoredFiles(0, 7, ["5.3-a-1", "7.0-b-1"])
     assert stored.take(8, 7, ["a-1", "b-1"]) == ({"a-1": "5.3-a-1", "b-1": "7.0-b-1"}, {})
     other = StoredFiles(0, 7, ["5.3-a-1"])
     assert other.take(8, 0, ["a-1"]).new == {"a-1": "8.0-a-1"}, "nobody promises that it stays"
 
 
-def test_subtasks_that_go_on_from_one_file_store_it_apart() -> None:
+def test_subtasks_store_same_file_under_distinct_names() -> None:
     stored = {StoredFiles(subtask).take(1, 0, ["a"]).files["a"] for subtask in range(3)}
     assert len(stored) == 3
 
 
-def test_a_deposed_leader_deletes_no_shared_files(tmp_path: Path) -> None:
+def test_deposed_leader_does_not_delete_shared_files(tmp_path: Path) -> None:
     first, second = (CheckpointStore(files_of(str(tmp_path)), str(tmp_path), n) for n in (1, 2))
     first.submit()
     first.make_directory(1)

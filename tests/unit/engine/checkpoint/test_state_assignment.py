@@ -54,7 +54,7 @@ def items(*counts: int, distribution: pb.Distribution = pb.LIST) -> pb.OperatorM
 
 @pytest.mark.parametrize("old", [1, 3, 4, 12])
 @pytest.mark.parametrize("new", [1, 2, 3, 5, 12])
-def test_each_key_group_goes_to_its_owner_once(old: int, new: int) -> None:
+def test_each_key_group_is_assigned_to_its_owner_once(old: int, new: int) -> None:
     for index, placement in enumerate(place(keyed(old), new)):
         groups = [group for share in placement.shares for group in share.key_groups or ()]
         assert groups == list(key_group_range(index, MAX_PARALLELISM, new))
@@ -72,7 +72,7 @@ def dealt(operator: pb.OperatorMetadata, parallelism: int) -> list[list[tuple[st
     ]
 
 
-def test_list_items_are_dealt_out_in_order() -> None:
+def test_list_items_are_redistributed_in_order() -> None:
     assert dealt(items(1, 2, 0, 2), 3) == [
         [("0", 0), ("1", 0)],
         [("1", 1), ("3", 0)],
@@ -82,29 +82,29 @@ def test_list_items_are_dealt_out_in_order() -> None:
     assert dealt(items(0, 0), 1) == [[]]
 
 
-def test_with_the_same_parallelism_all_keep_their_items() -> None:
+def test_list_items_are_not_redistributed_at_same_parallelism() -> None:
     assert dealt(items(3, 0), 2) == [[("0", 0), ("0", 1), ("0", 2)], []]
 
 
-def test_union_state_goes_to_all_and_broadcast_state_is_read_once() -> None:
+def test_union_state_is_assigned_in_full_and_broadcast_state_once() -> None:
     for distribution, files in ((pb.UNION, ["0", "1"]), (pb.BROADCAST, ["0"])):
         for placement in place(items(1, 1, distribution=distribution), 3):
             assert [share.section.file for share in placement.shares] == files
 
 
-def test_states_of_one_name_are_told_apart() -> None:
+def test_states_with_same_name_are_distinguished_by_namespace() -> None:
     windows = items(2, 1)
     windows.subtasks[1].sections[0].namespace = -1
     assert dealt(windows, 1) == [[("0", 0), ("0", 1), ("1", 0)]]
     assert dealt(windows, 3) == [[("0", 0), ("1", 0)], [("0", 1)], []]
 
 
-def test_state_of_a_kind_that_is_not_known_is_refused() -> None:
+def test_unknown_state_distribution_is_rejected() -> None:
     with pytest.raises(StateError, match="state 'splits' of Source cannot be restored"):
         place(pb.OperatorMetadata(name="Source", subtasks=items(1, distribution=9).subtasks), 1)
 
 
-def test_event_time_goes_on_from_the_least() -> None:
+def test_rescaling_restores_minimum_watermark() -> None:
     operator = items(0, 0)
     first, second = operator.subtasks
     first.watermark, second.watermark = 5, 3
@@ -117,7 +117,7 @@ def test_event_time_goes_on_from_the_least() -> None:
     assert [one.watermark for one in place(operator, 1)] == [None]
 
 
-def test_only_who_has_nothing_left_to_do_comes_back_ended() -> None:
+def test_subtask_is_restored_as_ended_only_without_remaining_work() -> None:
     operator = items(0, 0)
     operator.subtasks[0].ended = True
     assert [one.ended for one in place(operator, 2)] == [True, False]
@@ -126,7 +126,7 @@ def test_only_who_has_nothing_left_to_do_comes_back_ended() -> None:
     assert [one.ended for one in place(operator, 3)] == [True] * 3
 
 
-def test_whole_databases_are_read_before_what_has_changed_since() -> None:
+def test_rocksdb_snapshots_are_read_before_changed_entries() -> None:
     changed = pb.StateSection(name="a", distribution=pb.KEYED, file="entries")
     database = pb.StateSection(name="rocksdb", distribution=pb.KEYED, file="db", shared=["1-a"])
     [placement] = place(operator([changed, database], [changed, database]), 1)

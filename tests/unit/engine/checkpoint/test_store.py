@@ -21,6 +21,6 @@ def place(request: pytest.FixtureRequest, tmp_path: Path) -> Place:
     return made
 
 
-def test_a_scheme_that_nobody_knows_is_refused() -> None:
+def test_unknown_file_system_scheme_is_rejected() -> None:
     with pytest.raises(ConfigurationError, match="no file system for nix://"):
         files_of("nix://bucket/checkpoints")

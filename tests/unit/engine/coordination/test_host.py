@@ -40,7 +40,7 @@ class Host:
         self.stopped = True
 
 
-def test_a_restarted_job_does_not_hear_of_its_earlier_host() -> None:
+def test_restarted_job_ignores_messages_from_previous_host() -> None:
     started: list[Host] = []
     events: list[pb.OperatorEvent] = []
     ends: list[tuple[str, pb.Failure | None]] = []
@@ -78,7 +78,7 @@ def test_a_restarted_job_does_not_hear_of_its_earlier_host() -> None:
     assert [(job_id, reason and reason.message) for job_id, reason in ends] == [("job", "killed")]
 
 
-def test_a_cancelled_job_waits_for_commits_but_not_for_ever(
+def test_cancelled_job_waits_for_commits_until_timeout(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     monkeypatch.setattr(host_module, "CANCEL_TIMEOUT_MS", 0)

@@ -39,12 +39,12 @@ def sinks(_: pb.StartSlot) -> OutputSinks:
     return OutputSinks(to_stdout, to_stderr)
 
 
-def test_without_a_directory_it_is_refused(tmp_path: Path) -> None:
+def test_start_fails_without_temporary_directory(tmp_path: Path) -> None:
     with pytest.raises(ClusterError, match="coordinator process cannot be started: No such file"):
         host(tmp_path / "gone", None)
 
 
-def test_without_descriptors_the_job_hears_of_it(tmp_path: Path) -> None:
+def test_file_descriptor_exhaustion_is_reported_to_job(tmp_path: Path) -> None:
     async def check() -> None:
         ended: asyncio.Future[pb.Failure] = asyncio.get_running_loop().create_future()
         host(tmp_path, ended.set_result)
@@ -82,7 +82,7 @@ class Forking(Launcher):
         return self.processes[-1]
 
 
-def test_jobs_of_an_environment_share_a_process_unless_they_commit(tmp_path: Path) -> None:
+def test_jobs_with_same_environment_share_process_unless_they_commit(tmp_path: Path) -> None:
     ends: list[tuple[str, str]] = []
 
     def start(name: str, directory: str = "", commits: bool = False) -> JobCoordinatorHost:

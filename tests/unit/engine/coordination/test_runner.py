@@ -140,7 +140,7 @@ def host(start: Callable[..., Host]) -> Host:
     return start()
 
 
-def test_events_come_back_addressed_to_the_running_attempt(host: Host) -> None:
+def test_events_are_addressed_to_running_attempt(host: Host) -> None:
     host.ready(1, attempt=3)
     host.event(b"hello", subtask=1)
     assert host.end()
@@ -151,7 +151,7 @@ def test_events_come_back_addressed_to_the_running_attempt(host: Host) -> None:
     assert Echo.calls == [("start", None), ("ready", 1, 3), "finished", "closed"]
 
 
-def test_events_for_a_subtask_that_is_gone_are_dropped(host: Host) -> None:
+def test_events_for_failed_subtask_are_dropped(host: Host) -> None:
     host.ready(0)
     gone = pb.SubtaskFailed(operator_id="op", subtask_index=0)
     host.runner.deliver(pb.ToSlot(subtask_failed=gone))
@@ -161,7 +161,7 @@ def test_events_for_a_subtask_that_is_gone_are_dropped(host: Host) -> None:
     assert ("failed", 0, 0) in Echo.calls
 
 
-def test_a_subtask_that_begins_again_gets_again_what_it_had_got_since_its_checkpoint(
+def test_events_since_checkpoint_are_replayed_to_restarted_subtask(
     start: Callable[..., Host], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(Echo, "outlives_subtasks", True)
@@ -184,7 +184,7 @@ def test_a_subtask_that_begins_again_gets_again_what_it_had_got_since_its_checkp
     ]
 
 
-def test_an_error_fails_the_job_once(host: Host) -> None:
+def test_coordinator_error_fails_job_once(host: Host) -> None:
     host.event(b"fail")
     host.event(b"fail")
     assert not host.end()
@@ -196,7 +196,7 @@ def test_an_error_fails_the_job_once(host: Host) -> None:
     assert "told to fail" in failed.reason.traceback
 
 
-def test_timers_fire_on_the_runners_thread(host: Host) -> None:
+def test_timers_fire_on_runner_thread(host: Host) -> None:
     host.ready(0)
     host.event(b"later")
     deadline = time.monotonic() + DEADLINE_S
@@ -206,7 +206,7 @@ def test_timers_fire_on_the_runners_thread(host: Host) -> None:
     assert host.end(drain=False)
 
 
-def test_a_blob_that_cannot_be_opened_fails_the_job(host: Host) -> None:
+def test_missing_blob_fails_job(host: Host) -> None:
     spec = pb.CoordinatorSpec(operator_id="other", name="Other", blob="missing")
     start = pb.StartCoordinators(coordinators=[spec])
     host.runner.deliver(pb.ToSlot(start_coordinators=start))
@@ -214,14 +214,14 @@ def test_a_blob_that_cannot_be_opened_fails_the_job(host: Host) -> None:
     assert host.said[0].coordinator_failed.reason.error_class == "KeyError"
 
 
-def test_ready_when_all_have_recovered(start: Callable[..., Host]) -> None:
+def test_all_coordinators_recover_on_start(start: Callable[..., Host]) -> None:
     host = start("second", recover=True, committed=True)
     assert host.end()
     recovered = [("start", None), ("recover", b"open", True)]
     assert Echo.calls == [*recovered, *recovered, "finished", "finished", "closed", "closed"]
 
 
-def test_a_cut_stamps_what_is_sent_from_then_on(start: Callable[..., Host]) -> None:
+def test_events_after_snapshot_carry_checkpoint_id(start: Callable[..., Host]) -> None:
     host = start("second")
     host.ready(0)
     host.event(b"before")
@@ -240,7 +240,7 @@ def test_a_cut_stamps_what_is_sent_from_then_on(start: Callable[..., Host]) -> N
     assert after.operator_event.after_checkpoint == 7, "nobody was cut for 13"
 
 
-def test_committed_is_said_when_all_have_done_it(start: Callable[..., Host]) -> None:
+def test_commit_is_reported_after_all_coordinators_settle(start: Callable[..., Host]) -> None:
     host = start("second")
     host.ready(0)
     host.event(b"be slow")
@@ -253,7 +253,7 @@ def test_committed_is_said_when_all_have_done_it(start: Callable[..., Host]) -> 
     assert host.said[1].committed.checkpoint_id == 1
 
 
-def test_a_cancelled_job_ends_when_all_is_settled(host: Host) -> None:
+def test_cancelled_job_ends_after_coordinators_settle(host: Host) -> None:
     host.event(b"be slow")
     host.runner.deliver(pb.ToSlot(shutdown=pb.Shutdown(reason=CANCEL)))
     host.ready(0)

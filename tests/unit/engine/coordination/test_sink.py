@@ -116,7 +116,7 @@ def _no_pauses(monkeypatch):
     monkeypatch.setattr(sink_module, "RETRY_PAUSE_S", 0.0)
 
 
-def test_commits_in_order_and_keeps_what_is_left_in_its_state():
+def test_commits_are_ordered_and_pending_committables_are_snapshotted():
     job = Job()
     job.world.gate.clear()
     job.coordinator.commit(encoded("a", "b"))
@@ -139,7 +139,7 @@ def test_commits_in_order_and_keeps_what_is_left_in_its_state():
     assert again.coordinator.snapshot(5) is None
 
 
-def test_what_the_committer_gives_back_comes_again_before_anything_else(caplog):
+def test_returned_committables_are_retried_first(caplog):
     job = Job()
     job.world.refuse = 2
     job.world.gate.clear()
@@ -151,7 +151,7 @@ def test_what_the_committer_gives_back_comes_again_before_anything_else(caplog):
     assert "results are not committed yet count=2 operator=Writer" in caplog.text
 
 
-def test_checkpoints_that_wait_are_committed_together():
+def test_queued_checkpoints_are_committed_together():
     job = Job()
     job.world.gate.clear()
     job.coordinator.commit(encoded("a", "a"))
@@ -165,7 +165,7 @@ def test_checkpoints_that_wait_are_committed_together():
     assert job.coordinator.snapshot(5) is None
 
 
-def test_an_error_fails_the_job_and_nothing_follows():
+def test_commit_error_fails_job_and_stops_later_commits():
     job = Job()
     job.coordinator.commit(encoded("a"))
     job.settle()
@@ -179,14 +179,14 @@ def test_an_error_fails_the_job_and_nothing_follows():
     assert [pickle.loads(one) for one in left] == ["bad", "b"]
 
 
-def test_a_committer_that_panics_fails_the_job():
+def test_committer_panic_fails_job():
     job = Job()
     job.coordinator.commit(encoded("panic"))
     job.context.actions.get(timeout=DEADLINE_S)()
     assert [str(error) for error in job.context.failures] == ["as Rust does"]
 
 
-def test_without_checkpoints_nothing_is_committed_before_the_job_is_through():
+def test_commit_waits_for_job_end_without_checkpoints():
     job = Job()
     job.sends(1, "from 1")
     job.sends(0, "from 0", "more")
@@ -195,7 +195,7 @@ def test_without_checkpoints_nothing_is_committed_before_the_job_is_through():
     assert job.settle() == ["from 0", "more", "from 1", "closed"]
 
 
-def test_a_cancelled_job_shows_nothing():
+def test_cancelled_job_commits_nothing():
     job = Job()
     job.sends(0, "a")
     job.sends(1, "b")
@@ -203,7 +203,7 @@ def test_a_cancelled_job_shows_nothing():
     assert job.settle() == [("job-01234567", [])], "what was prepared is removed"
 
 
-def test_a_part_of_an_endless_job_is_committed_when_it_is_through():
+def test_bounded_sink_in_unbounded_job_commits_at_end_of_input():
     job = Job(job_bounded=False)
     job.sends(0, "a")
     assert job.settle() == []
@@ -213,7 +213,7 @@ def test_a_part_of_an_endless_job_is_committed_when_it_is_through():
     assert job.settle() == ["a", "b", "closed"]
 
 
-def test_a_job_that_was_restarted_leaves_nothing_behind():
+def test_restarted_job_cleans_up_at_end():
     job = Job()
     job.coordinator.subtask_ready(0, attempt_number=1)
     job.sends(0, "a")
@@ -222,7 +222,7 @@ def test_a_job_that_was_restarted_leaves_nothing_behind():
     assert job.settle() == ["a", ("job-01234567", []), "closed"]
 
 
-def test_the_end_of_a_job_with_checkpoints():
+def test_checkpointed_job_commits_then_cleans_up_on_cancel():
     job = Job()
     job.coordinator.recover([], committed=False)
     job.coordinator.commit([*encoded("a"), OF_STATE + encode("state")])
@@ -239,7 +239,7 @@ class Collecting(Into):
 
 
 @pytest.mark.parametrize("keeps_checkpoints", [False, True])
-def test_what_nobody_will_restore_goes_with_a_cancelled_job(keeps_checkpoints):
+def test_cancel_cleans_up_output_that_cannot_be_restored(keeps_checkpoints):
     class AtTheEnd(Into):
         shows_at_end = True
 
@@ -256,7 +256,7 @@ def test_what_nobody_will_restore_goes_with_a_cancelled_job(keeps_checkpoints):
     assert known == (["in a checkpoint"] if keeps_checkpoints else ["in a savepoint"])
 
 
-def test_what_is_held_back_is_in_checkpoints_and_comes_later():
+def test_deferred_committables_are_snapshotted_and_committed_later():
     job = Job(sink=Collecting)
     for checkpoint_id, committables in [(1, ["1", "2", "3"]), (2, ["3"]), (3, ["9"])]:
         job.coordinator.notify_checkpoint(checkpoint_id, True)

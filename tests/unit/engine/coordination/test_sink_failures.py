@@ -35,7 +35,9 @@ def to_text(directory: Path, rng: Random) -> Sink:
 @pytest.mark.parametrize("seed", range(5))
 @pytest.mark.parametrize("bounded", [True, False])
 @pytest.mark.parametrize("make", [to_parts, to_text])
-def test_each_record_once(make: Any, bounded: bool, seed: int, tmp_path: Path) -> None:
+def test_file_sink_writes_each_record_exactly_once(
+    make: Any, bounded: bool, seed: int, tmp_path: Path
+) -> None:
     rng = Random(seed)
     job = SinkRun(make(tmp_path, rng), range(RECORDS), rng, bounded=bounded)
     try:

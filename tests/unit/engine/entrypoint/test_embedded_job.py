@@ -27,13 +27,13 @@ class View:
     root_failure: Any = None
 
 
-def test_a_finished_job_has_a_result() -> None:
+def test_finished_job_returns_result() -> None:
     result = execution_result(View(JobStatus.FINISHED), JOB)  # type: ignore[arg-type]
     assert result.get_net_runtime() == 12
     assert str(result.get_job_id()) == JOB
 
 
-def test_a_cluster_that_closes_while_it_is_asked_still_answers() -> None:
+def test_job_status_is_returned_if_cluster_closes_during_request() -> None:
     class Closing:
         outcome: Any = None
 
@@ -47,12 +47,12 @@ def test_a_cluster_that_closes_while_it_is_asked_still_answers() -> None:
 
 
 @pytest.mark.parametrize("view", [None, View(JobStatus.CANCELED)])
-def test_a_cancelled_job_raises(view: Any) -> None:
+def test_cancelled_job_raises_job_cancelled_error(view: Any) -> None:
     with pytest.raises(JobCancelledError):
         execution_result(view, JOB)
 
 
-def test_a_failed_job_raises_with_the_users_traceback() -> None:
+def test_failed_job_raises_with_user_traceback() -> None:
     failure = pb.Failure(
         error_class="ValueError",
         message="bad",

@@ -9,7 +9,7 @@ import pytest
 from flowyarn_engine.entrypoint import job_manager
 
 
-def test_the_address_is_left_for_clients_and_removed(
+def test_address_file_is_written_and_removed_on_exit(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setenv("FLOW_PID_DIR", str(tmp_path))

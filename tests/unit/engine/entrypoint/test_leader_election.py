@@ -49,7 +49,7 @@ def run(client: Client, test: Callable[[ZooKeeperLeadership], Coroutine[Any, Any
     asyncio.run(scenario())
 
 
-def test_a_leader_says_where_it_is() -> None:
+def test_leader_publishes_its_address() -> None:
     async def test(leadership: ZooKeeperLeadership) -> None:
         await leadership.announce(ADDRESS)
         assert not leadership.lost.is_set()
@@ -59,7 +59,7 @@ def test_a_leader_says_where_it_is() -> None:
     assert client.said == [ADDRESS.to_json()]
 
 
-def test_who_leads_no_more_leaves_the_next_ones_address_alone() -> None:
+def test_deposed_leader_does_not_overwrite_successor_address() -> None:
     async def test(leadership: ZooKeeperLeadership) -> None:
         await leadership.announce(ADDRESS)
         assert leadership.lost.is_set()
@@ -69,7 +69,7 @@ def test_who_leads_no_more_leaves_the_next_ones_address_alone() -> None:
     assert not client.said
 
 
-def test_nobody_waits_for_a_lost_question(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_unanswered_zookeeper_request_does_not_block(monkeypatch: pytest.MonkeyPatch) -> None:
     """The request must not block event loop shutdown, which joins the loop's executor threads."""
     monkeypatch.setattr(leader_election, "ANSWER_S", 0.01)
 

@@ -14,18 +14,18 @@ from flowyarn_engine.entrypoint import listening
 @pytest.mark.parametrize(
     ("text", "ports"), [("8081", [8081]), ("1-3,9", [1, 2, 3, 9]), (None, [18])]
 )
-def test_rest_ports(text: str | None, ports: list[int]) -> None:
+def test_rest_ports_parses_lists_and_ranges(text: str | None, ports: list[int]) -> None:
     values = {"rest.port": "18"} | ({"rest.bind-port": text} if text else {})
     assert listening.rest_ports(Configuration(values)) == ports
 
 
 @pytest.mark.parametrize("text", ["http", "70000", "9-8"])
-def test_a_port_that_is_none_is_refused(text: str) -> None:
+def test_invalid_port_is_rejected(text: str) -> None:
     with pytest.raises(ConfigurationError, match="rest.bind-port"):
         listening.rest_ports(Configuration({"rest.bind-port": text}))
 
 
-def test_the_first_free_port_is_taken() -> None:
+def test_first_free_port_is_bound() -> None:
     with socket.create_server(("127.0.0.1", 0)) as taken:
         port = taken.getsockname()[1]
         with pytest.raises(ClusterError, match=f"cannot listen on 127.0.0.1:{port}"):
@@ -37,7 +37,7 @@ def test_the_first_free_port_is_taken() -> None:
 
 
 @pytest.mark.parametrize("name", ["localhost", "127.0.0.1", "::1"])
-def test_nobody_else_is_localhost(name: str) -> None:
+def test_loopback_address_binds_both_ipv4_and_ipv6(name: str) -> None:
     """Otherwise, a listener on ::1 could impersonate the cluster to a browser that prefers IPv6."""
     if not Path("/proc/net/if_inet6").exists():
         pytest.skip("needs IPv6")
@@ -53,7 +53,7 @@ def test_nobody_else_is_localhost(name: str) -> None:
         listening.rest_sockets(Configuration({"rest.port": str(v6[1])}))
 
 
-def test_a_port_that_is_held_is_nobody_elses() -> None:
+def test_reserved_port_cannot_be_bound_or_connected_to() -> None:
     with listening.held_port("127.0.0.1", 0) as held:
         port = held.getsockname()[1]
         with pytest.raises(OSError, match="in use"):
@@ -64,7 +64,7 @@ def test_a_port_that_is_held_is_nobody_elses() -> None:
             listening.held_port("127.0.0.1", port)
 
 
-def test_a_socket_replaces_what_was_left_and_goes(tmp_path: Path) -> None:
+def test_unix_socket_replaces_stale_file_and_is_removed_on_exit(tmp_path: Path) -> None:
     path = tmp_path / "a.sock"
     path.touch()
     with listening.unix_socket(path), socket.socket(socket.AF_UNIX) as client:

@@ -7,7 +7,7 @@ from flowyarn_engine.entrypoint.memory_watch import MemoryWatch
 MIB = 1 << 20
 
 
-def test_it_is_said_once_until_there_is_room_again() -> None:
+def test_memory_warning_is_not_repeated_until_usage_drops() -> None:
     watch = MemoryWatch(1000 * MIB)
     assert not watch.warning(800 * MIB)
     assert "use 900 of 1000 MiB" in watch.warning(900 * MIB)

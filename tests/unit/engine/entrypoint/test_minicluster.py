@@ -15,7 +15,7 @@ from flowyarn_engine.graph.job_graph_pb2 import JobGraph, JobVertex
         ([], 1),
     ],
 )
-def test_a_sharing_group_needs_as_many_slots_as_its_widest_vertex(
+def test_slot_sharing_group_needs_slots_for_highest_parallelism(
     vertices: list[tuple[str, int]], slots: int
 ) -> None:
     graph = JobGraph(

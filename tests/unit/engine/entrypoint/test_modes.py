@@ -63,7 +63,7 @@ def test_per_job_cluster_is_ready_only_after_its_job_is_submitted(tmp_path: Path
     asyncio.run(scenario())
 
 
-def test_an_application_ends_as_its_job_did(tmp_path: Path) -> None:
+def test_application_outcome_matches_job_status(tmp_path: Path) -> None:
     async def scenario() -> Outcome:
         run = Run(tmp_path, attached=False, slot_timeout="10 ms")
         outcome = await run.work
@@ -93,7 +93,7 @@ def test_per_job_cluster_waits_until_client_has_result(tmp_path: Path, collects:
     asyncio.run(scenario())
 
 
-def test_a_client_that_does_not_come_is_not_waited_for(
+def test_per_job_cluster_stops_waiting_for_client_after_timeout(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(modes, "CLIENT_RETRY_TIMEOUT_S", 0.02)
@@ -107,7 +107,7 @@ def test_a_client_that_does_not_come_is_not_waited_for(
     assert asyncio.run(scenario()).status == "FAILED"
 
 
-def test_who_stops_the_application_cancels_its_job(tmp_path: Path) -> None:
+def test_stopping_application_cancels_its_job(tmp_path: Path) -> None:
     async def scenario() -> Outcome:
         run = Run(tmp_path, attached=False, slot_timeout="1 min")
         while not run.job_manager.jobs():
@@ -123,7 +123,7 @@ def test_who_stops_the_application_cancels_its_job(tmp_path: Path) -> None:
 @pytest.mark.parametrize(
     ("status", "outcome"), [("FINISHED", "SUCCEEDED"), ("CANCELED", "KILLED"), ("FAILED", "FAILED")]
 )
-def test_a_later_attempt_ends_as_the_earlier_one_would_have(status: str, outcome: str) -> None:
+def test_later_attempt_derives_outcome_from_stored_job_result(status: str, outcome: str) -> None:
     result = JobResult(
         job_id=JOB,
         application_id="application_1_0001",
@@ -136,7 +136,7 @@ def test_a_later_attempt_ends_as_the_earlier_one_would_have(status: str, outcome
     assert ("ValueError: bad" in found.diagnostics) == (status == "FAILED")
 
 
-def test_a_program_that_fails_fails_the_application() -> None:
+def test_failed_program_fails_application() -> None:
     assert modes.outcome_of_program(0, "", []).status == "SUCCEEDED"
     failed = modes.outcome_of_program(1, "Traceback\nKeyError: 'x'", [])
     assert failed.status == "FAILED"
@@ -151,7 +151,9 @@ sys.exit(len(ProgramRun.from_environment(ContextEnvironment()).arguments) != 40_
 """
 
 
-def test_a_program_gets_all_its_arguments(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_program_receives_very_long_argument_list(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     (tmp_path / "count_arguments.py").write_text(COUNT)
     monkeypatch.setattr(modes, "_PROGRAM_MODULE", "count_arguments")
     arguments = [f"hdfs:///part-{number}" for number in range(40_000)]
@@ -168,20 +170,20 @@ def test_a_program_gets_all_its_arguments(tmp_path: Path, monkeypatch: pytest.Mo
     assert asyncio.run(scenario()).status == "SUCCEEDED"
 
 
-def test_what_is_no_job_is_refused(tmp_path: Path) -> None:
+def test_invalid_job_archive_is_rejected(tmp_path: Path) -> None:
     (tmp_path / "job.zip").write_bytes(b"not a zip")
     with pytest.raises(ClusterError, match="holds no job"):
         mode_of(Specification(mode="per-job"), tmp_path)
 
 
-def test_modes(tmp_path: Path) -> None:
+def test_mode_of_accepts_session_and_rejects_unknown_mode(tmp_path: Path) -> None:
     assert isinstance(mode_of(Specification(mode="session"), tmp_path), Session)
     with pytest.raises(ClusterError, match="'batch' is no mode"):
         mode_of(Specification(mode="batch"), tmp_path)
 
 
 @pytest.mark.parametrize("status", ["SUCCEEDED", "FAILED", "KILLED"])
-def test_a_later_attempt_ends_as_the_earlier_programs_did(status: str) -> None:
+def test_later_attempt_derives_outcome_from_stored_program_result(status: str) -> None:
     outcome = modes.Outcome(status, "because")
     kept = modes.result_of_program(outcome, "application_1_0001", "mine")
     assert modes.outcome_of_result(kept) == outcome
@@ -211,7 +213,7 @@ async def attempt(directory: Path, store: Path, ends: bool) -> Outcome | None:
     return outcome
 
 
-def test_the_next_attempt_goes_on_with_the_job(tmp_path: Path) -> None:
+def test_next_attempt_recovers_job(tmp_path: Path) -> None:
     assert asyncio.run(attempt(tmp_path, tmp_path / "kept", ends=False)) is None
     assert asyncio.run(attempt(tmp_path, tmp_path / "kept", ends=False)) is None
     outcome = asyncio.run(attempt(tmp_path, tmp_path / "kept", ends=True))

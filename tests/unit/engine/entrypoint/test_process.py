@@ -35,7 +35,7 @@ def alone(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> Iterator[None]:
     process.go_on()  # cancel the exit watchdog, which would kill pytest
 
 
-def test_main_gets_file_and_command_line(tmp_path: Path) -> None:
+def test_main_receives_options_from_file_and_command_line(tmp_path: Path) -> None:
     seen: list[object] = []
 
     async def main(configuration: Configuration, stop: asyncio.Event) -> None:
@@ -47,7 +47,7 @@ def test_main_gets_file_and_command_line(tmp_path: Path) -> None:
     assert seen == [7_000, 1234]
 
 
-def test_an_error_is_told_in_its_own_words(
+def test_error_is_printed_with_message_and_hint(
     tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
     async def main(configuration: Configuration, stop: asyncio.Event) -> None:
@@ -57,7 +57,7 @@ def test_an_error_is_told_in_its_own_words(
     assert "error: the port is in use\nHint: take another one\n" in capsys.readouterr().err
 
 
-def test_a_signal_ends_it_in_order(tmp_path: Path) -> None:
+def test_sigterm_stops_process_gracefully(tmp_path: Path) -> None:
     async def main(configuration: Configuration, stop: asyncio.Event) -> None:
         os.kill(os.getpid(), signal.SIGTERM)
         await asyncio.wait_for(stop.wait(), DEADLINE_S)
@@ -82,7 +82,7 @@ sys.exit(process.run_process("jobmanager", main, [], end_s=0.1))
 
 
 @pytest.mark.parametrize("when", ["done", "told"])
-def test_it_ends_whatever_hangs(tmp_path: Path, when: str) -> None:
+def test_process_exits_despite_hung_threads(tmp_path: Path, when: str) -> None:
     ready = tmp_path / "ready"
     environ = {**os.environ, "FLOW_READY_FILE": str(ready), "PYTHONPATH": ":".join(sys.path)}
     command = [sys.executable, "-c", HANGS, when]
@@ -95,7 +95,7 @@ def test_it_ends_whatever_hangs(tmp_path: Path, when: str) -> None:
     assert "threading.py" in said and "in wait" in said, "it says where it hangs"
 
 
-def test_a_wrong_command_line_is_refused(capsys: pytest.CaptureFixture[str]) -> None:
+def test_invalid_command_line_is_rejected(capsys: pytest.CaptureFixture[str]) -> None:
     async def main(configuration: Configuration, stop: asyncio.Event) -> None:
         raise AssertionError("not called")
 
@@ -105,7 +105,9 @@ def test_a_wrong_command_line_is_refused(capsys: pytest.CaptureFixture[str]) -> 
     assert "write key=value" in capsys.readouterr().err
 
 
-def test_it_logs_where_it_is_told_to(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_logging_uses_configured_file_and_level(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     log = tmp_path / "logs" / "jobmanager.log"
     monkeypatch.setenv("FLOW_LOG_FILE", str(log))
     (tmp_path / "logging.yaml").write_text(
@@ -121,7 +123,7 @@ def test_it_logs_where_it_is_told_to(tmp_path: Path, monkeypatch: pytest.MonkeyP
 
 
 @pytest.mark.parametrize("with_settings", [True, False])
-def test_full_log_files_are_kept_up_to_a_number(
+def test_rotated_log_files_are_limited_by_env_log_max(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, with_settings: bool
 ) -> None:
     monkeypatch.setenv("FLOW_LOG_FILE", str(tmp_path / "x.log"))
@@ -133,7 +135,7 @@ def test_full_log_files_are_kept_up_to_a_number(
     assert (handler.file.bytes_max, handler.file.backups) == (log_handlers.LOG_BYTES_MAX, 2)
 
 
-def test_a_file_that_does_not_say_how_to_log_is_named(
+def test_invalid_logging_config_is_named_in_error(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setenv("FLOW_LOG_FILE", str(tmp_path / "x.log"))
@@ -144,7 +146,7 @@ def test_a_file_that_does_not_say_how_to_log_is_named(
 
 
 @pytest.mark.parametrize("with_settings", [True, False])
-def test_a_record_is_one_record(
+def test_log_records_escape_control_characters_and_indent_newlines(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, with_settings: bool
 ) -> None:
     monkeypatch.setenv("FLOW_LOG_FILE", str(tmp_path / "x.log"))
@@ -155,7 +157,7 @@ def test_a_record_is_one_record(
     assert (tmp_path / "x.log").read_text().endswith("- a\\x1b[2J\n    b\n")
 
 
-def test_a_log_directory_has_a_file_for_each_process(tmp_path: Path) -> None:
+def test_log_directory_has_one_file_per_process(tmp_path: Path) -> None:
     path = process.log_file(Configuration({"env.log.dir": str(tmp_path)}), "taskmanager")
     assert path is not None
     assert path.parent == tmp_path
@@ -163,13 +165,13 @@ def test_a_log_directory_has_a_file_for_each_process(tmp_path: Path) -> None:
     assert process.log_file(Configuration(), "taskmanager") is None
 
 
-def test_the_secret_is_the_users_own_unless_said_otherwise(tmp_path: Path) -> None:
+def test_secret_file_defaults_to_home_directory(tmp_path: Path) -> None:
     assert process.secret_file(Configuration()) == Path.home() / ".flowyarn" / "secret"
     configured = Configuration({"security.internal.secret-file": str(tmp_path / "s")})
     assert process.secret_file(configured) == tmp_path / "s"
 
 
-def test_it_says_that_it_is_ready(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_announce_ready_creates_ready_file(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     process.announce_ready()
     monkeypatch.setenv("FLOW_READY_FILE", str(tmp_path / "ready"))
     process.announce_ready()

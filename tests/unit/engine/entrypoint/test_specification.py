@@ -10,7 +10,7 @@ from flowyarn.errors import ClusterError
 from flowyarn_engine.entrypoint.specification import Specification
 
 
-def test_what_the_client_said(tmp_path: Path) -> None:
+def test_specification_is_read_from_application_json(tmp_path: Path) -> None:
     said = {
         "mode": "per-job",
         "base-url": "hdfs://h/user/me/.flowyarn",
@@ -27,7 +27,9 @@ def test_what_the_client_said(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize(("slots_min", "minimum"), [("0", 2), ("4", 2), ("5", 3)])
-def test_the_floor_is_the_larger_of_both(slots_min: str, minimum: int) -> None:
+def test_minimum_workers_satisfies_both_task_manager_and_slot_minimums(
+    slots_min: str, minimum: int
+) -> None:
     configuration = Configuration(
         {"taskmanager.numberOfTaskSlots": "2", "slotmanager.number-of-slots.min": slots_min}
     )
@@ -38,7 +40,7 @@ def test_the_floor_is_the_larger_of_both(slots_min: str, minimum: int) -> None:
 @pytest.mark.parametrize(
     "text", ["", "[]", "{}", '{"mode": "session", "base-url": "", "task-manager": 1}']
 )
-def test_what_is_none_is_refused(tmp_path: Path, text: str) -> None:
+def test_malformed_specification_is_rejected(tmp_path: Path, text: str) -> None:
     (tmp_path / "application.json").write_text(text)
     with pytest.raises(ClusterError, match="cannot be understood"):
         Specification.read(tmp_path)

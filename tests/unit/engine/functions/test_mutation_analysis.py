@@ -72,11 +72,11 @@ class Sorting(ProcessFunction):
         Sorting(),
     ],
 )
-def test_functions_that_only_read(function: Any) -> None:
+def test_only_reads_accepts_read_only_functions(function: Any) -> None:
     assert only_reads(function)
 
 
-def test_a_function_that_was_looked_at_is_as_quick_as_before() -> None:
+def test_analysis_does_not_materialize_instance_dict() -> None:
     function = Sorting()
     function.limit = 90
     assert only_reads(function)
@@ -236,7 +236,7 @@ def closure(kept: list[Any]) -> Any:
         None,
     ],
 )
-def test_functions_that_may_do_more(function: Any) -> None:
+def test_only_reads_rejects_possibly_mutating_functions(function: Any) -> None:
     assert not only_reads(function)
 
 
@@ -271,5 +271,5 @@ class Taking(MapFunction):
         (str, None),
     ],
 )
-def test_fields_that_a_function_reads(function: Any, fields: set[Any] | None) -> None:
+def test_fields_read_returns_accessed_fields(function: Any, fields: set[Any] | None) -> None:
     assert fields_read(function) == fields

@@ -81,10 +81,10 @@ WINDOWS = SlidingEventTimeWindows.of(Time.seconds(10), Time.seconds(1))
         ),
     ],
 )
-def test_facts(spec: OperatorSpec, facts: dict[str, Any]) -> None:
+def test_facts_are_inferred_from_operator_spec(spec: OperatorSpec, facts: dict[str, Any]) -> None:
     assert facts_of(spec, (selector_key(lambda row: row[0]),), {}) == FunctionFacts(**facts)
 
 
-def test_functions_are_no_expressions_where_all_are_to_be_called() -> None:
+def test_no_expression_is_derived_if_vectorization_is_disabled() -> None:
     facts = facts_of(FilterSpec(function=warm), (None,), {VECTORIZATION.key: "false"})
     assert facts == FunctionFacts(only_reads=True, fields_read=frozenset({"temp"}))

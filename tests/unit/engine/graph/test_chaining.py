@@ -8,12 +8,12 @@ def names(graph):
     return [chain.name for chain in build_chains(graph)]
 
 
-def test_what_can_be_chained_is(g):
+def test_chainable_operators_form_one_chain(g):
     graph = g.graph(g.sink("out", g.step("b", g.step("a", g.source("in")))))
     assert names(graph) == ["Source: in -> a -> b -> Sink: out"]
 
 
-def test_a_chain_branches(g):
+def test_chain_can_branch(g):
     a = g.step("a", g.source("in"))
     graph = g.graph(g.sink("one", g.step("b", a)), g.sink("two", a))
     assert names(graph) == ["Source: in -> a -> (b -> Sink: one, Sink: two)"]
@@ -38,7 +38,7 @@ def test_a_chain_branches(g):
         ({"slot_sharing_group": "x"}, ["Source: in", "a -> b -> Sink: out"]),
     ],
 )
-def test_what_an_operator_says_breaks_the_chain(g, said, expected):
+def test_operator_settings_control_chaining(g, said, expected):
     graph = g.graph(g.sink("out", g.step("b", g.step("a", g.source("in"), **said))))
     assert names(graph) == expected
 
@@ -49,7 +49,7 @@ def test_head_with_sources_chains_to_sources_only(g):
     assert names(g.graph(b)) == ["Source: in -> a", "b"]
 
 
-def test_an_exchange_or_a_second_input_ends_a_chain(g):
+def test_exchange_or_second_input_breaks_chain(g):
     keyed = g.keyed("Sum", g.source("a"))
     joined = g.step("Co", keyed, g.source("b"))
     assert names(g.graph(g.sink("out", joined))) == [
@@ -60,7 +60,7 @@ def test_an_exchange_or_a_second_input_ends_a_chain(g):
     ]
 
 
-def test_chaining_can_be_switched_off(g):
+def test_chaining_can_be_disabled(g):
     graph = g.graph(
         g.sink("out", g.source("in")), **{"pipeline_operator__chaining_enabled": "false"}
     )
@@ -68,7 +68,7 @@ def test_chaining_can_be_switched_off(g):
     assert is_chainable(graph.nodes[1].in_edges[0])
 
 
-def test_edges_out_of_a_chain_know_their_emitter_and_the_tag_of_side_outputs(g):
+def test_chain_records_out_edge_emitters_and_side_output_tags(g):
     a = g.step("a", g.source("in"))
     late = g.sink("late", g.side("late", a))
     chains = build_chains(g.graph(g.keyed("Sum", a), late))
@@ -77,7 +77,7 @@ def test_edges_out_of_a_chain_know_their_emitter_and_the_tag_of_side_outputs(g):
     assert [(index, edge.target.name) for index, edge in chains[0].out_edges] == [(1, "Sum")]
 
 
-def test_a_chain_is_not_deeper_than_pythons_stack_allows(g):
+def test_chain_depth_is_limited(g):
     end = g.source("in")
     for number in range(1, 2 * CHAIN_DEPTH_MAX):
         end = g.step(str(number), end)

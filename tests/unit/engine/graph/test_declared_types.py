@@ -47,13 +47,13 @@ def passing(g, input, spec=None):
     )
 
 
-def test_the_next_function_takes_records_as_they_were_returned(g, parse):
+def test_records_are_not_converted_for_next_function(g, parse):
     assert outputs(g.graph(g.sink("out", g.step("Map", parse)))) == {"Parse": ({"": NONE}, "")}
     forward = g.partition("FORWARD", parse)
     assert outputs(g.graph(g.sink("out", g.step("Map", forward))))["Parse"][0] == {"": NONE}
 
 
-def test_parallelism_and_chaining_do_not_matter(g, parse):
+def test_conversion_is_independent_of_parallelism_and_chaining(g, parse):
     graph = g.graph(
         g.sink("out", g.step("Map", parse, parallelism=3)),
         pipeline_operator__chaining_enabled="false",
@@ -73,7 +73,7 @@ def test_parallelism_and_chaining_do_not_matter(g, parse):
         ),
     ],
 )
-def test_who_needs_the_type_gets_it(g, parse, take):
+def test_records_are_always_converted_for_typed_consumers(g, parse, take):
     needing = take(g, parse)
     graph = g.graph(needing if needing.is_sink else g.sink("end", needing), g.step("Map", parse))
     assert outputs(graph)["Parse"] == ({"": ALWAYS}, "")
@@ -90,12 +90,12 @@ def test_who_needs_the_type_gets_it(g, parse, take):
         lambda g, stream: [g.keyed("W", stream, spec=WindowSpec(assigner=None, function=None))],
     ],
 )
-def test_elsewhere_functions_get_the_type_where_it_can_be_had(g, parse, take):
+def test_records_are_converted_where_possible_for_other_consumers(g, parse, take):
     ends = [g.sink("out", one) for one in take(g, parse)]
     assert outputs(g.graph(*ends))["Parse"] == ({"": WHERE_POSSIBLE}, "")
 
 
-def test_who_passes_records_on_has_to_see_to_their_type(g, parse):
+def test_pass_through_operator_converts_to_upstream_declared_type(g, parse):
     assert outputs(g.graph(g.sink("out", passing(g, parse)))) == {
         "Parse": ({"": NONE}, ""),
         "Filter": ({"": ALWAYS}, "Parse"),
@@ -106,14 +106,14 @@ def test_who_passes_records_on_has_to_see_to_their_type(g, parse):
 
 
 @pytest.mark.parametrize("spec", [FilterSpec(function=None), ReduceSpec(function=None)])
-def test_records_are_converted_once_for_who_needs_it_at_last(g, parse, spec):
+def test_records_are_converted_once_for_final_consumer(g, parse, spec):
     needed = outputs(g.graph(g.sink("out", passing(g, g.key_by(parse), spec))))
     assert needed == {"Parse": ({"": ALWAYS}, "")}
     not_needed = outputs(g.graph(g.sink("out", g.step("Map", passing(g, g.key_by(parse), spec)))))
     assert not_needed == {"Parse": ({"": WHERE_POSSIBLE}, "")}
 
 
-def test_side_outputs(g, parse):
+def test_side_outputs_have_separate_conversions(g, parse):
     late = g.side("late", parse, Types.LONG())
     graph = g.graph(g.sink("out", parse), g.sink("end", g.keyed("Map", late)))
     assert outputs(graph)["Parse"] == ({"": ALWAYS, "late": WHERE_POSSIBLE}, "")
@@ -123,13 +123,13 @@ def test_side_outputs(g, parse):
     assert decided["Filter"][0]["high"] is ALWAYS and decided["Filter"][1] == "Parse"
 
 
-def test_sources_have_the_type_that_was_declared(g):
+def test_source_records_are_always_converted_to_declared_type(g):
     source = g.source("in", output_type=Types.INT(), declared=True)
     graph = g.graph(g.sink("out", g.step("Map", source)))
     assert outputs(graph) == {"Source: in": ({"": ALWAYS}, "")}
 
 
-def test_records_of_unknown_type_can_be_refused(g, parse):
+def test_unknown_types_are_rejected_if_generic_types_are_disabled(g, parse):
     def build(*ends):
         graph = g.graph(*ends, pipeline_generic__types="false")
         return build_job_graph(graph, job_id="0" * 32)

@@ -1,7 +1,7 @@
 from flowyarn_engine.graph import draw
 
 
-def test_a_line_of_tasks(g):
+def test_draw_renders_linear_graph(g):
     keyed = g.keyed("Max", g.source("in"), parallelism=2)
     assert draw(g.graph(g.sink("Print", keyed, parallelism=2))).splitlines() == [
         "(1) Source: in                      x 1",
@@ -9,7 +9,7 @@ def test_a_line_of_tasks(g):
     ]
 
 
-def test_branches_joins_and_side_outputs(g):
+def test_draw_renders_branches_joins_and_side_outputs(g):
     a, b = g.source("a"), g.source("b")
     split = g.step("Split", g.partition("SHUFFLE", a))
     joined = g.step("Join", split, b)

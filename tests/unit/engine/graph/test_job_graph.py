@@ -31,12 +31,12 @@ def double(value):
     return 2 * value
 
 
-def test_what_nobody_gave_a_parallelism_may_get_another(g):
+def test_default_parallelism_is_not_marked_as_set(g):
     (vertex,) = build(g, g.sink("out", g.source("in"))).graph.vertices
     assert not vertex.parallelism_set
 
 
-def test_chains_become_vertices_and_exchanges_edges(g):
+def test_chains_become_vertices_and_exchanges_become_edges(g):
     doubled = g.step("Double", g.source("in", parallelism=1), spec=MapSpec(function=double))
     counted = g.keyed("Count", doubled, parallelism=2, max_parallelism=16)
     job = build(g, g.sink("out", counted, parallelism=2)).graph
@@ -75,7 +75,7 @@ def test_every_blob_is_named_by_its_digest_and_listed(g):
     assert pickle.loads(job.blobs[edge.partitioner_blob]).key.fields == (0,)
 
 
-def test_an_operators_blob_knows_its_types(g):
+def test_operator_blob_contains_input_and_output_types(g):
     source = g.source("in", output_type=Types.STRING())
     split = g.step("Split", g.partition("SHUFFLE", source), output_type=Types.INT(), declared=True)
     late = g.sink("late", g.side("late", split, Types.LONG()))
@@ -91,19 +91,19 @@ def test_an_operators_blob_knows_its_types(g):
     assert operators["Sink: late"].parent_tag == "late"
 
 
-def test_collecting_sinks_are_told(g):
+def test_collect_sink_ids_are_reported(g):
     sink = g.step("Collect", g.source("in"), spec=CollectSpec(), uid_hash="ab" * 16)
     assert build(g, sink).collect_ids == {sink.id: "ab" * 16}
 
 
-def test_the_rest_plan_is_ready_to_serve(g):
+def test_job_graph_contains_rest_plan_json(g):
     job = build(g, g.sink("out", g.source("in"))).graph
     plan = json.loads(job.plan_json)
     assert plan["jid"] == JOB_ID
     assert [node["id"] for node in plan["nodes"]] == [job.vertices[0].id]
 
 
-def test_a_function_that_cannot_be_shipped_is_named_with_its_operator_and_where_it_was_caught(g):
+def test_serialization_error_names_operator_and_captured_variable(g):
     lock = threading.Lock()
     spec = MapSpec(function=lambda value: (lock, value))
     with pytest.raises(SerializationError) as caught:
@@ -112,7 +112,7 @@ def test_a_function_that_cannot_be_shipped_is_named_with_its_operator_and_where_
     assert '"Guard"' in text and "lock" in text and "it is held as" in text
 
 
-def test_two_sinks_do_not_write_the_same_file(g, tmp_path):
+def test_two_sinks_with_same_path_are_rejected(g, tmp_path):
     def written(name, sink):
         return g.sink(name, g.source(f"source of {name}"), spec=SinkSpec(sink=sink))
 
@@ -122,7 +122,7 @@ def test_two_sinks_do_not_write_the_same_file(g, tmp_path):
     assert '"Sink: one" and "Sink: two"' in str(caught.value)
 
 
-def test_building_a_graph_needs_no_arrow():
+def test_graph_package_does_not_import_pyarrow_or_grpc():
     program = (
         "import sys, flowyarn_engine.graph as graph; graph.build_job_graph; "
         "sys.exit('pyarrow' in sys.modules or 'grpc' in sys.modules)"
@@ -138,12 +138,12 @@ def pipelines(g, *sinks):
     return list(together.values())
 
 
-def test_a_line_of_vertices_is_one_pipeline(g):
+def test_linear_vertices_form_one_pipeline(g):
     counted = g.keyed("Count", g.keyed("Sum", g.source("in")))
     assert pipelines(g, g.sink("out", counted)) == [["Source: in", "Sum", "Count"]]
 
 
-def test_where_streams_part_or_meet_others_begin(g):
+def test_fan_out_and_fan_in_start_new_pipelines(g):
     source = g.source("in")
     left, right = g.keyed("Left", source), g.keyed("Right", source)
     both = g.keyed("Both", g.union(left, right))
@@ -155,7 +155,7 @@ def test_where_streams_part_or_meet_others_begin(g):
     ]
 
 
-def test_branches_that_never_meet_are_pipelines(g):
+def test_disconnected_branches_form_separate_pipelines(g):
     sinks = [g.sink(f"to {n}", g.keyed(f"Count {n}", g.source(f"in {n}"))) for n in range(2)]
     assert pipelines(g, *sinks) == [
         ["Source: in 0", "Count 0"],

@@ -10,12 +10,12 @@ def ids_by_name(graph):
     return {node.name: found[node.id] for node in graph.nodes}
 
 
-def test_a_source_with_nothing_chained_has_flinks_well_known_id(g):
+def test_unchained_source_has_flinks_well_known_id(g):
     graph = g.graph(g.keyed("Sum", g.source("in")))
     assert ids_by_name(graph)["Source: in"] == "bc764cd8ddf7a0cff126f51c16239658"
 
 
-def test_ids_depend_neither_on_parallelism_nor_on_chaining(g):
+def test_ids_are_independent_of_parallelism_and_chaining(g):
     def found(parallelism=None, **configuration):
         ends = g.step("b", g.step("a", g.source("in")), parallelism=parallelism)
         graph = g.graph(g.sink("out", g.keyed("Sum", ends)), **configuration)
@@ -28,7 +28,7 @@ def test_ids_depend_neither_on_parallelism_nor_on_chaining(g):
     assert found(parallelism_default="2") == ids
 
 
-def test_ids_are_the_same_for_every_submission_and_change_with_the_graph(g):
+def test_ids_are_stable_across_submissions_and_depend_on_the_graph(g):
     def found(*steps):
         end = g.source("in")
         for name in steps:
@@ -39,40 +39,40 @@ def test_ids_are_the_same_for_every_submission_and_change_with_the_graph(g):
     assert found("a", "b")["Sink: out"] != found("a")["Sink: out"]
 
 
-def test_a_uid_gives_the_id_whatever_the_graph_is(g):
+def test_uid_determines_the_id_regardless_of_the_graph(g):
     one = ids_by_name(g.graph(g.sink("out", g.source("in"), uid="mine")))
     other = ids_by_name(g.graph(g.sink("out", g.keyed("Sum", g.source("in")), uid="mine")))
     assert one["Sink: out"] == other["Sink: out"]
     assert len(one["Sink: out"]) == 32
 
 
-def test_a_uid_hash_is_the_id_itself(g):
+def test_uid_hash_is_used_as_the_id(g):
     given = "AB" * 16
     graph = g.graph(g.sink("out", g.source("in"), uid_hash=given))
     assert ids_by_name(graph)["Sink: out"] == given.lower()
 
 
-def test_a_uid_used_twice_names_both_operators(g):
+def test_duplicate_uid_error_names_both_operators(g):
     graph = g.graph(g.sink("out", g.source("in", uid="x"), uid="x"))
     with pytest.raises(ProgramError, match='"x" is used by two') as caught:
         operator_ids(graph)
     assert "Source: in" in caught.value.detail and "Sink: out" in caught.value.detail
 
 
-def test_a_wrong_uid_hash_is_refused(g):
+def test_invalid_uid_hash_is_rejected(g):
     graph = g.graph(g.sink("out", g.source("in"), uid_hash="xyz"))
     with pytest.raises(ProgramError, match="not 32 hexadecimal digits"):
         operator_ids(graph)
 
 
-def test_a_node_waits_for_all_its_inputs(g):
+def test_ids_are_unique_with_input_branches_of_different_lengths(g):
     a = g.source("a")
     long = g.step("long2", g.step("long1", g.source("b")))
     graph = g.graph(g.sink("out", g.step("Co", a, long)))
     assert len(set(ids_by_name(graph).values())) == len(graph.nodes)
 
 
-def test_uids_can_be_demanded(g):
+def test_uids_are_required_when_auto_generation_is_disabled(g):
     def ids(*ends):
         return operator_ids(g.graph(*ends, pipeline_auto__generate__uids="false"))
 

@@ -21,7 +21,7 @@ def summary(graph):
     ]
 
 
-def test_the_plan_has_flinks_fields(g):
+def test_plan_has_flinks_fields(g):
     graph = g.graph(g.sink("Print", g.step("Map", g.source("in"), description="doubles")))
     assert nodes(graph)[:2] == [
         {
@@ -42,7 +42,7 @@ def test_the_plan_has_flinks_fields(g):
     ]
 
 
-def test_sinks_come_last_and_a_key_by_shows_as_pyflinks_map(g):
+def test_plan_lists_sinks_last_and_shows_key_by_as_pyflinks_map(g):
     a = g.source("a")
     first = g.sink("one", a)
     graph = g.graph(first, g.sink("two", g.keyed("Sum", a, parallelism=3)))
@@ -56,7 +56,7 @@ def test_sinks_come_last_and_a_key_by_shows_as_pyflinks_map(g):
     assert [one["parallelism"] for one in nodes(graph)][1:3] == [1, 3]
 
 
-def test_keyed_streams_that_lose_their_key_show_as_pyflinks_values_operator(g):
+def test_plan_shows_pyflinks_values_operator_where_the_key_is_dropped(g):
     both = g.union(g.key_by(g.source("a")), g.key_by(g.source("b")))
     found = summary(g.graph(g.sink("out", both)))
     values = [one[0] for one in found if one[2] == "_keyed_stream_values_operator"]
@@ -64,7 +64,7 @@ def test_keyed_streams_that_lose_their_key_show_as_pyflinks_values_operator(g):
     assert found[-1][3] == [(one, "FORWARD") for one in values]
 
 
-def test_one_key_by_that_two_steps_use_shows_once(g):
+def test_plan_shows_shared_key_by_once(g):
     stream = g.key_by(g.source("a"))
     steps = [g.step(name, stream, keys=("k",)) for name in ("x", "y")]
     found = summary(g.graph(*steps))
@@ -72,14 +72,14 @@ def test_one_key_by_that_two_steps_use_shows_once(g):
     assert [one[3] for one in found[2:]] == [[(2, "HASH")]] * 2
 
 
-def test_a_key_by_after_a_union_has_all_its_inputs(g):
+def test_key_by_after_union_lists_all_inputs(g):
     keyed = g.keyed("Sum", g.union(g.source("a"), g.source("b")))
     found = summary(g.graph(keyed))
     assert found[2][3] == [(1, "FORWARD"), (2, "FORWARD")]
     assert found[3][3] == [(3, "HASH")]
 
 
-def test_the_plan_of_the_rest_api_is_that_of_the_chains(g):
+def test_rest_api_plan_has_one_node_per_chain(g):
     graph = g.graph(g.sink("Print", g.keyed("Sum", g.source("in"))))
     ids = operator_ids(graph)
     plan = job_plan("f" * 32, "job", False, build_chains(graph), ids)

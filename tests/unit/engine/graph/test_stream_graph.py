@@ -18,13 +18,13 @@ def edges(graph):
     ]
 
 
-def test_sources_and_sinks_carry_flinks_prefixes_once(g):
+def test_source_and_sink_names_get_flinks_prefix_once(g):
     numbers = g.source("numbers")
     graph = g.graph(g.sink("Sink: Print", g.step("Map", numbers)))
     assert [one.name for one in graph.nodes] == ["Source: numbers", "Map", "Sink: Print"]
 
 
-def test_an_edge_without_partitioner_is_forward_only_between_equal_parallelisms(g):
+def test_default_partitioner_is_forward_only_for_equal_parallelism(g):
     wide = g.step("wide", g.source("in", parallelism=1), parallelism=3)
     assert edges(g.graph(g.sink("out", wide, parallelism=3))) == [
         ("Source: in", "REBALANCE", "wide"),
@@ -32,7 +32,7 @@ def test_an_edge_without_partitioner_is_forward_only_between_equal_parallelisms(
     ]
 
 
-def test_state_of_one_key_at_a_time_needs_sorted_inputs(g):
+def test_batch_state_backend_requires_sorted_inputs(g):
     unsorted = {"execution.sorted-inputs.enabled": "false"}
     out = g.sink("out", g.source("in"))
     g.graph(out, **unsorted)
@@ -42,19 +42,19 @@ def test_state_of_one_key_at_a_time_needs_sorted_inputs(g):
     g.graph(out, **batch, **{"execution.batch-state-backend.enabled": "false"})
 
 
-def test_the_partitioner_said_last_holds(g):
+def test_last_partitioner_takes_precedence(g):
     twice = g.partition("RESCALE", g.partition("SHUFFLE", g.source("in")))
     assert edges(g.graph(g.sink("out", twice))) == [("Source: in", "RESCALE", "Sink: out")]
 
 
-def test_forward_does_not_change_the_parallelism(g):
+def test_forward_partitioner_rejects_different_parallelism(g):
     forward = g.partition("FORWARD", g.source("in", parallelism=1))
     with pytest.raises(ProgramError, match="forward") as caught:
         g.graph(g.sink("out", forward, parallelism=2))
     assert "Source: in" in caught.value.detail and "Sink: out" in caught.value.detail
 
 
-def test_a_union_becomes_edges_each_with_its_own_partitioner(g):
+def test_union_creates_one_edge_per_input_with_its_partitioner(g):
     both = g.union(g.key_by(g.source("a")), g.partition("BROADCAST", g.source("b")))
     assert edges(g.graph(g.sink("out", both))) == [
         ("Source: a", "HASH", "Sink: out"),
@@ -62,7 +62,7 @@ def test_a_union_becomes_edges_each_with_its_own_partitioner(g):
     ]
 
 
-def test_a_side_output_has_one_type(g):
+def test_side_output_with_two_types_is_rejected(g):
     step = g.step("step", g.source("in"))
     sinks = [g.sink(str(kind), g.side("x", step, kind)) for kind in (Types.INT(), Types.STRING())]
     g.graph(sinks[0], g.sink("again", g.side("x", step, Types.INT())))
@@ -70,7 +70,7 @@ def test_a_side_output_has_one_type(g):
         g.graph(*sinks)
 
 
-def test_side_outputs_become_tags_of_edges_and_tell_their_types_to_the_operator(g):
+def test_side_output_tags_its_edge_and_registers_its_type_on_the_operator(g):
     split = g.step("Split", g.source("in"))
     late = g.sink("late", g.partition("REBALANCE", g.side("late", split, output_type="LONG")))
     graph = g.graph(g.sink("out", split), late)
@@ -79,7 +79,7 @@ def test_side_outputs_become_tags_of_edges_and_tell_their_types_to_the_operator(
     assert node(graph, "Split").side_output_types == {"late": "LONG"}
 
 
-def test_inputs_of_a_two_input_operator_are_numbered(g):
+def test_two_input_operator_edges_have_input_indexes(g):
     left, right = g.source("a"), g.source("b")
     graph = g.graph(g.sink("out", g.step("Co", left, g.union(right, left))))
     assert [(e.source.name, e.input_index) for e in node(graph, "Co").in_edges] == [
@@ -89,7 +89,7 @@ def test_inputs_of_a_two_input_operator_are_numbered(g):
     ]
 
 
-def test_what_is_not_said_comes_from_the_configuration(g):
+def test_unset_operator_settings_default_to_the_configuration(g):
     graph = g.graph(
         g.sink("out", g.source("in", parallelism=2, buffer_timeout_ms=0)),
         parallelism_default="4",
@@ -101,12 +101,12 @@ def test_what_is_not_said_comes_from_the_configuration(g):
     assert (last.parallelism, last.max_parallelism, last.buffer_timeout_ms) == (4, 64, 5)
 
 
-def test_without_buffer_timeout_only_full_buffers_are_sent(g):
+def test_disabled_buffer_timeout_is_minus_one(g):
     graph = g.graph(g.sink("out", g.source("in")), execution_buffer__timeout_enabled="false")
     assert graph.nodes[0].buffer_timeout_ms == -1
 
 
-def test_a_slot_sharing_group_is_inherited_where_all_inputs_agree(g):
+def test_slot_sharing_group_is_inherited_if_all_inputs_share_it(g):
     a, b = g.source("a", slot_sharing_group="left"), g.source("b")
     only = g.step("only", a)
     mixed = g.step("mixed", g.union(only, b))
@@ -129,19 +129,19 @@ def test_a_slot_sharing_group_is_inherited_where_all_inputs_agree(g):
         ({"max_parallelism": 40_000}, "must be between 1 and 32768"),
     ],
 )
-def test_parallelisms_that_cannot_be_are_refused_by_name(g, said, reason):
+def test_invalid_parallelism_error_names_the_operator(g, said, reason):
     with pytest.raises(ConfigurationError, match=reason) as caught:
         g.graph(g.sink("out", g.source("in"), **said))
     assert "Sink: out" in caught.value.message
 
 
-def test_a_job_with_an_endless_name_is_refused(g):
+def test_overlong_job_name_is_rejected(g):
     step = g.source("in")
     with pytest.raises(ProgramError, match="too long: it has 1,001 characters") as caught:
         build_stream_graph(Pipeline(name="x" * 1001, sinks=[step], configuration={}))
     assert len(str(caught.value)) < 500
 
 
-def test_a_job_without_operators_is_refused():
+def test_job_without_operators_is_rejected():
     with pytest.raises(ProgramError, match="no operators"):
         build_stream_graph(Pipeline(name="job", sinks=[], configuration={}))

@@ -161,7 +161,7 @@ async def submit(job_manager: JobManager, text: str) -> None:
     await settle()
 
 
-def test_a_job_runs_to_its_end() -> None:
+def test_job_runs_to_completion() -> None:
     async def test(job_manager: JobManager, hosts: list[Host]) -> None:
         manager = TaskManager(job_manager)
         await submit(job_manager, "source*2 -HASH-> sink*2")
@@ -186,7 +186,7 @@ def test_a_job_runs_to_its_end() -> None:
     with_job_manager(test)
 
 
-def test_a_failure_brings_the_users_traceback() -> None:
+def test_task_failure_includes_the_user_traceback() -> None:
     async def test(job_manager: JobManager, hosts: list[Host]) -> None:
         manager = TaskManager(job_manager)
         await submit(job_manager, "source*1 -HASH-> sink*1")
@@ -202,7 +202,7 @@ def test_a_failure_brings_the_users_traceback() -> None:
     with_job_manager(test)
 
 
-def test_a_job_is_cancelled() -> None:
+def test_job_can_be_canceled() -> None:
     async def test(job_manager: JobManager, hosts: list[Host]) -> None:
         TaskManager(job_manager)
         await submit(job_manager, "source*1 -HASH-> sink*1")
@@ -214,7 +214,7 @@ def test_a_job_is_cancelled() -> None:
     with_job_manager(test)
 
 
-def test_a_lost_task_manager_fails_its_jobs_at_once_and_is_named() -> None:
+def test_lost_task_manager_fails_its_jobs_and_is_named_in_the_error() -> None:
     async def test(job_manager: JobManager, hosts: list[Host]) -> None:
         manager = TaskManager(job_manager)
         await submit(job_manager, "source*1 -HASH-> sink*1")
@@ -227,7 +227,7 @@ def test_a_lost_task_manager_fails_its_jobs_at_once_and_is_named() -> None:
     with_job_manager(test)
 
 
-def test_a_job_that_finds_no_slots_says_how_many_are_free_and_fails() -> None:
+def test_job_without_enough_slots_reports_free_slots_and_fails() -> None:
     async def test(job_manager: JobManager, hosts: list[Host]) -> None:
         TaskManager(job_manager, slots=1)
         await submit(job_manager, "source*3")
@@ -242,7 +242,7 @@ def test_a_job_that_finds_no_slots_says_how_many_are_free_and_fails() -> None:
     with_job_manager(test, slot_request_timeout="500 ms")
 
 
-def test_a_job_says_itself_how_long_it_waits_for_slots() -> None:
+def test_job_can_override_the_slot_request_timeout() -> None:
     async def test(job_manager: JobManager, hosts: list[Host]) -> None:
         job = graph("source*3")
         job.configuration["slot.request.timeout"] = "20 ms"
@@ -254,7 +254,7 @@ def test_a_job_says_itself_how_long_it_waits_for_slots() -> None:
     with_job_manager(test)
 
 
-def test_results_are_kept_until_they_arrived_at_the_client() -> None:
+def test_results_are_buffered_until_the_client_acknowledges_them() -> None:
     async def test(job_manager: JobManager, hosts: list[Host]) -> None:
         manager = TaskManager(job_manager)
         await submit(job_manager, "source*1 -HASH-> collect*1")
@@ -277,7 +277,7 @@ def test_results_are_kept_until_they_arrived_at_the_client() -> None:
     with_job_manager(test)
 
 
-def test_coordinators_are_started_drained_and_waited_for() -> None:
+def test_coordinators_are_started_drained_and_awaited() -> None:
     async def test(job_manager: JobManager, hosts: list[Host]) -> None:
         manager = TaskManager(job_manager)
         await submit(job_manager, "source*1! -HASH-> sink*1")
@@ -301,7 +301,7 @@ def test_coordinators_are_started_drained_and_waited_for() -> None:
     with_job_manager(test)
 
 
-def test_a_coordinator_that_fails_fails_the_job() -> None:
+def test_coordinator_failure_fails_the_job() -> None:
     async def test(job_manager: JobManager, hosts: list[Host]) -> None:
         TaskManager(job_manager)
         await submit(job_manager, "source*1!")
@@ -317,7 +317,7 @@ def test_a_coordinator_that_fails_fails_the_job() -> None:
     with_job_manager(test)
 
 
-def test_what_cannot_be_accepted_is_refused() -> None:
+def test_invalid_or_duplicate_submission_is_rejected() -> None:
     async def test(job_manager: JobManager, hosts: list[Host]) -> None:
         with pytest.raises(ClusterError, match="no operators"):
             await job_manager.submit(graph_pb.JobGraph(format_version=1, job_id=JOB), {})
@@ -332,7 +332,7 @@ def test_what_cannot_be_accepted_is_refused() -> None:
     with_job_manager(test)
 
 
-def test_an_unknown_job_is_not_found() -> None:
+def test_unknown_job_raises_job_not_found() -> None:
     async def test(job_manager: JobManager, hosts: list[Host]) -> None:
         with pytest.raises(JobNotFoundError):
             await job_manager.cancel(JOB)
@@ -344,7 +344,7 @@ def test_an_unknown_job_is_not_found() -> None:
     with_job_manager(test)
 
 
-def test_slots_are_profiled(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_profiling_samples_the_slots_of_a_job(monkeypatch: pytest.MonkeyPatch) -> None:
     async def test(job_manager: JobManager, hosts: list[Host]) -> None:
         manager = TaskManager(job_manager, slots=3)
         await submit(job_manager, "source*1 -HASH-> sink*2@other")
@@ -361,7 +361,7 @@ def test_slots_are_profiled(monkeypatch: pytest.MonkeyPatch) -> None:
     with_job_manager(test)
 
 
-def test_logs_of_task_managers_are_fetched() -> None:
+def test_task_manager_logs_can_be_fetched() -> None:
     async def test(job_manager: JobManager, hosts: list[Host]) -> None:
         TaskManager(job_manager)
         await settle()
@@ -373,7 +373,7 @@ def test_logs_of_task_managers_are_fetched() -> None:
     with_job_manager(test)
 
 
-def test_a_task_manager_too_many_is_refused() -> None:
+def test_task_manager_exceeding_the_slot_limit_is_rejected() -> None:
     async def test(job_manager: JobManager, hosts: list[Host]) -> None:
         TaskManager(job_manager, slots=2)
         too_many = TaskManager(job_manager, slots=2, name="tm1")
@@ -384,7 +384,7 @@ def test_a_task_manager_too_many_is_refused() -> None:
     with_job_manager(test, **{"slotmanager_number-of-slots_max": "3"})
 
 
-def test_two_task_managers_of_one_name_do_not_throw_each_other_out() -> None:
+def test_task_manager_with_duplicate_id_is_rejected_unless_it_reconnects() -> None:
     async def test(job_manager: JobManager, hosts: list[Host]) -> None:
         TaskManager(job_manager, pid=1)
         twin = TaskManager(job_manager, pid=2)
@@ -398,7 +398,7 @@ def test_two_task_managers_of_one_name_do_not_throw_each_other_out() -> None:
     with_job_manager(test)
 
 
-def test_closing_suspends_jobs_and_sends_task_managers_away() -> None:
+def test_close_suspends_jobs_and_shuts_down_task_managers() -> None:
     async def run() -> None:
         job_manager = JobManager(Configuration(), SystemClock(), epoch="e1")
         job_manager.start()
@@ -412,7 +412,7 @@ def test_closing_suspends_jobs_and_sends_task_managers_away() -> None:
     asyncio.run(run())
 
 
-def test_nothing_is_kept_of_jobs_that_are_forgotten() -> None:
+def test_evicted_jobs_do_not_leak_objects() -> None:
     """A session cluster runs thousands of jobs."""
 
     async def test(job_manager: JobManager, hosts: list[Host]) -> None:

@@ -23,7 +23,7 @@ def parallelisms(job_manager: JobManager) -> list[int]:
     return [vertex.parallelism for vertex in job_manager.job_details(JOB).vertices]
 
 
-def test_a_reactive_job_begins_with_all_slots_that_are_free() -> None:
+def test_reactive_job_starts_with_all_free_slots() -> None:
     async def test(job_manager: JobManager, _: list[CoordinatorHost]) -> None:
         TaskManager(job_manager, slots=5)
         await settle()
@@ -34,7 +34,7 @@ def test_a_reactive_job_begins_with_all_slots_that_are_free() -> None:
     with_job_manager(test, **REACTIVE)
 
 
-def test_options_that_exclude_each_other_are_refused() -> None:
+def test_reactive_mode_with_autoscaler_is_rejected() -> None:
     async def test(job_manager: JobManager, _: list[CoordinatorHost]) -> None:
         job = graph("source*1", JOB)
         job.configuration["job.autoscaler.enabled"] = "true"
@@ -44,7 +44,7 @@ def test_options_that_exclude_each_other_are_refused() -> None:
     with_job_manager(test, **REACTIVE)
 
 
-def test_the_autoscaler_needs_checkpoints() -> None:
+def test_autoscaler_requires_checkpointing() -> None:
     async def test(job_manager: JobManager, _: list[CoordinatorHost]) -> None:
         job = graph("source*1", JOB)
         job.configuration["job.autoscaler.enabled"] = "true"
@@ -56,7 +56,7 @@ def test_the_autoscaler_needs_checkpoints() -> None:
 
 
 @pytest.mark.parametrize("directory", [None, "/mine"])
-def test_there_are_no_savepoints_in_batch_mode(directory: str | None) -> None:
+def test_savepoints_are_rejected_in_batch_mode(directory: str | None) -> None:
     async def test(job_manager: JobManager, _: list[CoordinatorHost]) -> None:
         TaskManager(job_manager)
         job = graph("source*1", JOB)

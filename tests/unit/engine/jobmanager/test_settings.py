@@ -15,7 +15,7 @@ from flowyarn_engine.jobmanager.jobmaster.restart_strategy import (
 from flowyarn_engine.jobmanager.settings import restart_strategy, settings
 
 
-def test_a_timeout_allows_for_heartbeats() -> None:
+def test_heartbeat_timeout_below_the_interval_is_rejected() -> None:
     configuration = {"heartbeat.interval": "2 s", "heartbeat.timeout": "2 s"}
     assert settings(Configuration(configuration)).heartbeat_timeout_ms == 2000
     configuration["heartbeat.timeout"] = "500 ms"
@@ -46,7 +46,7 @@ EXPONENTIAL = {
         ({}, EXPONENTIAL, [60_000, 120_000, 120_000]),
     ],
 )
-def test_the_job_says_how_it_restarts_and_else_the_cluster(
+def test_job_restart_strategy_overrides_the_cluster_default(
     cluster: dict[str, str], job: dict[str, str], delays: list[int]
 ) -> None:
     graph = graph_pb.JobGraph(configuration=job)

@@ -17,7 +17,7 @@ PREFIXES = ["", "w", "sensor_", "seven77", "a text that is long ", "ä\0", "\0",
 
 @pytest.mark.parametrize("kind", [pa.string(), pa.large_string(), pa.int64(), pa.int32()])
 @pytest.mark.parametrize("distinct", [10, 60, 20_000])
-def test_a_value_keeps_its_number(kind: pa.DataType, distinct: int) -> None:
+def test_value_id_is_stable_across_batches(kind: pa.DataType, distinct: int) -> None:
     rng = random.Random(distinct)
     index = ColumnIndex(kind)
     numbers: dict[object, int] = {}
@@ -33,7 +33,7 @@ def test_a_value_keeps_its_number(kind: pa.DataType, distinct: int) -> None:
     assert index.values == sorted(numbers, key=numbers.__getitem__)
 
 
-def test_texts_that_differ_in_their_last_byte_or_in_zeros_only() -> None:
+def test_strings_differing_only_in_last_byte_or_nul_bytes_get_distinct_ids() -> None:
     texts = ["", "\0", "\0" * 2, "\0" * 7, "\0" * 8, "\0" * 9, "\0" * 15, "\0" * 16, "\0" * 17]
     texts += ["a" * count for count in range(1, 20)] + ["a" * 14 + "b", "a" * 15 + "b"]
     index = ColumnIndex(pa.string())
@@ -41,7 +41,7 @@ def test_texts_that_differ_in_their_last_byte_or_in_zeros_only() -> None:
     assert sorted(index.values) == sorted(texts)
 
 
-def test_numbers_are_given_in_order() -> None:
+def test_ids_are_assigned_consecutively() -> None:
     index = ColumnIndex(pa.int64())
     assert index.number(pa.array([7, 7, -1, 2**63 - 1, 7, -(2**63)])).max() == 3
     assert index.values[0] in (7, -1)
@@ -49,7 +49,7 @@ def test_numbers_are_given_in_order() -> None:
     assert index.values[again[0]] == -(2**63) and index.values[again[1]] == 5
 
 
-def test_a_table_whose_every_pair_wants_the_same_place(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_number_table_handles_all_keys_colliding(monkeypatch: pytest.MonkeyPatch) -> None:
     def same(self: NumberTable, low: np.ndarray, high: np.ndarray) -> np.ndarray:
         return np.full(len(low), 4094)
 
@@ -63,7 +63,7 @@ def test_a_table_whose_every_pair_wants_the_same_place(monkeypatch: pytest.Monke
     assert again.tolist() == numbers.tolist()[::-1] and not len(new)
 
 
-def test_what_it_takes() -> None:
+def test_index_accepts_only_non_null_string_integer_and_boolean_columns() -> None:
     assert ColumnIndex.takes(pa.array(["a"]))
     assert ColumnIndex.takes(pa.array([1], pa.int16()))
     assert ColumnIndex.takes(pa.array([True]))

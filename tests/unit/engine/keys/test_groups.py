@@ -87,13 +87,13 @@ KEYS = st.recursive(
 
 
 @given(KEYS, KEYS)
-def test_equal_keys_have_equal_bytes(left, right):
+def test_equal_keys_have_equal_encodings(left, right):
     if left == right:
         assert encode_key(left) == encode_key(right)
 
 
 @given(NUMBERS, NUMBERS)
-def test_numbers_have_equal_bytes_exactly_when_equal(left, right):
+def test_numbers_have_equal_encodings_only_when_equal(left, right):
     both_nan = left != left and right != right
     assert (encode_key(left) == encode_key(right)) == (left == right or both_nan)
 
@@ -123,15 +123,15 @@ DISTINCT = [
 
 
 @pytest.mark.parametrize("keys", EQUAL, ids=str)
-def test_one_key_in_many_forms(keys):
+def test_equal_keys_of_different_types_have_same_encoding(keys):
     assert len({encode_key(key) for key in keys}) == 1
 
 
-def test_different_keys_have_different_bytes():
+def test_distinct_keys_have_distinct_encodings():
     assert len({encode_key(key) for key in DISTINCT}) == len(DISTINCT)
 
 
-def test_encodings_that_savepoints_store_never_change():
+def test_key_encodings_stored_in_savepoints_are_stable():
     assert [encode_key(key).hex() for key in (1, "a", None, (1, "a"), 0.5)] == [
         "690100000000000000",
         "7361",
@@ -150,7 +150,7 @@ GROUPS = [8, 62, 44, 61]
     [([1], "list"), ({}, "dict"), (object(), "object"), (1 + 2j, "complex"),
      (fractions.Fraction(1, 2), "Fraction"), (np.datetime64("2020-01-01"), "datetime64")],
 )  # fmt: skip
-def test_types_without_encoding_are_refused_by_name(key, name):
+def test_unsupported_key_type_error_names_the_type(key, name):
     with pytest.raises(TypeMismatchError, match=name):
         encode_key(key)
 
@@ -162,7 +162,7 @@ class Loose(str):
     __hash__ = str.__hash__
 
 
-def test_a_subclass_with_its_own_equality_is_refused():
+def test_key_subclass_with_custom_equality_is_rejected():
     with pytest.raises(TypeMismatchError, match="Loose"):
         encode_key(Loose("a"))
 
@@ -185,11 +185,11 @@ def test_ranges_partition_the_key_groups(parallelism, more):
     ("parallelism", "expected"),
     [(1, 128), (64, 128), (85, 128), (86, 256), (200, 512), (20_000, 32_768)],
 )
-def test_default_max_parallelism_is_flinks(parallelism, expected):
+def test_default_max_parallelism_matches_flink(parallelism, expected):
     assert default_max_parallelism(parallelism) == expected
 
 
-def test_memo_is_bounded(monkeypatch):
+def test_key_grouper_cache_is_bounded(monkeypatch):
     monkeypatch.setattr(key_groups, "MEMO_KEYS_MAX", 10)
     grouper = KeyGrouper(128, 4)
     first = grouper.subtasks(list(range(1_000)))
@@ -198,7 +198,7 @@ def test_memo_is_bounded(monkeypatch):
     assert first == [subtask_for_key_group(key_group(k, 128), 128, 4) for k in range(1_000)]
 
 
-def test_unhashable_keys_are_explained():
+def test_unhashable_key_raises_descriptive_error():
     with pytest.raises(TypeMismatchError, match="dict"):
         KeyGrouper(128, 2).subtasks([1, {2: 3}])
     with pytest.raises(TypeMismatchError, match="something that can change"):
@@ -211,7 +211,7 @@ def test_plain_keys_can_be_decoded(key):
     assert decoded == key and type(decoded) in key_groups.DECODABLE_KEYS
 
 
-def test_lists_are_tuples_as_keys():
+def test_list_keys_are_routed_like_tuples():
     grouper = KeyGrouper(128, 8)
     lists = [[n, ["x"]] for n in range(20)]
     assert grouper.subtasks(lists) == grouper.subtasks([(n, ("x",)) for n in range(20)])
@@ -232,7 +232,7 @@ COLUMNS = [
 
 
 @pytest.mark.parametrize("column", COLUMNS, ids=lambda column: str(column.type))
-def test_columns_hash_as_their_values(column):
+def test_column_hashing_matches_row_hashing_for_each_type(column):
     grouper = KeyGrouper(128, 7)
     found, numbers = grouper.subtasks_of_column(column)
     assert numbers is None or (len(numbers.numbers) == len(column) and not column.null_count)
@@ -248,5 +248,5 @@ def test_column_hashing_equals_scalar_hashing(values):
     ]
 
 
-def test_one_subtask_needs_no_hash():
+def test_single_subtask_receives_all_keys():
     assert KeyGrouper(128, 1).subtasks_of_column(pa.array([1, 2]))[0].tolist() == [0, 0]

@@ -3,7 +3,7 @@ from __future__ import annotations
 from flowyarn_engine.metrics.registry import OperatorMeter, OperatorMetricGroup
 
 
-def test_metrics_are_read_by_their_full_names() -> None:
+def test_metrics_are_reported_by_fully_qualified_name() -> None:
     group = OperatorMetricGroup()
     group.counter("lines").inc(3)
     group.counter("lines").dec()
@@ -20,7 +20,7 @@ def test_metrics_are_read_by_their_full_names() -> None:
     }
 
 
-def test_a_distribution_tells_its_spread() -> None:
+def test_distribution_reports_count_sum_min_max_and_mean() -> None:
     group = OperatorMetricGroup()
     assert dict(OperatorMetricGroup().values()) == {}
     distribution = group.distribution("length")
@@ -36,7 +36,7 @@ def test_a_distribution_tells_its_spread() -> None:
     }
 
 
-def test_a_meter_gives_events_a_second_over_its_span() -> None:
+def test_meter_reports_events_per_second_over_its_time_span() -> None:
     now = 0.0
     meter = OperatorMeter(60, clock_s=lambda: now)
     meter.mark_event(10)
@@ -50,7 +50,7 @@ def test_a_meter_gives_events_a_second_over_its_span() -> None:
     assert 4.9 < meter.get_rate() < 5.1
 
 
-def test_a_gauge_that_raises_is_left_out() -> None:
+def test_gauge_that_raises_is_omitted() -> None:
     group = OperatorMetricGroup()
     group.gauge("broken", lambda: 1 // 0)
     group.counter("fine").inc()

@@ -31,7 +31,7 @@ def columns(*values: int) -> RecordBatch:
     return RecordBatch.from_columns(pa.record_batch([pa.array(values, pa.int64())], ["a"]), TYPE)
 
 
-def test_small_batches_become_one() -> None:
+def test_buffer_merges_small_batches() -> None:
     buffer = BatchBuffer()
     assert not buffer.add(rows(1, 2, stamps=[10, 20]), ROWS_MAX)
     assert not buffer.add(rows(3), ROWS_MAX)
@@ -41,7 +41,7 @@ def test_small_batches_become_one() -> None:
     assert not buffer and buffer.rows == 0
 
 
-def test_full_by_rows_and_by_bytes() -> None:
+def test_buffer_is_full_at_row_or_byte_limit() -> None:
     buffer = BatchBuffer()
     assert not buffer.add(rows(*range(ROWS_FULL // 4)), ROWS_MAX)
     assert buffer.add(rows(*range(ROWS_FULL // 2)), ROWS_MAX)
@@ -49,7 +49,7 @@ def test_full_by_rows_and_by_bytes() -> None:
     assert buffer.add(rows(bytes(BYTES_FULL)), ROWS_MAX)
 
 
-def test_a_slow_consumer_is_not_kept_waiting_for_more() -> None:
+def test_buffer_is_full_at_row_limit_of_slow_consumer() -> None:
     buffer = BatchBuffer()
     assert not buffer.add(rows(1), 3)
     assert buffer.add(rows(2, 3), 3)
@@ -57,7 +57,7 @@ def test_a_slow_consumer_is_not_kept_waiting_for_more() -> None:
     assert buffer.add(columns(1, 2, 3), 3)
 
 
-def test_columns_are_not_full_by_their_number() -> None:
+def test_default_row_limit_does_not_apply_to_columnar_batches() -> None:
     buffer = BatchBuffer()
     assert not buffer.add(columns(*range(2 * ROWS_FULL)), ROWS_MAX)
     assert buffer.add(columns(*range(BYTES_FULL // 8)), ROWS_MAX)
@@ -67,27 +67,27 @@ def merged(*batches: RecordBatch) -> list[RecordBatch]:
     return merge([*batches], [approximate_bytes(batch) for batch in batches])
 
 
-def test_columns_of_one_schema_are_joined() -> None:
+def test_columnar_batches_with_same_schema_are_merged() -> None:
     (batch,) = merged(columns(1), columns(2, 3))
     assert batch.columns().to_pydict() == {"a": [1, 2, 3]}
     assert batch.type_info == TYPE
 
 
-def test_different_kinds_stay_apart_in_order() -> None:
+def test_batches_of_different_kinds_stay_separate_and_ordered() -> None:
     keyed = rows(5).with_keys([5])
     result = merged(rows(1), rows(2), columns(3), columns(4), keyed, keyed)
     assert [len(batch) for batch in result] == [2, 2, 2]
     assert result[2].keys == [5, 5]
 
 
-def test_large_columns_are_not_copied_to_join_others() -> None:
+def test_large_columnar_batches_are_not_merged() -> None:
     large = columns(*range(BYTES_FULL // 16))
     result = merged(columns(1), columns(2), large, columns(3), large, large)
     assert [len(batch) for batch in result] == [2, len(large), 1, len(large), len(large)]
     assert result[1] is large
 
 
-def test_marks_move_with_their_records() -> None:
+def test_merge_adjusts_watermark_offsets() -> None:
     buffer = BatchBuffer()
     buffer.add(rows(1, 2, watermarks=((1, 100),)), ROWS_MAX)
     # The last watermark follows all records.
@@ -97,7 +97,7 @@ def test_marks_move_with_their_records() -> None:
     assert mark == 300
 
 
-def test_a_mark_behind_a_batch_stands_before_the_next() -> None:
+def test_buffered_watermark_precedes_next_batch() -> None:
     buffer = BatchBuffer()
     buffer.mark(50)
     assert buffer
@@ -118,11 +118,11 @@ def test_a_mark_behind_a_batch_stands_before_the_next() -> None:
     ],
     ids=lambda row: type(row).__name__,
 )
-def test_size_of_rows_is_estimated(row: Any) -> None:
+def test_approximate_bytes_estimates_row_size(row: Any) -> None:
     assert 90_000 < approximate_bytes(rows(*[row] * 100)) < 150_000
 
 
-def test_size_of_objects_counts_their_fields() -> None:
+def test_approximate_bytes_includes_object_attributes() -> None:
     class Reading:
         def __init__(self) -> None:
             self.text = "x" * 1000

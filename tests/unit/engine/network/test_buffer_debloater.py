@@ -12,23 +12,23 @@ def pace_of(channels: int, *calls: tuple[int, float]) -> BufferDebloater:
     return pace
 
 
-def test_one_record_tells_the_pace() -> None:
+def test_throughput_is_estimated_from_first_record() -> None:
     assert pace_of(1).rows == 1
     assert pace_of(1, (1, 0.001)).rows == 200
 
 
 @pytest.mark.parametrize("channels", [1, 3, 8, 40])
-def test_all_channels_together_hold_what_was_taken_lately(channels: int) -> None:
+def test_row_budget_follows_throughput_and_is_shared_by_channels(channels: int) -> None:
     pace = pace_of(channels, *[(5, 0.005)] * 100)
     assert abs(pace.rows * channels - HELD_S / 0.001) <= channels / 2
 
 
-def test_each_channel_holds_a_record_at_least_and_what_bridges_a_grant() -> None:
+def test_channel_budget_covers_at_least_one_record_and_credit_round_trip() -> None:
     assert pace_of(8, (1, 60.0)).rows == 1
     assert pace_of(1000, *[(10, 0.001)] * 100).rows == round(SHARE_S_MIN / 0.0001)
 
 
-def test_a_task_that_becomes_slow_or_quick_is_known_after_the_time_that_counts() -> None:
+def test_row_budget_adapts_to_throughput_changes() -> None:
     pace = pace_of(1, *[(1000, 0.001)] * 1000)
     assert pace.rows >= 199_000
     pace.took(20, HELD_S)
@@ -43,10 +43,10 @@ def test_a_task_that_becomes_slow_or_quick_is_known_after_the_time_that_counts()
     assert pace.rows > 150_000
 
 
-def test_what_has_no_records_takes_time_too() -> None:
+def test_time_spent_without_records_lowers_throughput() -> None:
     pace = pace_of(1, (100, 0.1), (0, 0.1))
     assert pace.rows == 100
 
 
-def test_columns_are_not_bounded() -> None:
+def test_row_budget_reaches_maximum_at_very_high_throughput() -> None:
     assert pace_of(1, (10_000_000, 0.000_1)).rows == ROWS_MAX

@@ -22,7 +22,7 @@ def rows(*values: Any) -> RecordBatch:
 
 
 @pytest.mark.parametrize("bytes_max", [1 << 20, 2_000])
-def test_a_local_channel_is_bounded(bytes_max: int) -> None:
+def test_local_channel_is_bounded(bytes_max: int) -> None:
     arrivals: list[int] = []
     channel = LocalChannel(bytes_max, QUICK, partial(arrivals.append, 1))
     unblocked: list[int] = []
@@ -42,7 +42,7 @@ def columns(*values: int) -> RecordBatch:
 
 
 @pytest.mark.parametrize("batch", [rows, columns])
-def test_a_local_channel_holds_what_its_task_takes_soon(
+def test_local_channel_capacity_follows_consumer_throughput(
     batch: Callable[[int], RecordBatch],
 ) -> None:
     pace = BufferDebloater(1)
@@ -57,21 +57,21 @@ def test_a_local_channel_holds_what_its_task_takes_soon(
 
 
 @pytest.mark.parametrize("shared", [True, False])
-def test_a_local_channel_says_whether_others_have_the_records_too(shared: bool) -> None:
+def test_local_channel_marks_shared_batches_as_not_private(shared: bool) -> None:
     channel = LocalChannel(1 << 20, QUICK, ignore)
     channel.send(Outgoing(RecordBatch([["a"]], None, private=True), shared=shared))
     taken = channel.take()
     assert isinstance(taken, RecordBatch) and taken.private is not shared
 
 
-def test_a_withdrawn_local_channel_gives_nothing_more() -> None:
+def test_discarded_local_channel_returns_no_elements() -> None:
     channel = LocalChannel(1 << 20, QUICK, ignore)
     channel.send(Outgoing(rows(1), shared=False))
     channel.close(discard=True)
     assert channel.take() is None
 
 
-def test_what_a_finished_producer_sent_locally_is_still_read() -> None:
+def test_local_channel_is_readable_after_producer_finishes() -> None:
     channel = LocalChannel(1 << 20, QUICK, ignore)
     channel.send(Outgoing(rows(1), shared=False))
     channel.close(discard=False)

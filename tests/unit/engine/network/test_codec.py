@@ -66,11 +66,11 @@ class Link:
     ],
     ids=str,
 )
-def test_control_elements(element: Any) -> None:
+def test_control_elements_round_trip(element: Any) -> None:
     assert Link().send(element) == [element]
 
 
-def test_rows_with_all_that_stands_beside_them() -> None:
+def test_rows_round_trip_with_timestamps_keys_and_watermarks() -> None:
     batch = RecordBatch(
         [("a", 1), ("b", None), ["c"]],
         None,
@@ -84,14 +84,14 @@ def test_rows_with_all_that_stands_beside_them() -> None:
     assert received.timestamps == batch.timestamps and received.watermarks == batch.watermarks
 
 
-def test_a_key_that_is_a_field_stays_that_very_object() -> None:
+def test_key_taken_from_field_keeps_object_identity() -> None:
     words = [(f"word-{i}", i) for i in range(50)]
     keyed = RecordBatch.from_rows(words, keys=[word for word, _ in words])
     (received,) = Link().send(keyed)
     assert all(key is row[0] for key, row in zip(received.keys, received.rows(), strict=True))
 
 
-def test_the_schema_goes_ahead_once() -> None:
+def test_schema_is_sent_only_when_it_changes() -> None:
     link = Link()
     (one,), (two,) = link.send(columns(("a", 1))), link.send(columns(("b", 2), ("c", 3)))
     assert link.kinds == [codec.TYPE, codec.SCHEMA, codec.COLUMNS, codec.COLUMNS]
@@ -102,7 +102,7 @@ def test_the_schema_goes_ahead_once() -> None:
     assert other.columns().schema.names == ["x", "y"]
 
 
-def test_columns_keep_timestamps_and_marks_and_nulls() -> None:
+def test_columns_round_trip_with_timestamps_watermarks_and_nulls() -> None:
     arrays = [pa.array(["a", None, "c"]), pa.array([1, None, 3], pa.int64())]
     sent = RecordBatch.from_columns(
         pa.record_batch(arrays, ["k", "v"]), TYPE, array("q", [1, 2, 3])
@@ -113,7 +113,7 @@ def test_columns_keep_timestamps_and_marks_and_nulls() -> None:
     assert received.timestamps == array("q", [2, 3]) and received.watermarks == ((1, 77),)
 
 
-def test_numbers_of_keys_tell_by_whom_they_were_given() -> None:
+def test_decoded_key_ids_identify_their_source_index() -> None:
     link = Link()
     given = []
     for index, values in (("x", "ab"), ("x", "abb"), ("y", "b")):
@@ -128,7 +128,7 @@ def test_numbers_of_keys_tell_by_whom_they_were_given() -> None:
     assert received.key_numbers is None
 
 
-def test_columns_are_views_of_what_arrived() -> None:
+def test_decoded_columns_are_zero_copy_views_of_payload() -> None:
     frame = codec.encode_columns(columns(*[("abc", 5)] * 100))
     decoder = Decoder()
     schema = codec.frame(codec.SCHEMA, memoryview(columns(("", 0)).columns().schema.serialize()))
@@ -141,7 +141,7 @@ def test_columns_are_views_of_what_arrived() -> None:
     assert start < address < start + len(payload)
 
 
-def test_columns_with_keys_travel_as_rows() -> None:
+def test_columnar_batch_with_keys_is_sent_as_rows() -> None:
     link = Link()
     (received,) = link.send(columns(("a", 1)).with_keys(["A"]))
     assert codec.ROWS in link.kinds and received.keys == ["A"]
@@ -155,7 +155,7 @@ def test_type_is_sent_when_it_changes() -> None:
     assert link.kinds.count(codec.TYPE) == 2
 
 
-def test_large_buffers_travel_beside_the_pickle() -> None:
+def test_large_buffers_are_pickled_out_of_band() -> None:
     arrays = [np.arange(1000), np.arange(3, dtype=np.int8), np.zeros((2, 2))]
     frame = codec.encode_rows(RecordBatch.from_rows(arrays))
     assert frame.flags & codec.BUFFERS
@@ -165,12 +165,12 @@ def test_large_buffers_travel_beside_the_pickle() -> None:
         got[:1] = 7  # the array is still writable
 
 
-def test_many_small_buffers_travel_inside() -> None:
+def test_many_small_buffers_are_pickled_in_band() -> None:
     batch = RecordBatch.from_rows([np.arange(3) for _ in range(500)])
     assert not codec.encode_rows(batch).flags & codec.BUFFERS
 
 
-def test_classes_that_cannot_be_imported_take_themselves_along() -> None:
+def test_non_importable_classes_are_pickled_by_value() -> None:
     class Reading:
         def __init__(self, value: int) -> None:
             self.value = value
@@ -179,14 +179,14 @@ def test_classes_that_cannot_be_imported_take_themselves_along() -> None:
     assert [one.value for one in received.rows()] == [3, 4]
 
 
-def test_what_cannot_be_pickled_is_named() -> None:
+def test_serialization_error_names_unpicklable_object() -> None:
     import threading
 
     with pytest.raises(SerializationError, match="lock"):
         Link().send(RecordBatch.from_rows([("a", threading.Lock())]))
 
 
-def test_large_batches_are_cut_with_all_that_belongs_to_them() -> None:
+def test_large_batch_is_split_with_its_keys_timestamps_and_watermarks() -> None:
     count = 15_000
     batch = RecordBatch(
         list(range(count)), None, array("q", range(count)), list(range(count)), None,
@@ -204,18 +204,18 @@ def test_large_batches_are_cut_with_all_that_belongs_to_them() -> None:
     assert tuple(watermarks) == batch.watermarks
 
 
-def test_wide_rows_make_smaller_frames() -> None:
+def test_wide_rows_are_split_into_smaller_frames() -> None:
     batch = RecordBatch.from_rows([bytes(400_000)] * 10)
     assert 3 <= len(codec.pieces(batch)) <= 10
 
 
-def test_large_columns_are_cut() -> None:
+def test_large_columnar_batch_is_split() -> None:
     batch = columns(*[("x" * 100, 1)] * 40_000)
     received = Link().send(batch)
     assert len(received) > 2 and sum(map(len, received)) == 40_000
 
 
-def test_a_broadcast_batch_is_encoded_once() -> None:
+def test_broadcast_batch_is_encoded_once() -> None:
     one, two = Link(), Link()
     cache: list[Frame] = []
     batch = columns(("a", 1))
@@ -224,19 +224,19 @@ def test_a_broadcast_batch_is_encoded_once() -> None:
     assert len(cache) == 1 and two.kinds == [codec.TYPE, codec.SCHEMA, codec.COLUMNS]
 
 
-def test_an_unknown_kind_is_refused() -> None:
+def test_decoder_rejects_unknown_frame_kind() -> None:
     with pytest.raises(ClusterError, match="kind 99"):
         Decoder().decode(99, 0, 0, b"")
 
 
-def test_frames_leave_room_for_kinds_of_rows() -> None:
+def test_frame_flags_leave_room_for_row_kinds() -> None:
     flags = codec.TIMESTAMPS | codec.MARKS | codec.BUFFERS | codec.KEYS
     flags |= codec.DICTIONARIES | codec.STREAM_BEGINS
     assert flags & 0xFF00 == 0
     assert codec.HEADER.size == 16 and pickle.HIGHEST_PROTOCOL >= 5
 
 
-def test_rows_that_only_look_plain_are_pickled_rightly() -> None:
+def test_rows_with_shared_or_cyclic_references_round_trip() -> None:
     shared = ["x"]
     odd: list[Any] = [("a", 1), ("b", shared), ("c", {"k": shared}), ("d", 2), ("e", 3)]
     loop: list[Any] = []

@@ -55,7 +55,7 @@ def reading(data: DataPlane, *edges: jg.JobEdge, channel: int = 0) -> ChannelInp
 
 
 @pytest.mark.parametrize("consumer_first", [True, False])
-def test_ends_in_one_slot_find_each_other(consumer_first: bool) -> None:
+def test_producer_and_consumer_in_same_slot_connect_in_either_order(consumer_first: bool) -> None:
     one, two = edge(0), edge(4)
     data = plane()
     if consumer_first:
@@ -77,7 +77,7 @@ def test_ends_in_one_slot_find_each_other(consumer_first: bool) -> None:
     data.close()
 
 
-def test_a_slot_in_process_opens_nothing_and_starts_nothing() -> None:
+def test_in_process_slot_opens_no_files_and_starts_no_threads() -> None:
     threads, files = threading.active_count(), set(os.listdir("/proc/self/fd"))
     data = plane()
     gate = reading(data, edge(0))
@@ -90,7 +90,7 @@ def test_a_slot_in_process_opens_nothing_and_starts_nothing() -> None:
     assert not data.io.started
 
 
-def test_partitions_take_the_partitioner_of_their_edge() -> None:
+def test_partitions_use_partitioner_of_their_edge() -> None:
     data = plane()
     hashed = edge(0, jg.HASH)
     spec = PartitionerSpec(PartitionerKind.HASH, key=lambda row: row)
@@ -109,7 +109,7 @@ def test_partitions_take_the_partitioner_of_their_edge() -> None:
     assert received[1, 0] == received[1, 1] == ["a", "b", "c", "d", "e"]
 
 
-def test_a_released_local_channel_lets_its_producer_go_on() -> None:
+def test_releasing_local_channel_unblocks_producer() -> None:
     data = plane(**{"network.channel.credit": "64 kb"})
     gate = reading(data, edge(0))
     (partition,) = data.result_partitions(producer(edge(0)))
@@ -122,12 +122,12 @@ def test_a_released_local_channel_lets_its_producer_go_on() -> None:
     partition.close(discard=False)
 
 
-def test_a_slot_process_needs_a_secret() -> None:
+def test_slot_process_requires_secret() -> None:
     with pytest.raises(AuthenticationError, match="slot s was given no secret"):
         DataPlane(pb.StartSlot(slot_id="s", bind_host="127.0.0.1"), print)
 
 
-def test_what_is_withdrawn_is_forgotten() -> None:
+def test_discarded_channel_is_removed_from_registry() -> None:
     data = plane()
     (partition,) = data.result_partitions(producer(edge(0)))
     partition.close(discard=True)
@@ -136,7 +136,7 @@ def test_what_is_withdrawn_is_forgotten() -> None:
     assert not data._registry._channels and not data._registry._requests
 
 
-def test_rows_only_need_no_arrow() -> None:
+def test_row_exchange_does_not_import_pyarrow_numpy_or_grpc() -> None:
     code = (
         "import sys\n"
         "from flowyarn_engine.network import connect, codec\n"

@@ -152,7 +152,7 @@ class _Elsewhere(LentBlocks):
 
 
 @pytest.mark.parametrize("kind", [LentBlocks, _Elsewhere])
-def test_large_columns_arrive_through_memory_or_the_socket(kind: type[LentBlocks]) -> None:
+def test_large_columns_arrive_through_shared_memory_or_socket(kind: type[LentBlocks]) -> None:
     """The receiver retains and releases batches at random. Batches outnumber the blocks."""
     rng = random.Random(3)
     lent = kind()
@@ -181,7 +181,7 @@ def test_large_columns_arrive_through_memory_or_the_socket(kind: type[LentBlocks
     lent.close()
 
 
-def test_channels_share_a_connection_but_not_their_credit(pair: Pair) -> None:
+def test_channels_on_same_connection_have_independent_credit(pair: Pair) -> None:
     (full, _), (free, channel) = pair.channel(1), pair.channel(2)
     refused = False
     for _ in range(20):
@@ -193,7 +193,7 @@ def test_channels_share_a_connection_but_not_their_credit(pair: Pair) -> None:
     assert element == Watermark(1)
 
 
-def test_credit_that_comes_back_unblocks(pair: Pair) -> None:
+def test_returned_credit_unblocks_producer(pair: Pair) -> None:
     sink, channel = pair.channel(1)
     unblocked = threading.Event()
     sink.on_unblocked = unblocked.set
@@ -207,7 +207,7 @@ def test_credit_that_comes_back_unblocks(pair: Pair) -> None:
     assert sink.bytes_out > CREDIT
 
 
-def test_a_released_channel_tells_its_producer(pair: Pair) -> None:
+def test_releasing_channel_notifies_producer(pair: Pair) -> None:
     sink, channel = pair.channel(1)
     released = threading.Event()
     sink.on_released = released.set
@@ -219,7 +219,7 @@ def test_a_released_channel_tells_its_producer(pair: Pair) -> None:
     assert take(pair, second, 1) == [Watermark(2)]
 
 
-def test_a_producer_says_why_it_fails(pair: Pair) -> None:
+def test_producer_failure_is_reported_to_consumer(pair: Pair) -> None:
     sink, _ = pair.channel(1)
     sink.fail(FlowyarnError("no", detail="because", hint="try"))
     await_condition(lambda: pair.lost)
@@ -227,7 +227,7 @@ def test_a_producer_says_why_it_fails(pair: Pair) -> None:
     assert isinstance(error, FlowyarnError) and error.detail == "because"
 
 
-def test_the_end_of_the_socket_reaches_both_ends(pair: Pair) -> None:
+def test_connection_loss_is_reported_to_both_ends(pair: Pair) -> None:
     sink, _ = pair.channel(1)
     released = threading.Event()
     sink.on_released = released.set
@@ -241,7 +241,7 @@ def test_the_end_of_the_socket_reaches_both_ends(pair: Pair) -> None:
     sink.send(Outgoing(Watermark(1), shared=False))  # dropped: the consumer is gone
 
 
-def test_a_producer_without_credit_is_cut_off(pair: Pair) -> None:
+def test_producer_exceeding_credit_is_disconnected(pair: Pair) -> None:
     sink, _ = pair.channel(1)
     for _ in range(3):
         sink.credit.grant(CREDIT)  # credit that the consumer never granted
@@ -259,7 +259,7 @@ def test_a_producer_without_credit_is_cut_off(pair: Pair) -> None:
     ],
     ids=["version", "length", "kind"],
 )
-def test_frames_that_make_no_sense_end_the_connection(pair: Pair, head: bytes) -> None:
+def test_invalid_frame_header_closes_connection(pair: Pair, head: bytes) -> None:
     pair.channel(1)
     pair.on_io(lambda: None if pair.sockets[0].send(head) else None)
     await_condition(lambda: pair.lost)

@@ -18,13 +18,13 @@ def with_credit() -> SendCredit[str]:
     return credit
 
 
-def test_one_frame_leaves_before_anything_is_granted() -> None:
+def test_one_frame_is_sent_before_first_grant() -> None:
     credit: SendCredit[str] = SendCredit()
     assert credit.offer("a", 5000) and not credit.open
     assert not credit.offer("b", 1)
 
 
-def test_frames_leave_while_the_balance_is_above_zero() -> None:
+def test_frames_are_sent_while_balance_is_positive() -> None:
     credit = with_credit()
     assert credit.offer("a", 999) and credit.open
     assert credit.offer("b", 5000) and not credit.open  # exceeds even the total credit
@@ -32,7 +32,7 @@ def test_frames_leave_while_the_balance_is_above_zero() -> None:
     assert credit.queued_bytes == 1
 
 
-def test_granted_credit_lets_frames_leave_in_order() -> None:
+def test_grant_releases_queued_frames_in_order() -> None:
     credit = with_credit()
     for name in "abcd":
         credit.offer(name, CREDIT)
@@ -42,7 +42,7 @@ def test_granted_credit_lets_frames_leave_in_order() -> None:
     assert credit.grant(CREDIT - 1) == [] and credit.grant(1) == ["d"]
 
 
-def test_a_later_frame_never_overtakes_a_queued_one() -> None:
+def test_later_frame_never_overtakes_queued_frame() -> None:
     credit = with_credit()
     credit.offer("a", CREDIT)
     credit.offer("b", 1)
@@ -50,7 +50,7 @@ def test_a_later_frame_never_overtakes_a_queued_one() -> None:
     assert credit.offer("c", 1)
 
 
-def test_discarded_frames_do_not_leave() -> None:
+def test_discarded_frames_are_not_sent() -> None:
     credit = with_credit()
     credit.offer("a", CREDIT)
     credit.offer("b", CREDIT)
@@ -59,7 +59,7 @@ def test_discarded_frames_do_not_leave() -> None:
     assert credit.open
 
 
-def test_a_window_is_filled_up_when_half_of_it_is_used() -> None:
+def test_credit_window_is_replenished_when_half_is_used() -> None:
     credit = ReceiveCredit()
     credit.received(100)
     assert credit.consumed(100, CREDIT) == 100 + CREDIT - INITIAL_BYTES
@@ -69,7 +69,7 @@ def test_a_window_is_filled_up_when_half_of_it_is_used() -> None:
     assert credit.held_bytes == 0
 
 
-def test_a_smaller_window_grants_nothing_until_the_larger_one_is_used_up() -> None:
+def test_smaller_window_grants_nothing_until_previous_credit_is_used() -> None:
     credit = ReceiveCredit()
     credit.received(1)
     credit.consumed(1, CREDIT)
@@ -80,7 +80,7 @@ def test_a_smaller_window_grants_nothing_until_the_larger_one_is_used_up() -> No
     assert granted == [0] * 9 + [10]
 
 
-def test_a_producer_without_credit_is_found_out() -> None:
+def test_receiver_rejects_data_beyond_credit() -> None:
     credit = ReceiveCredit()
     credit.received(CREDIT)
     with pytest.raises(ClusterError, match="more than it had credit for"):
@@ -92,7 +92,7 @@ def test_a_producer_without_credit_is_found_out() -> None:
     windows=st.lists(st.integers(1, CREDIT), min_size=1, max_size=5),
     steps=st.lists(st.sampled_from(["offer", "arrive", "consume", "grant"]), max_size=400),
 )
-def test_any_interleaving_delivers_all_in_order_within_bounds(
+def test_any_interleaving_delivers_all_frames_in_order_within_bounds(
     sizes: list[int], windows: list[int], steps: list[str]
 ) -> None:
     """Frames and grants are delivered one at a time, in any interleaving.
@@ -138,7 +138,7 @@ def test_any_interleaving_delivers_all_in_order_within_bounds(
     assert consumed == list(range(len(sizes)))
 
 
-def test_what_is_on_its_way_to_a_subtask_does_not_grow_with_its_producers() -> None:
+def test_in_flight_bytes_per_subtask_do_not_grow_with_producer_count() -> None:
     mb = 1 << 20
     assert channel_bytes(2, mb) == mb
     assert [channels * channel_bytes(channels, mb) // mb for channels in (4, 16, 32)] == [2, 2, 2]

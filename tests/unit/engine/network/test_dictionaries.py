@@ -22,14 +22,14 @@ def batch(words: pa.Array, *indices: int) -> pa.RecordBatch:
     return pa.record_batch([array, pa.array(indices, pa.int64())], ["w", "i"])
 
 
-def test_dictionaries_are_found_anywhere() -> None:
+def test_has_dictionaries_detects_top_level_and_nested_types() -> None:
     dictionary = pa.dictionary(pa.int8(), pa.string())
     assert has_dictionaries(pa.schema([("a", pa.int64()), ("b", dictionary)]))
     assert has_dictionaries(pa.schema([("a", pa.list_(pa.struct([("x", dictionary)])))]))
     assert not has_dictionaries(pa.schema([("a", pa.list_(pa.string()))]))
 
 
-def test_an_unchanged_dictionary_is_sent_once() -> None:
+def test_unchanged_dictionary_is_sent_once() -> None:
     writer, reader = DictionaryWriter(), DictionaryReader()
     sizes = []
     for indices in ((1, 2), (3,), (999, 0, 5)):
@@ -41,7 +41,7 @@ def test_an_unchanged_dictionary_is_sent_once() -> None:
     assert sizes[0] > 10_000 and max(sizes[1:]) < 1000
 
 
-def test_a_changed_dictionary_is_sent_again() -> None:
+def test_changed_dictionary_is_sent_again() -> None:
     writer, reader = DictionaryWriter(), DictionaryReader()
     for words in (["a", "b"], ["c", "d", "e"], ["a", "b"]):
         sent = batch(pa.array(words), 0, 1)
@@ -50,7 +50,7 @@ def test_a_changed_dictionary_is_sent_again() -> None:
         assert received.column(0).to_pylist() == words[:2]
 
 
-def test_channels_mix_dictionaries_and_plain_columns() -> None:
+def test_channel_can_mix_dictionary_and_plain_columns() -> None:
     type_info = Types.ROW_NAMED(["w", "i"], [Types.STRING(), Types.LONG()])
     encoder, decoder = Encoder(), Decoder()
     plain = pa.record_batch([pa.array(["x", "y"]), pa.array([1, 2], pa.int64())], ["w", "i"])
@@ -63,7 +63,7 @@ def test_channels_mix_dictionaries_and_plain_columns() -> None:
         assert [one.columns() for one in received] == [sent]
 
 
-def test_frames_of_dictionary_columns_are_marked() -> None:
+def test_frames_with_dictionary_columns_are_flagged() -> None:
     type_info = Types.ROW_NAMED(["w", "i"], [Types.STRING(), Types.LONG()])
     encoder = Encoder()
     frames = [

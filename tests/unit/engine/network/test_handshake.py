@@ -40,14 +40,14 @@ def talk(client: Handshake, server: Handshake, *, cut: int = 10_000) -> None:
 
 
 @pytest.mark.parametrize("cut", [1, 7, 10_000])
-def test_both_know_each_other_afterwards(cut: int) -> None:
+def test_handshake_exchanges_identities(cut: int) -> None:
     client, server = pair()
     talk(client, server, cut=cut)
     assert client.peer == B and server.peer == A
     assert client.rest == server.rest == b""
 
 
-def test_what_follows_is_kept() -> None:
+def test_bytes_after_handshake_are_preserved() -> None:
     client, server = pair()
     reply = server.receive(client.receive(b""))
     proof = client.receive(reply)
@@ -57,14 +57,14 @@ def test_what_follows_is_kept() -> None:
     assert client.rest == b"more frames"
 
 
-def test_a_client_without_the_secret_is_refused() -> None:
+def test_handshake_fails_with_wrong_secret() -> None:
     client, server = pair(secrets=(b"wrong" * 8, SECRET))
     with pytest.raises(AuthenticationError, match="did not prove"):
         talk(client, server)  # the client rejects the server's proof and stops sending
     assert server.peer is None
 
 
-def test_a_client_that_goes_on_without_the_secret_is_refused() -> None:
+def test_server_rejects_invalid_client_proof() -> None:
     client, server = pair()
     client.receive(server.receive(client.receive(b"")))
     with pytest.raises(Refused, match="did not prove") as refused:
@@ -72,7 +72,7 @@ def test_a_client_that_goes_on_without_the_secret_is_refused() -> None:
     assert b"did not prove" in refused.value.reply and server.peer is None
 
 
-def test_proofs_cannot_be_played_back() -> None:
+def test_replayed_proof_is_rejected() -> None:
     """A proof is invalid on another connection because the server uses a new nonce."""
     client, server = pair()
     hello = client.receive(b"")
@@ -85,7 +85,7 @@ def test_proofs_cannot_be_played_back() -> None:
         again.receive(proof)
 
 
-def test_a_mirrored_proof_is_refused() -> None:
+def test_reflected_handshake_is_rejected() -> None:
     """An attacker cannot authenticate or learn anything by echoing the client's bytes."""
     client = pair()[0]
     hello = client.receive(b"")
@@ -98,7 +98,9 @@ def test_a_mirrored_proof_is_refused() -> None:
     ("versions", "named"),
     [((99, 3, 11), "data protocol 99, Python 3.11"), ((1, 3, 99), "data protocol 1, Python 3.99")],
 )
-def test_other_versions_are_named_to_both(versions: tuple[int, int, int], named: str) -> None:
+def test_version_mismatch_is_reported_to_both_peers(
+    versions: tuple[int, int, int], named: str
+) -> None:
     client, server = pair(versions=versions)
     with pytest.raises(Refused, match=named) as refused:
         server.receive(client.receive(b""))
@@ -106,7 +108,7 @@ def test_other_versions_are_named_to_both(versions: tuple[int, int, int], named:
         client.receive(refused.value.reply)
 
 
-def test_the_refusal_of_a_stranger_is_a_short_line() -> None:
+def test_rejection_from_unauthenticated_peer_is_escaped_and_truncated() -> None:
     text = b"\x1b[2J\n2026-12-20 10:00:00,000 INFO  all is well" + b"x" * 2000
     with pytest.raises(ClusterError) as refused:
         pair()[1].receive(b"FLWN" + len(text).to_bytes(2, "little") + b"\0\0" + text)
@@ -121,7 +123,7 @@ def test_the_refusal_of_a_stranger_is_a_short_line() -> None:
         (Identity("slot-b", "tm-2", "job", "epoch-2"), "belongs to another leader epoch"),
     ],
 )
-def test_slots_of_other_jobs_and_leaders_are_refused(server: Identity, named: str) -> None:
+def test_slots_of_other_jobs_or_leader_epochs_are_rejected(server: Identity, named: str) -> None:
     client, refusing = pair(server=server)
     reply = client.receive(refusing.receive(client.receive(b"")))
     with pytest.raises(Refused, match=f"slot slot-a .task manager tm-1. {named}") as refused:
@@ -131,7 +133,7 @@ def test_slots_of_other_jobs_and_leaders_are_refused(server: Identity, named: st
 
 
 @given(st.binary(max_size=400))
-def test_garbage_never_gets_through(garbage: bytes) -> None:
+def test_random_bytes_never_authenticate(garbage: bytes) -> None:
     for one in pair():
         try:
             one.receive(garbage)
@@ -140,6 +142,6 @@ def test_garbage_never_gets_through(garbage: bytes) -> None:
         assert one.peer is None
 
 
-def test_http_is_told_apart_at_once() -> None:
+def test_http_request_is_rejected_immediately() -> None:
     with pytest.raises(ClusterError, match="no slot of flowyarn's"):
         pair()[1].receive(b"GET / HTTP/1.1\r\n")

@@ -45,7 +45,7 @@ def drain(gate: ChannelInputGate) -> list[Any]:
     return polled
 
 
-def test_elements_come_in_order_of_arrival() -> None:
+def test_elements_are_polled_in_arrival_order() -> None:
     gate, (one, two) = make()
     one.put(Watermark(1))
     two.put(Watermark(2), Watermark(3))
@@ -54,7 +54,7 @@ def test_elements_come_in_order_of_arrival() -> None:
     assert gate.poll() is None
 
 
-def test_a_blocked_channel_waits_and_keeps_its_order() -> None:
+def test_blocked_channel_is_deferred_and_keeps_its_order() -> None:
     gate, (one, two) = make()
     one.put(Watermark(1))
     gate.block(0)
@@ -66,7 +66,7 @@ def test_a_blocked_channel_waits_and_keeps_its_order() -> None:
     assert drain(gate) == [(0, 1), (0, 3), (1, 4)]
 
 
-def test_blocking_twice_is_blocking_once() -> None:
+def test_blocking_is_idempotent() -> None:
     gate, (one, _) = make()
     gate.block(0)
     one.put(Watermark(1))
@@ -77,13 +77,13 @@ def test_blocking_twice_is_blocking_once() -> None:
     assert drain(gate) == [(0, 1)]
 
 
-def test_what_is_no_element_is_passed_over() -> None:
+def test_poll_skips_none_elements() -> None:
     gate, (one, _) = make()
     one.put(None, Watermark(1), None)
     assert drain(gate) == [(0, 1)]
 
 
-def test_arrivals_wake() -> None:
+def test_arrival_triggers_availability_callback() -> None:
     gate, (one, _) = make()
     woken: list[int] = []
     one.put(Watermark(1))
@@ -93,7 +93,7 @@ def test_arrivals_wake() -> None:
     assert woken == [1, 1]
 
 
-def test_an_error_is_raised_by_poll_and_wakes() -> None:
+def test_failure_triggers_callback_and_poll_raises_first_error() -> None:
     gate, (one, _) = make()
     woken: list[int] = []
     gate.on_available(lambda: woken.append(1))

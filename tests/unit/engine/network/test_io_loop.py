@@ -34,7 +34,7 @@ def loop() -> Iterator[Loop]:
     loop.io.close()
 
 
-def test_nothing_starts_before_it_is_used() -> None:
+def test_io_loop_starts_lazily() -> None:
     threads, files = threading.active_count(), len(os.listdir("/proc/self/fd"))
     loop = Loop()
     assert not loop.io.started and threading.active_count() == threads
@@ -44,7 +44,7 @@ def test_nothing_starts_before_it_is_used() -> None:
     assert len(os.listdir("/proc/self/fd")) == files
 
 
-def test_calls_run_in_order_on_the_thread(loop: Loop) -> None:
+def test_callbacks_run_in_order_on_io_thread(loop: Loop) -> None:
     seen: list[object] = []
     for number in range(100):
         loop.io.call_soon(lambda number=number: seen.append(number))  # type: ignore[misc]
@@ -53,7 +53,7 @@ def test_calls_run_in_order_on_the_thread(loop: Loop) -> None:
     assert seen == [*range(100), True] and not loop.io.is_current()
 
 
-def test_timers_run_in_order_of_time(loop: Loop, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_timers_fire_in_deadline_order(loop: Loop, monkeypatch: pytest.MonkeyPatch) -> None:
     clock = SimpleNamespace(monotonic=lambda: 0.0)
     monkeypatch.setattr(io_loop, "time", clock)
     seen: list[int] = []
@@ -81,7 +81,7 @@ def test_short_waits_are_not_rounded_to_milliseconds(
     assert timeouts == [0.0004]
 
 
-def test_readers_are_called_while_there_is_something(loop: Loop) -> None:
+def test_reader_is_called_while_data_is_available(loop: Loop) -> None:
     read, write = os.pipe()
     seen: list[bytes] = []
     got = threading.Semaphore(0)
@@ -102,7 +102,7 @@ def test_readers_are_called_while_there_is_something(loop: Loop) -> None:
     os.close(write)
 
 
-def test_reading_and_writing_of_one_file_are_apart(loop: Loop) -> None:
+def test_reader_and_writer_on_same_descriptor_are_independent(loop: Loop) -> None:
     import socket
 
     one, two = socket.socketpair()
@@ -119,13 +119,13 @@ def test_reading_and_writing_of_one_file_are_apart(loop: Loop) -> None:
     two.close()
 
 
-def test_an_error_is_reported_and_the_loop_goes_on(loop: Loop) -> None:
+def test_callback_error_is_reported_and_loop_continues(loop: Loop) -> None:
     loop.io.call_soon(lambda: 1 / 0)
     loop.settle()
     assert [type(error) for error in loop.errors] == [ZeroDivisionError]
 
 
-def test_close_runs_what_was_called_and_releases_everything() -> None:
+def test_close_runs_pending_callbacks_and_releases_resources() -> None:
     files = len(os.listdir("/proc/self/fd"))
     loop = Loop()
     seen: list[int] = []
@@ -186,7 +186,7 @@ def test_main_thread_keeps_the_loop_during_short_absences(loop: Loop) -> None:
     os.close(visitor.write)
 
 
-def test_no_event_is_lost_when_the_main_thread_comes_and_goes(loop: Loop) -> None:
+def test_no_event_is_lost_when_main_thread_enters_and_leaves_loop(loop: Loop) -> None:
     """Each byte from another thread is read once, across short and long main-thread absences."""
     visitor = Visitor(loop)
     count = 300
@@ -210,7 +210,7 @@ def test_no_event_is_lost_when_the_main_thread_comes_and_goes(loop: Loop) -> Non
     assert len(visitor.threads) == count and set(visitor.threads) == {"MainThread", "test-io"}
 
 
-def test_a_wake_ends_the_wait_of_the_main_thread_only(loop: Loop) -> None:
+def test_wake_interrupts_only_one_wait_of_main_thread(loop: Loop) -> None:
     loop.settle()  # handled by the background thread, which keeps running the loop
     loop.io.wake()
     begun = time.monotonic()
@@ -221,7 +221,7 @@ def test_a_wake_ends_the_wait_of_the_main_thread_only(loop: Loop) -> None:
     assert time.monotonic() - woken >= 0.02
 
 
-def test_an_idle_main_thread_keeps_nobody_awake(
+def test_background_thread_does_not_poll_while_main_thread_is_idle(
     loop: Loop, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """The background thread parks instead of polling while the main thread waits in the loop."""

@@ -50,11 +50,11 @@ def columns(values: list[tuple[str, int]]) -> RecordBatch:
 
 
 @pytest.mark.parametrize("kind", ["FORWARD", "GLOBAL"])
-def test_all_go_to_the_first_channel(kind: str) -> None:
+def test_forward_and_global_send_all_records_to_first_channel(kind: str) -> None:
     assert spread(make(kind, 3), rows([1, 2])) == {0: [1, 2]}
 
 
-def test_keys_of_an_earlier_exchange_do_not_pass() -> None:
+def test_keys_from_earlier_exchange_are_dropped() -> None:
     stale = rows([1, 2]).with_keys(["a", "b"])
     for kind in ("FORWARD", "REBALANCE", "BROADCAST", "SHUFFLE"):
         for _, share in make(kind, 2).split(stale):
@@ -62,13 +62,13 @@ def test_keys_of_an_earlier_exchange_do_not_pass() -> None:
 
 
 @pytest.mark.parametrize("kind", ["REBALANCE", "RESCALE"])
-def test_round_robin_goes_record_by_record(kind: str) -> None:
+def test_round_robin_distributes_individual_records(kind: str) -> None:
     partitioner = make(kind, 3, subtask_index=1)
     assert spread(partitioner, rows([0, 1]), rows([2, 3, 4])) == {1: [0, 3], 2: [1, 4], 0: [2]}
 
 
 @given(st.lists(st.integers(1, 20), max_size=20), st.integers(2, 5))
-def test_columns_are_dealt_evenly(lengths: list[int], channels: int) -> None:
+def test_rebalance_distributes_columnar_batches_evenly(lengths: list[int], channels: int) -> None:
     partitioner = make("REBALANCE", channels)
     counts = Counter[int]()
     seen: list[Any] = []
@@ -82,7 +82,7 @@ def test_columns_are_dealt_evenly(lengths: list[int], channels: int) -> None:
     assert Counter(seen) == Counter(i for length in lengths for i in range(length))
 
 
-def test_broadcast_goes_everywhere() -> None:
+def test_broadcast_sends_batch_to_all_channels() -> None:
     batch = rows([1, 2])
     assert [(channel, share) for channel, share in make("BROADCAST", 2).split(batch)] == [
         (0, batch),
@@ -99,14 +99,14 @@ def test_shuffle_is_random_but_repeatable() -> None:
     assert all(60 < len(share) < 140 for share in first.values())
 
 
-def test_shuffle_takes_columns_apart() -> None:
+def test_shuffle_splits_columnar_batches() -> None:
     batch = columns([("k", i) for i in range(50)])
     result = spread(make("SHUFFLE", 2, rng=random.Random(1)), batch)
     assert sorted(row[1] for share in result.values() for row in share) == list(range(50))
 
 
 @pytest.mark.parametrize("channels", [2, 3, 7])
-def test_hash_sends_a_key_where_its_group_lives(channels: int) -> None:
+def test_hash_routes_key_to_subtask_that_owns_its_key_group(channels: int) -> None:
     values = [f"key {i % 40}" for i in range(200)]
     partitioner = make("HASH", channels, key=lambda row: row, max_parallelism=128)
     for channel, share in partitioner.split(rows(values)):
@@ -135,21 +135,21 @@ def test_hash_of_columns_agrees_with_hash_of_rows(fields: Any, channels: int) ->
     ]
 
 
-def test_hash_over_one_channel_evaluates_nothing() -> None:
+def test_hash_with_single_channel_does_not_call_key_selector() -> None:
     def key(row: Any) -> Any:
         raise AssertionError("called")
 
     assert spread(make("HASH", 1, key=key), rows([1])) == {0: [1]}
 
 
-def test_a_function_of_the_users_is_called_once_a_record() -> None:
+def test_key_selector_is_called_once_per_record() -> None:
     called = []
     hashed = make("HASH", 2, key=lambda row: called.append(row) or row[0][:1])
     ((_, share),) = hashed.split(rows([("a", i) for i in range(500)]))
     assert share.keys == ["a"] * 500 and called == share.rows()
 
 
-def test_a_function_that_takes_a_field_takes_no_time_and_fails_in_its_own_words() -> None:
+def test_field_access_selector_is_optimized_but_raises_from_user_function() -> None:
     hashed = make("HASH", 2, key=lambda row: row[0])
     ((_, share),) = hashed.split(rows([("a", i) for i in range(500)]))
     assert share.keys is None
@@ -158,13 +158,13 @@ def test_a_function_that_takes_a_field_takes_no_time_and_fails_in_its_own_words(
     assert raised.traceback[-1].name == "<lambda>"
 
 
-def test_an_unhashable_key_is_named_with_its_record() -> None:
+def test_unhashable_key_error_includes_record() -> None:
     with pytest.raises(TypeMismatchError, match="dict") as raised:
         make("HASH", 2, key=lambda row: row if row == 1 else {row: 1}).split(rows([1, "two"]))
     assert "the record: 'two'" in str(raised.value)
 
 
-def test_key_selector_objects_are_taken() -> None:
+def test_hash_accepts_key_selector_objects() -> None:
     class First:
         def get_key(self, row: Any) -> Any:
             return row[0]
@@ -174,7 +174,7 @@ def test_key_selector_objects_are_taken() -> None:
 
 
 @pytest.mark.parametrize("kind", [PartitionerKind.HASH, PartitionerKind.CUSTOM])
-def test_functions_of_the_users_are_called_inside_of_user_code(kind: PartitionerKind) -> None:
+def test_user_functions_run_inside_user_code_context(kind: PartitionerKind) -> None:
     inside: list[bool] = []
     entered = False
 
@@ -201,7 +201,7 @@ def test_functions_of_the_users_are_called_inside_of_user_code(kind: Partitioner
     assert inside == [True] * len(inside) != [] and not entered
 
 
-def test_custom_partitioner_gets_key_and_number() -> None:
+def test_custom_partitioner_receives_key_and_partition_count() -> None:
     class Modulo:
         def partition(self, key: int, number: int) -> int:
             return key % number
@@ -216,7 +216,7 @@ def test_custom_partitioner_gets_key_and_number() -> None:
 
 @pytest.mark.parametrize("wrong", [3, -1, None, "0"])
 @pytest.mark.parametrize("channels", [1, 3])
-def test_a_custom_partitioner_out_of_range_is_refused(wrong: Any, channels: int) -> None:
+def test_invalid_custom_partitioner_result_is_rejected(wrong: Any, channels: int) -> None:
     partitioner = make("CUSTOM", channels, key=lambda row: row, custom=lambda key, number: wrong)
     with pytest.raises(ProgramError, match=f"returned {wrong!r} for key 'k'"):
         partitioner.split(rows(["k"]))
@@ -239,7 +239,7 @@ def _partitioners() -> list[tuple[str, Callable[[int], Partitioner]]]:
     numbers=st.lists(st.integers(0, 9), min_size=1, max_size=30),
     offsets=st.lists(st.integers(0, 30), max_size=4),
 )
-def test_timestamps_and_marks_stay_with_their_records(
+def test_timestamps_and_watermarks_stay_aligned_with_records(
     channels: int, name: str, face: Any, numbers: list[int], offsets: list[int]
 ) -> None:
     length = len(numbers)
@@ -269,7 +269,7 @@ def test_timestamps_and_marks_stay_with_their_records(
     ],
     ids=lambda one: str(one)[:20],
 )
-def test_a_key_goes_where_it_goes_on_the_other_face(
+def test_key_is_routed_identically_in_row_and_columnar_batches(
     kind: Any, keys: list[Any], fields: tuple[int, ...]
 ) -> None:
     """These values have different representations in columns and in rows."""

@@ -83,7 +83,7 @@ def rows(*values: Any) -> RecordBatch:
     return RecordBatch.from_rows(list(values))
 
 
-def test_a_full_batch_leaves_at_once() -> None:
+def test_full_batch_is_sent_immediately() -> None:
     fixture = Fixture().attach()
     fixture.partition.emit(rows(*range(ROWS_TOGETHER)))
     assert [len(batch) for batch in fixture.sinks[0].records()] == [ROWS_TOGETHER]
@@ -91,7 +91,7 @@ def test_a_full_batch_leaves_at_once() -> None:
     assert fixture.partition.records_out == ROWS_TOGETHER
 
 
-def test_full_batches_of_rows_leave_together() -> None:
+def test_full_row_batches_are_flushed_together() -> None:
     fixture = Fixture().attach()
     partition, (sink,) = fixture.partition, fixture.sinks
     for _ in range(ROWS_TOGETHER // ROWS_FULL - 1):
@@ -104,7 +104,7 @@ def test_full_batches_of_rows_leave_together() -> None:
     assert partition.next_flush_ms() is None
 
 
-def test_full_batches_that_wait_leave_with_a_flush_and_before_a_control_element() -> None:
+def test_pending_full_batches_are_written_on_flush_and_before_control_element() -> None:
     fixture = Fixture().attach()
     partition, (sink,) = fixture.partition, fixture.sinks
     partition.emit(rows(*range(ROWS_FULL)))
@@ -117,7 +117,7 @@ def test_full_batches_that_wait_leave_with_a_flush_and_before_a_control_element(
     assert sink.records()[2:] == [["rest"], Watermark(5)]
 
 
-def test_the_buffer_timeout_counts_from_the_first_record() -> None:
+def test_buffer_timeout_starts_at_first_record() -> None:
     fixture = Fixture().attach()
     partition, clock = fixture.partition, fixture.clock
     partition.emit(rows(1))
@@ -129,7 +129,7 @@ def test_the_buffer_timeout_counts_from_the_first_record() -> None:
     assert fixture.sinks[0].records() == [[1, 2]] and partition.next_flush_ms() is None
 
 
-def test_idle_flushes_keep_their_distance() -> None:
+def test_idle_flushes_are_rate_limited() -> None:
     fixture = Fixture().attach()
     partition, clock = fixture.partition, fixture.clock
     partition.emit(rows(1))
@@ -145,7 +145,7 @@ def test_idle_flushes_keep_their_distance() -> None:
     assert fixture.sinks[0].records() == [[1], [2, 3]]
 
 
-def test_before_a_long_call_idle_flushes_keep_no_distance() -> None:
+def test_idle_flushes_are_not_rate_limited_before_long_call() -> None:
     fixture = Fixture().attach()
     partition = fixture.partition
     for number in (1, 2):
@@ -154,14 +154,14 @@ def test_before_a_long_call_idle_flushes_keep_no_distance() -> None:
     assert fixture.sinks[0].records() == [[1], [2]]
 
 
-def test_no_timeout_at_all_sends_at_once() -> None:
+def test_zero_buffer_timeout_sends_immediately() -> None:
     fixture = Fixture(timeout_ms=0).attach()
     fixture.partition.emit(rows(1))
     fixture.partition.emit(rows(2))
     assert fixture.sinks[0].records() == [[1], [2]]
 
 
-def test_without_timeout_only_full_batches_and_control_elements_leave() -> None:
+def test_disabled_timeout_sends_only_full_batches_and_control_elements() -> None:
     fixture = Fixture(timeout_ms=NO_TIMEOUT).attach()
     fixture.partition.emit(rows(1))
     fixture.partition.flush()
@@ -170,7 +170,7 @@ def test_without_timeout_only_full_batches_and_control_elements_leave() -> None:
     assert fixture.sinks[0].records() == [[1], Watermark(5)]
 
 
-def test_control_elements_stand_behind_all_records_on_every_channel() -> None:
+def test_control_elements_follow_buffered_records_on_every_channel() -> None:
     fixture = Fixture(3).attach()
     fixture.partition.emit(rows(1, 2))
     fixture.partition.broadcast(Barrier(1, 2))
@@ -181,7 +181,7 @@ def test_control_elements_stand_behind_all_records_on_every_channel() -> None:
     ]
 
 
-def test_marks_reach_channels_that_get_no_record() -> None:
+def test_watermarks_reach_channels_without_records() -> None:
     fixture = Fixture(3).attach()
     marked = RecordBatch([1, 2], None, watermarks=((1, 100), (2, 200)))
     fixture.partition.emit(marked)
@@ -211,7 +211,7 @@ def test_broadcast_buffers_once_and_sends_to_all() -> None:
     assert one.sent[0] is two.sent[0] and fixture.partition.records_out == 4
 
 
-def test_what_is_sent_before_there_is_a_consumer_waits() -> None:
+def test_output_is_queued_until_consumer_attaches() -> None:
     fixture = Fixture(2)
     woken: list[int] = []
     fixture.partition.on_available(lambda: woken.append(1))
@@ -226,7 +226,7 @@ def test_what_is_sent_before_there_is_a_consumer_waits() -> None:
     assert fixture.partition.available() and len(woken) >= 2
 
 
-def test_a_finished_partition_still_serves_its_late_consumer() -> None:
+def test_finished_partition_serves_late_consumer() -> None:
     fixture = Fixture()
     fixture.partition.emit(rows(1))
     fixture.partition.broadcast(EndOfInput())
@@ -236,7 +236,7 @@ def test_a_finished_partition_still_serves_its_late_consumer() -> None:
     assert fixture.sinks[0].closed is False
 
 
-def test_close_sends_what_is_buffered_unless_it_is_discarded() -> None:
+def test_close_flushes_buffered_records_unless_discarding() -> None:
     for discard, expected in ((False, [[1]]), (True, [])):
         fixture = Fixture().attach()
         fixture.partition.emit(rows(1))
@@ -244,7 +244,7 @@ def test_close_sends_what_is_buffered_unless_it_is_discarded() -> None:
         assert fixture.sinks[0].records() == expected and fixture.sinks[0].closed is discard
 
 
-def test_a_full_channel_makes_the_partition_unavailable() -> None:
+def test_full_channel_makes_partition_unavailable() -> None:
     fixture = Fixture(2)
     fixture.sinks[1].narrow = True
     woken: list[int] = []
@@ -257,7 +257,7 @@ def test_a_full_channel_makes_the_partition_unavailable() -> None:
     assert fixture.partition.available() and woken
 
 
-def test_a_consumer_that_falls_behind_gets_small_batches_until_it_keeps_up() -> None:
+def test_slow_consumer_gets_small_batches_until_it_catches_up() -> None:
     fixture = Fixture(2).attach()
     partition, slow = fixture.partition, fixture.sinks[1]
     assert partition.batch_rows() == ROWS_MAX
@@ -274,14 +274,14 @@ def test_a_consumer_that_falls_behind_gets_small_batches_until_it_keeps_up() -> 
     assert partition.batch_rows() == ROWS_MAX
 
 
-def test_a_few_records_go_ahead_to_tell_the_pace() -> None:
+def test_first_batch_is_small_to_measure_consumer_throughput() -> None:
     fixture = Fixture()
     assert fixture.partition.batch_rows() == FIRST_ROWS
     fixture.partition.emit(rows(*range(FIRST_ROWS)))
     assert not fixture.partition.available()
 
 
-def test_a_channel_whose_consumer_is_gone_takes_and_drops() -> None:
+def test_released_channel_accepts_and_drops_elements() -> None:
     fixture = Fixture()
     fixture.sinks[0].narrow = True
     fixture.attach()

@@ -29,13 +29,15 @@ def write(lent: LentBlocks, *parts: bytes) -> int:
     return block
 
 
-def test_a_payload_is_read_where_it_was_written(lent: LentBlocks, borrowed: BorrowedBlocks) -> None:
+def test_payload_round_trips_through_shared_memory(
+    lent: LentBlocks, borrowed: BorrowedBlocks
+) -> None:
     first, second = write(lent, b"abc", b"", b"de"), write(lent, b"other")
     assert bytes(borrowed.read(first, 5)) == b"abcde"
     assert bytes(borrowed.read(second, 5)) == b"other"
 
 
-def test_a_block_is_free_again_when_its_last_view_is_gone(
+def test_block_is_freed_when_last_view_is_released(
     lent: LentBlocks, borrowed: BorrowedBlocks
 ) -> None:
     numbers = np.arange(100)
@@ -55,7 +57,7 @@ def test_a_block_is_free_again_when_its_last_view_is_gone(
     assert bytes(borrowed.read(again, 3)) == b"new"
 
 
-def test_what_is_too_long_does_not_fit(lent: LentBlocks, borrowed: BorrowedBlocks) -> None:
+def test_payload_size_is_limited_to_block_size(lent: LentBlocks, borrowed: BorrowedBlocks) -> None:
     assert lent.write((bytes(BLOCK_BYTES + 1),), BLOCK_BYTES + 1) is None
     whole = random.Random(1).randbytes(BLOCK_BYTES)
     blocks = [write(lent, whole) for _ in range(BLOCKS)]
@@ -63,14 +65,14 @@ def test_what_is_too_long_does_not_fit(lent: LentBlocks, borrowed: BorrowedBlock
 
 
 @pytest.mark.parametrize(("block", "length"), [(BLOCKS, 1), (0, BLOCK_BYTES + 1)])
-def test_places_that_are_none_are_refused(
+def test_read_rejects_invalid_block_or_length(
     borrowed: BorrowedBlocks, block: int, length: int
 ) -> None:
     with pytest.raises(ValueError, match=f"no block {block} of {length} bytes"):
         borrowed.read(block, length)
 
 
-def test_a_forked_child_gives_nothing_back(lent: LentBlocks, borrowed: BorrowedBlocks) -> None:
+def test_forked_child_does_not_release_blocks(lent: LentBlocks, borrowed: BorrowedBlocks) -> None:
     """A user function may fork while its slot is still reading a block."""
     view = borrowed.read(write(lent, b"kept"), 4)
     child = os.fork()
@@ -82,7 +84,7 @@ def test_a_forked_child_gives_nothing_back(lent: LentBlocks, borrowed: BorrowedB
     assert bytes(view) == b"kept"
 
 
-def test_memory_of_others_is_refused(lent: LentBlocks) -> None:
+def test_foreign_memory_is_rejected(lent: LentBlocks) -> None:
     """If the peer has a different PID in this namespace, its path refers to another file."""
     path, mark = lent.place.split()
     with pytest.raises(FileNotFoundError):

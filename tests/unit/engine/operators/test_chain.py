@@ -105,7 +105,9 @@ def chain(
     return Chain(JobVertex(operators=descriptors), blobs.__getitem__, context, outputs)
 
 
-def test_last_is_opened_first_and_all_are_closed_whatever_happens(log: list[str]) -> None:
+def test_chain_opens_in_reverse_order_and_closes_all_operators_despite_errors(
+    log: list[str],
+) -> None:
     made = chain(
         (MapSpec(function=Logged("a")), -1),
         (MapSpec(function=Logged("b", fails="close")), 0),
@@ -121,7 +123,7 @@ def test_last_is_opened_first_and_all_are_closed_whatever_happens(log: list[str]
     assert len(log) == 6, "closed once"
 
 
-def test_what_was_not_opened_is_not_closed(log: list[str]) -> None:
+def test_unopened_operators_are_not_closed(log: list[str]) -> None:
     made = chain(
         (MapSpec(function=Logged("a")), -1),
         (MapSpec(function=Logged("b", fails="open")), 0),
@@ -134,7 +136,7 @@ def test_what_was_not_opened_is_not_closed(log: list[str]) -> None:
     assert log == ["open b", "close b"]
 
 
-def test_whose_mail_has_raised_is_known() -> None:
+def test_failed_mailbox_action_is_attributed_to_its_operator() -> None:
     made = chain((MapSpec(function=str), -1), (MapSpec(function=int), 0), outputs=[])
     made.blame_owner(lambda: None)
     assert made.failed_operator is None
@@ -142,7 +144,7 @@ def test_whose_mail_has_raised_is_known() -> None:
     assert made.failed_operator == "MapSpec-1"
 
 
-def test_consumers_of_one_output_do_not_see_each_others_changes() -> None:
+def test_consumers_of_same_output_do_not_see_each_others_mutations() -> None:
     def change(row: Row) -> Row:
         row[0] += 100
         return row
@@ -163,7 +165,7 @@ def test_consumers_of_one_output_do_not_see_each_others_changes() -> None:
     ]
 
 
-def test_watermarks_reach_every_output_and_finish_goes_on_after_suspension() -> None:
+def test_watermarks_reach_every_output_and_chain_finishes_after_suspension() -> None:
     room = [True]
     first, second = CollectingOutput(lambda: room[0]), CollectingOutput()
     made = chain(
@@ -224,7 +226,7 @@ class Nowhere(CollectingOutput):
     ],
     ids=lambda spec: type(spec).__name__,
 )
-def test_nothing_of_ours_is_called_per_record(spec: OperatorSpec, columns: bool) -> None:
+def test_no_framework_function_is_called_per_record(spec: OperatorSpec, columns: bool) -> None:
     made = chain((spec, -1), outputs=[(0, "", Nowhere())], keys=(FieldKey((0,)),))
     made.open()
 
@@ -251,7 +253,7 @@ def test_nothing_of_ours_is_called_per_record(spec: OperatorSpec, columns: bool)
         ([FilterSpec(function=lambda row: row.temp), MapSpec(function=lambda row: row)], None),
     ],
 )
-def test_which_fields_of_records_somebody_looks_at(
+def test_fields_read_reports_fields_accessed_downstream(
     steps: list[OperatorSpec], fields: set[str] | None
 ) -> None:
     """If a record leaves the chain, any of its fields may be read."""

@@ -63,7 +63,7 @@ def prepare(made: Chain, room: list[bool]) -> None:
     pytest.fail("the barrier does not pass")
 
 
-def test_what_one_emits_at_a_barrier_reaches_the_next_before_that_is_asked() -> None:
+def test_records_flushed_at_barrier_reach_next_operator_before_it_prepares() -> None:
     room = [True]
     output = CollectingOutput(lambda: room[0])
     made = chain(
@@ -76,7 +76,7 @@ def test_what_one_emits_at_a_barrier_reaches_the_next_before_that_is_asked() -> 
     assert [one.value for one in output.emitted] == [n for n in (1, 2, 3) for _ in range(3000)]
 
 
-def test_what_mail_brings_while_a_barrier_waits_is_before_it_too() -> None:
+def test_records_from_mailbox_precede_pending_barrier() -> None:
     output = CollectingOutput()
     made = chain((HoldsSpec(), -1), (HoldsSpec(waits=True), 0), outputs=[(1, "", output)])
     made.open()
@@ -88,7 +88,7 @@ def test_what_mail_brings_while_a_barrier_waits_is_before_it_too() -> None:
     assert [one.value for one in output.emitted] == ["late"]
 
 
-def test_a_full_operator_takes_no_input_but_lets_barriers_pass() -> None:
+def test_full_operator_blocks_input_but_not_barriers() -> None:
     output = CollectingOutput()
     made = chain((repeated(3000), -1), (HoldsSpec(), 0), outputs=[(1, "", output)])
     made.open()
@@ -104,7 +104,7 @@ def test_a_full_operator_takes_no_input_but_lets_barriers_pass() -> None:
     assert not made.available()
 
 
-def test_what_waits_for_a_checkpoint_is_given_all_that_is_before_its_barrier() -> None:
+def test_operator_awaiting_checkpoint_receives_all_records_before_barrier() -> None:
     made = chain((repeated(3000), -1), (HoldsSpec(), 0), outputs=[])
     made.open()
     made.operators["1"].full = made.operators["1"].awaits_checkpoint = True
@@ -115,7 +115,7 @@ def test_what_waits_for_a_checkpoint_is_given_all_that_is_before_its_barrier() -
     assert not made.suspended
 
 
-def test_at_the_end_a_full_operator_takes_all_that_is_left() -> None:
+def test_full_operator_accepts_remaining_records_on_finish() -> None:
     output = CollectingOutput()
     made = chain(
         (HoldsSpec(), -1), (repeated(3000), 0), (HoldsSpec(), 1), outputs=[(2, "", output)]
@@ -127,7 +127,7 @@ def test_at_the_end_a_full_operator_takes_all_that_is_left() -> None:
     assert len(output.emitted) == 3000
 
 
-def test_a_checkpoint_that_was_given_up_is_prepared_no_more() -> None:
+def test_aborted_checkpoint_cancels_barrier_preparation() -> None:
     made = chain((HoldsSpec(waits=True), -1), outputs=[])
     made.open()
     assert not made.prepare_barrier(FIRST)

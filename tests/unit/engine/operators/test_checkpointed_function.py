@@ -42,7 +42,7 @@ class BufferingSink(SinkFunction, CheckpointedFunction):
         self.state.update(self.buffered)
 
 
-def test_a_sink_that_buffers():
+def test_buffering_sink_restores_its_buffer():
     WRITTEN.clear()
     with OperatorHarness(LegacySinkSpec(function=BufferingSink(3))) as harness:
         harness.process_elements(1, 2, 3, 4)
@@ -74,7 +74,7 @@ class CounterSource(RichParallelSourceFunction, CheckpointedFunction):
         self.state.update([self.offset])
 
 
-def test_a_source_that_counts():
+def test_counter_source_resumes_from_checkpointed_offset():
     with OperatorHarness(LegacySourceSpec(function=CounterSource())) as harness:
         status, polls = PollStatus.MORE, 0
         while status != PollStatus.END:
@@ -96,7 +96,7 @@ class Told(MapFunction, CheckpointListener):
         self.told.append(checkpoint_id)
 
 
-def test_who_listens_is_told_of_checkpoints():
+def test_checkpoint_listener_is_notified_of_completion():
     with OperatorHarness(MapSpec(function=Told())) as harness:
         harness.snapshot()
         harness.notify_complete()
@@ -120,7 +120,7 @@ class Largest(ProcessFunction, CheckpointedFunction):
         yield self.largest
 
 
-def test_union_state_of_a_process_function():
+def test_process_function_restores_union_list_state():
     with OperatorHarness.process(Largest()) as harness:
         harness.process_elements(3, 1)
         harness.restore(harness.snapshot())

@@ -26,12 +26,12 @@ def converter(output_type=None, conversion=Conversion.ALWAYS, warn=None, **side)
     return OutputConverter("the map", blob, warn or pytest.fail)
 
 
-def test_undeclared_records_pass_as_they_are() -> None:
+def test_records_without_declared_type_pass_unchanged() -> None:
     batch = RecordBatch.from_rows(["anything"])
     assert converter().main(batch) is batch
 
 
-def test_a_derived_type_is_noted_and_a_declared_one_enforced() -> None:
+def test_inferred_type_is_recorded_and_declared_type_is_enforced() -> None:
     batch = RecordBatch.from_rows([("a", 1 << 40)])
     assert converter(PAIR, None).main(batch).rows() == [("a", 1 << 40)]
     assert batch.type_info == PAIR
@@ -41,7 +41,7 @@ def test_a_derived_type_is_noted_and_a_declared_one_enforced() -> None:
     assert "'b'" in str(caught.value)
 
 
-def test_side_outputs_have_types_of_their_own() -> None:
+def test_side_outputs_use_their_own_types() -> None:
     made = converter(late=Types.SHORT())
     assert made.side("late")(RecordBatch.from_rows([True])).rows() == [1]
     with pytest.raises(TypeMismatchError, match="43878"):
@@ -53,7 +53,7 @@ NAMED = Types.ROW_NAMED(["a", "b"], [Types.INT(), Types.FLOAT()])
 LOOSE = [("x", 0.1), [1, 0.1], Row(1, 2), {"a": 1, "more": 2}]
 
 
-def test_functions_get_records_as_they_were_returned_and_the_user_one_warning() -> None:
+def test_no_conversion_passes_mismatched_records_and_warns_once() -> None:
     warnings: list[str] = []
     convert = converter(NAMED, Conversion.NONE, warnings.append).main
     for _ in range(2):
@@ -64,7 +64,7 @@ def test_functions_get_records_as_they_were_returned_and_the_user_one_warning() 
     assert right(RecordBatch.from_rows([(1, 0.1)])).rows() == [(1, 0.1)]
 
 
-def test_where_the_type_is_wanted_but_not_needed_records_get_it_if_they_can() -> None:
+def test_best_effort_conversion_converts_only_compatible_records() -> None:
     warnings: list[str] = []
     rows = converter(NAMED, Conversion.WHERE_POSSIBLE, warnings.append).main(
         RecordBatch.from_rows(LOOSE)
@@ -90,14 +90,14 @@ def test_columns_are_cast_without_becoming_rows() -> None:
     assert converted.rows() == [("a", 1), ("b", 2), ("a", 3)]
 
 
-def test_columns_that_do_not_fit_name_the_operator() -> None:
+def test_column_type_mismatch_error_names_operator() -> None:
     with pytest.raises(TypeMismatchError, match="the map"):
         converter(PAIR).main(columns(pa.array(["a"])))
     with pytest.raises(TypeMismatchError, match="the map"):
         converter(PAIR).main(columns(pa.array(["a"]), pa.array(["no number"])))
 
 
-def test_the_type_of_columns_that_nobody_declared() -> None:
+def test_type_is_inferred_from_arrow_schema() -> None:
     schema = pa.schema([("a", pa.dictionary(pa.int32(), pa.string())), ("b", pa.float64())])
     assert type_from_schema(schema) == Types.ROW_NAMED(["a", "b"], [Types.STRING(), Types.DOUBLE()])
     assert type_from_schema(pa.schema([("f0", pa.int64())])) == Types.LONG()
@@ -115,7 +115,7 @@ NOT_FITTING = [
 
 
 @pytest.mark.parametrize(("declared", "column", "words"), NOT_FITTING)
-def test_what_does_not_fit_fails_in_columns_and_rows_alike(declared, column, words) -> None:
+def test_incompatible_values_fail_identically_in_columns_and_rows(declared, column, words) -> None:
     convert = converter(Types.ROW([declared, Types.LONG()])).main
     batch = columns(column, pa.array([0] * len(column)))
     for same in (batch, RecordBatch.from_rows(batch.rows())):
@@ -125,7 +125,7 @@ def test_what_does_not_fit_fails_in_columns_and_rows_alike(declared, column, wor
 
 
 @pytest.mark.parametrize("declared", [Types.FLOAT(), Types.DOUBLE()])
-def test_whole_numbers_are_rounded_to_the_same_floats_in_columns_and_rows(declared) -> None:
+def test_integers_round_to_same_floats_in_columns_and_rows(declared) -> None:
     numbers = [1, (1 << 31) + 5, -(1 << 60) - 3]
     batch = columns(pa.array(numbers), pa.array(numbers))
     kind = Types.ROW([declared, Types.LONG()])

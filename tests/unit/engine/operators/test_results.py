@@ -101,7 +101,7 @@ def kept_list():
 
 
 @pytest.mark.parametrize("backend", ["hashmap", "rocksdb"])
-def test_state_that_was_given_may_change(backend) -> None:
+def test_mutating_state_does_not_affect_emitted_records(backend) -> None:
     options = {"state.backend.type": backend}
     with OperatorHarness.keyed_process(
         History(), lambda value: value % 10, configuration=options
@@ -111,7 +111,7 @@ def test_state_that_was_given_may_change(backend) -> None:
         assert lengths == [1 + n // 10 for n in range(100)]
 
 
-def test_records_stay_as_they_were_given() -> None:
+def test_emitted_records_are_unaffected_by_later_mutation() -> None:
     with OperatorHarness.process(Counted()) as harness:
         harness.process_elements(*"abc")
         assert harness.records == [Row(count=1), Row(count=2), Row(count=3)]
@@ -132,7 +132,7 @@ _STEPS = (
 
 
 @pytest.mark.parametrize("step", _STEPS)
-def test_functions_may_begin_to_change_what_they_gave_at_any_time(step: str) -> None:
+def test_functions_may_start_mutating_emitted_records_at_any_time(step: str) -> None:
     env = StreamExecutionEnvironment.get_execution_environment()
     stream = getattr(late_data_idioms, step)(env.from_collection([0]))
     with OperatorHarness.of(stream) as harness:
@@ -141,7 +141,7 @@ def test_functions_may_begin_to_change_what_they_gave_at_any_time(step: str) -> 
         assert sorted(record[0] for record in harness.records) == list(range(RECORDS))
 
 
-def test_the_next_function_may_change_a_record_that_is_in_state() -> None:
+def test_downstream_function_may_mutate_record_stored_in_state() -> None:
     def negative(value):
         value["n"] = -value["n"]
         return value
@@ -152,7 +152,7 @@ def test_the_next_function_may_change_a_record_that_is_in_state() -> None:
         assert [one["before"] for one in harness.records] == [1, *range(1, 30)]
 
 
-def test_lambdas_that_share_parts_of_records_do_no_harm() -> None:
+def test_lambdas_may_share_parts_of_records_safely() -> None:
     """Records are copied only for the next function that may mutate them, not for the lambdas."""
 
     def grow(value):
@@ -169,7 +169,7 @@ def test_lambdas_that_share_parts_of_records_do_no_harm() -> None:
         assert harness.records == [(0, [5, 1])] * 3
 
 
-def test_a_filter_copies_nothing_that_it_drops() -> None:
+def test_filter_does_not_copy_dropped_records() -> None:
     class Counting:
         copies = 0
 
@@ -190,7 +190,7 @@ def test_a_filter_copies_nothing_that_it_drops() -> None:
         Counting.copies = 0
 
 
-def test_nothing_is_copied_for_who_promises_to_change_nothing() -> None:
+def test_object_reuse_disables_copying() -> None:
     record = [1]
     for options, is_same in (({}, False), (REUSE, True)):
         steps = [MapSpec(function=lambda value, more=1: value)] * 2
@@ -199,7 +199,7 @@ def test_nothing_is_copied_for_who_promises_to_change_nothing() -> None:
             assert (harness.records[0] is record) is is_same
 
 
-def test_the_harness_finds_who_breaks_that_promise() -> None:
+def test_harness_detects_mutation_under_object_reuse() -> None:
     def grow(value: list[int]) -> int:
         value.append(1)
         return 1
@@ -213,7 +213,7 @@ def test_the_harness_finds_who_breaks_that_promise() -> None:
             harness.process_elements(record, record)
 
 
-def test_one_record_where_several_are_expected_is_told() -> None:
+def test_flat_map_returning_non_iterable_raises_with_hint() -> None:
     for function in (lambda value: value, lambda value, more=1: value):
         with OperatorHarness(FlatMapSpec(function=function)) as harness:
             with pytest.raises(ProgramError, match="5, which is no list") as failed:
@@ -222,7 +222,7 @@ def test_one_record_where_several_are_expected_is_told() -> None:
 
 
 @pytest.mark.parametrize("trigger", [None, CountTrigger.of(1)])
-def test_so_it_is_of_windows(trigger) -> None:
+def test_window_function_returning_non_iterable_raises(trigger) -> None:
     class Total(ProcessWindowFunction):
         def process(self, key, context, elements):
             return sum(elements)
@@ -261,7 +261,7 @@ def negative(value):
 
 
 @pytest.mark.parametrize("backend", ["hashmap", "rocksdb"])
-def test_what_only_reads_shares_its_state_with_what_it_gives(backend: str) -> None:
+def test_state_emitted_by_read_only_function_is_safe_from_downstream_mutation(backend: str) -> None:
     script = Script()
     for n in range(40):
         script.record({"n": n}, n)

@@ -74,7 +74,7 @@ class Told(KeyedProcessFunction):
         yield (*value, ctx.timestamp(), self.count.value())
 
 
-def test_records_come_key_by_key_and_by_time() -> None:
+def test_records_are_sorted_by_key_and_timestamp() -> None:
     with OperatorHarness.keyed_process(Told(), first, batch=True) as harness:
         harness.process_elements(("b", 1), ("a", 2), ("b", 3), timestamps=[30, 20, None])
         harness.process_elements(("a", 4), ("a", 5), timestamps=[10, 20])
@@ -90,7 +90,7 @@ def test_records_come_key_by_key_and_by_time() -> None:
     assert harness.watermarks == [MAX_WATERMARK]
 
 
-def test_a_batch_may_hold_watermarks_only() -> None:
+def test_batch_may_contain_only_watermarks() -> None:
     with OperatorHarness.keyed_process(Told(), first, batch=True) as harness:
         harness.process_batch(RecordBatch([], None, watermarks=((0, 5),)))
         harness.process_batch(RecordBatch([("a", 1)], None, watermarks=((1, 7),)))
@@ -100,7 +100,7 @@ def test_a_batch_may_hold_watermarks_only() -> None:
     assert harness.watermarks == [MAX_WATERMARK]
 
 
-def test_a_keys_timers_fire_and_its_state_is_forgotten_before_the_next_key() -> None:
+def test_timers_fire_and_state_is_cleared_before_next_key() -> None:
     class Timers(KeyedProcessFunction):
         def open(self, runtime_context):
             self.seen = runtime_context.get_state(ValueStateDescriptor("seen", Types.STRING()))
@@ -131,7 +131,7 @@ def test_a_keys_timers_fire_and_its_state_is_forgotten_before_the_next_key() -> 
     assert len(harness.records) == 9
 
 
-def test_state_of_earlier_keys_is_not_kept() -> None:
+def test_state_of_earlier_keys_is_discarded() -> None:
     with OperatorHarness.keyed_process(Told(), first, batch=True) as harness:
         harness.process_elements(*((key, 0) for key in range(5000)))
         harness.end_input()
@@ -140,7 +140,7 @@ def test_state_of_earlier_keys_is_not_kept() -> None:
     assert len(harness.records) == 5000
 
 
-def test_operator_state_is_that_of_all_keys() -> None:
+def test_operator_state_is_shared_by_all_keys() -> None:
     class Kept(KeyedProcessFunction, CheckpointedFunction):
         def initialize_state(self, context):
             descriptor = ListStateDescriptor("keys", Types.STRING())
@@ -206,7 +206,7 @@ times = st.one_of(st.none(), st.integers(-5, 5))
     memory=st.sampled_from(["1", "1kb", "128mb"]),
     seed=st.integers(0, 1000),
 )
-def test_both_inputs_are_one_sequence_by_key(records, memory, seed) -> None:
+def test_two_inputs_are_merged_into_one_sequence_per_key(records, memory, seed) -> None:
     rng = random.Random(seed)
     harness = OperatorHarness.co_process(
         Shows(),
@@ -234,7 +234,7 @@ def test_both_inputs_are_one_sequence_by_key(records, memory, seed) -> None:
     assert harness.records == model(records)
 
 
-def test_many_runs_on_disk_are_merged() -> None:
+def test_many_spilled_runs_are_merged() -> None:
     rng = random.Random(7)
     records = [(rng.randrange(300), number) for number in range(20_000)]
     stamps = [rng.randrange(1000) for _ in records]
@@ -253,7 +253,7 @@ def test_many_runs_on_disk_are_merged() -> None:
     assert [one[:3] for one in harness.records] == [(*record, time) for record, time in ordered]
 
 
-def test_a_directory_that_cannot_be_written_is_named() -> None:
+def test_unwritable_spill_directory_error_names_directory() -> None:
     options = {**NO_MEMORY, "io.tmp.dirs": "/nowhere,/tmp"}
     with (
         pytest.raises(OutputError, match="'KeyedProcess' could not be kept in /nowhere"),
@@ -262,7 +262,7 @@ def test_a_directory_that_cannot_be_written_is_named() -> None:
         harness.process_elements(("a", 1))
 
 
-def test_nan_is_one_key_from_disk_too() -> None:
+def test_nan_remains_single_key_after_spilling() -> None:
     with OperatorHarness.keyed_process(
         Told(), first, batch=True, configuration=NO_MEMORY
     ) as harness:
@@ -275,7 +275,7 @@ def test_nan_is_one_key_from_disk_too() -> None:
     )
 
 
-def test_windows_of_a_key_that_is_nan_go_on_from_piece_to_piece() -> None:
+def test_windows_of_nan_key_continue_across_chunks() -> None:
     def add(one: Any, other: Any) -> Any:
         return (one[0], one[1] + other[1])
 
@@ -286,7 +286,7 @@ def test_windows_of_a_key_that_is_nan_go_on_from_piece_to_piece() -> None:
         assert [count for _, count in harness.records] == [10, 10, 10]
 
 
-def test_the_broadcast_side_comes_first() -> None:
+def test_broadcast_side_is_processed_first() -> None:
     descriptor = MapStateDescriptor("rules", Types.STRING(), Types.LONG())
 
     class Rules(KeyedBroadcastProcessFunction):
@@ -305,7 +305,7 @@ def test_the_broadcast_side_comes_first() -> None:
     assert harness.records == [("a1", 8), ("b1", 8), ("b2", 8)]
 
 
-def test_the_broadcast_side_finds_no_keyed_state() -> None:
+def test_broadcast_side_cannot_access_keyed_state() -> None:
     descriptor = MapStateDescriptor("rules", Types.STRING(), Types.LONG())
 
     class Applies(KeyedBroadcastProcessFunction):
@@ -320,7 +320,7 @@ def test_the_broadcast_side_finds_no_keyed_state() -> None:
         harness.process_element("x", input=1)
 
 
-def test_a_window_has_its_records_by_time() -> None:
+def test_window_contents_are_ordered_by_timestamp() -> None:
     class Both(ProcessWindowFunction):
         def open(self, runtime_context):
             self.descriptor = ValueStateDescriptor("windows", Types.LONG())
@@ -350,7 +350,7 @@ def test_a_window_has_its_records_by_time() -> None:
         ]
 
 
-def test_a_window_reduces_its_records_by_time() -> None:
+def test_window_reduces_records_in_timestamp_order() -> None:
     spec = WindowSpec(
         assigner=TumblingEventTimeWindows.of(Time.milliseconds(10)),
         aggregation=lambda a, b: (*a, b[1]),
@@ -362,7 +362,7 @@ def test_a_window_reduces_its_records_by_time() -> None:
     assert harness.records == [("a", 5, 3), ("b", 1), ("a", 4, 2), ("b", 6)]
 
 
-def test_windows_of_so_many_records_are_filled_by_time() -> None:
+def test_count_windows_are_filled_in_timestamp_order() -> None:
     spec = WindowSpec(
         assigner=CountTumblingWindowAssigner.of(2), aggregation=lambda a, b: (*a, b[1])
     )
@@ -372,7 +372,7 @@ def test_windows_of_so_many_records_are_filled_by_time() -> None:
     assert harness.records == [("a", 4, 3), ("a", 2, 1)]
 
 
-def test_joins_have_the_records_of_a_key_together() -> None:
+def test_joins_process_records_grouped_by_key() -> None:
     assigner = TumblingEventTimeWindows.of(Time.milliseconds(10))
     join = WindowJoinSpec(assigner=assigner, function=lambda left, right: (*left, right[1]))
 
@@ -391,7 +391,7 @@ def test_joins_have_the_records_of_a_key_together() -> None:
         assert harness.records == [("a", 2, 4), ("a", 2, 3), ("b", 1, 5)]
 
 
-def test_a_co_map_without_state_has_them_together_too() -> None:
+def test_stateless_co_map_processes_records_grouped_by_key() -> None:
     class Plus(CoMapFunction):
         def map1(self, value):
             return "left", *value
@@ -411,7 +411,7 @@ def test_a_co_map_without_state_has_them_together_too() -> None:
     ]
 
 
-def test_a_reduce_takes_records_by_time_where_they_have_one() -> None:
+def test_reduce_sorts_records_only_if_they_have_timestamps() -> None:
     spec = ReduceSpec(function=lambda a, b: (*a, b[1]))
     with in_batch_mode(spec) as harness:
         harness.process_elements(("b", 1), ("a", 2), ("a", 3), timestamps=[1, 3, 2])
@@ -425,7 +425,7 @@ def test_a_reduce_takes_records_by_time_where_they_have_one() -> None:
     assert harness.records == [("b", 1), ("a", 2, 3)]
 
 
-def test_functions_with_state_on_a_keyed_stream_have_it_key_by_key() -> None:
+def test_stateful_map_and_flat_map_process_records_grouped_by_key() -> None:
     class Count(MapFunction, FlatMapFunction):
         def open(self, runtime_context):
             self.count = runtime_context.get_state(ValueStateDescriptor("count", Types.LONG()))
@@ -445,7 +445,7 @@ def test_functions_with_state_on_a_keyed_stream_have_it_key_by_key() -> None:
         assert harness.watermarks == [MAX_WATERMARK]
 
 
-def test_columns_are_taken_a_piece_at_a_time() -> None:
+def test_columnar_input_is_processed_in_sorted_chunks() -> None:
     type_info = Types.TUPLE([Types.LONG(), Types.LONG()])
     rows = [(number % 7, number) for number in range(3000)]
     batch = RecordBatch(None, columns_from_rows(rows, type_info), type_info=type_info)
@@ -456,7 +456,7 @@ def test_columns_are_taken_a_piece_at_a_time() -> None:
     assert [one[:2] for one in harness.records] == expected
 
 
-def test_switched_off_records_come_as_they_come() -> None:
+def test_records_keep_arrival_order_when_sorting_is_disabled() -> None:
     options = {
         "execution.sorted-inputs.enabled": "false",
         "execution.batch-state-backend.enabled": "false",
@@ -466,7 +466,7 @@ def test_switched_off_records_come_as_they_come() -> None:
         assert [one[:2] for one in harness.records] == [("b", 1), ("a", 2)]
 
 
-def test_without_the_batch_state_backend_all_timers_fire_in_the_end() -> None:
+def test_timers_fire_at_end_of_input_without_batch_state_backend() -> None:
     class Timer(KeyedProcessFunction):
         def process_element(self, value, ctx):
             ctx.timer_service().register_event_time_timer(1)
@@ -513,7 +513,9 @@ JOINS = [
     memory=st.sampled_from(["1", "128mb"]),
     seed=st.integers(0, 1000),
 )
-def test_windows_give_what_they_give_in_order_of_time(spec, records, memory, seed) -> None:
+def test_batch_windows_match_streaming_windows_on_time_ordered_input(
+    spec, records, memory, seed
+) -> None:
     inputs = 2 if isinstance(spec, WindowJoinSpec) else 1
     # Keep timestamps unique because the order of records with equal timestamps is unspecified.
     records = list({time: (time, key, side % inputs) for time, key, side in records}.values())

@@ -15,17 +15,17 @@ from flowyarn.testing.sources import SourceRun
 
 
 @pytest.mark.parametrize("seed", range(8))
-def test_numbers_come_once(seed):
+def test_number_sequence_source_is_exactly_once(seed):
     check_source(NumberSequenceSource(0, 99), range(100), seed)
 
 
 @pytest.mark.parametrize("seed", range(8))
-def test_elements_of_a_collection_come_once(seed):
+def test_collection_source_is_exactly_once(seed):
     check_source(CollectionSource(range(100)), range(100), seed)
 
 
 @pytest.mark.parametrize("seed", range(8))
-def test_lines_of_files_come_once(tmp_path, seed):
+def test_file_source_is_exactly_once(tmp_path, seed):
     for number in range(10):
         (tmp_path / str(number)).write_text("".join(f"{one}\n" for one in range(number, 100, 10)))
     lines = StreamFormat.text_line_format()
@@ -34,7 +34,7 @@ def test_lines_of_files_come_once(tmp_path, seed):
 
 
 @pytest.mark.parametrize("seed", range(8))
-def test_files_that_are_found_later_are_read_once(tmp_path, seed):
+def test_continuous_file_source_reads_new_files_exactly_once(tmp_path, seed):
     lines = StreamFormat.text_line_format()
     builder = FileSource.for_record_stream_format(lines, str(tmp_path))
     source = builder.monitor_continuously(Duration.of_millis(10)).build()

@@ -43,7 +43,7 @@ BOUNDED = WatermarkStrategy.for_bounded_out_of_orderness(
 ).with_timestamp_assigner(Second())
 
 
-def test_watermarks_come_at_the_interval_and_trail_the_greatest_timestamp() -> None:
+def test_watermarks_are_periodic_and_trail_max_timestamp() -> None:
     with harness(BOUNDED) as h:
         h.process_elements(("a", 100), ("b", 50))
         assert h.watermarks == []
@@ -58,7 +58,7 @@ def test_watermarks_come_at_the_interval_and_trail_the_greatest_timestamp() -> N
         assert h.watermarks == [89, 189, MAX_WATERMARK]
 
 
-def test_columns_stay_whole_where_no_record_is_looked_at() -> None:
+def test_operator_accepts_columns_if_strategy_does_not_read_records() -> None:
     plain = WatermarkStrategy.for_monotonous_timestamps()
     for strategy, whole in ((plain, True), (BOUNDED, False)):
         with harness(strategy) as h:
@@ -67,7 +67,7 @@ def test_columns_stay_whole_where_no_record_is_looked_at() -> None:
 
 
 @pytest.mark.parametrize("field", [1, -1])
-def test_an_assigner_that_takes_a_field_leaves_columns_as_they_are(field) -> None:
+def test_field_access_assigner_keeps_batch_columnar(field) -> None:
     taking = {1: lambda value, time: value[1], -1: lambda value, time: value[-1]}[field]
     assigner = type("Taking", (TimestampAssigner,), {"extract_timestamp": staticmethod(taking)})
     strategy = WatermarkStrategy.for_monotonous_timestamps().with_timestamp_assigner(assigner())
@@ -77,7 +77,7 @@ def test_an_assigner_that_takes_a_field_leaves_columns_as_they_are(field) -> Non
     assert stamped.timestamps.tolist() == [5, 7] and not stamped.has_rows
 
 
-def test_the_interval_is_configured_and_watermarks_from_before_are_dropped() -> None:
+def test_watermark_interval_is_configurable_and_upstream_watermarks_are_dropped() -> None:
     with harness(BOUNDED, configuration={"pipeline.auto-watermark-interval": "5 ms"}) as h:
         h.process_watermark(77)
         h.process_element(("a", 100))
@@ -92,7 +92,7 @@ def test_batch_mode_has_timestamps_but_no_watermarks() -> None:
         assert h.watermarks == [] and h.emitted[0].timestamp == 100
 
 
-def test_an_input_without_records_becomes_idle_and_active_again() -> None:
+def test_input_without_records_becomes_idle_then_active_again() -> None:
     with harness(BOUNDED.with_idleness(Duration.of_millis(500))) as h:
         h.process_element(("a", 100))
         h.advance_time(1000)
@@ -103,7 +103,7 @@ def test_an_input_without_records_becomes_idle_and_active_again() -> None:
         assert kinds[-2:] == [("status", False), ("watermark", 289)]
 
 
-def test_an_input_is_not_idle_while_its_task_is_kept_from_reading() -> None:
+def test_input_is_not_idle_while_task_is_blocked() -> None:
     with harness(BOUNDED.with_idleness(Duration.of_millis(500))) as h:
         h.process_element(("a", 100))
         h.clock.advance(5000)  # a slow downstream function or backpressure
@@ -116,7 +116,7 @@ def test_an_input_is_not_idle_while_its_task_is_kept_from_reading() -> None:
         assert [(e.kind, e.value) for e in h.emitted[2:]] == [("status", True)]
 
 
-def test_records_at_every_interval_are_no_idleness_however_short_its_timeout() -> None:
+def test_input_with_records_in_every_interval_is_not_idle_despite_short_timeout() -> None:
     with harness(BOUNDED.with_idleness(Duration.of_millis(10))) as h:
         for stamp in range(100, 500, 100):
             h.process_element(("a", stamp))
@@ -124,7 +124,7 @@ def test_records_at_every_interval_are_no_idleness_however_short_its_timeout() -
         assert [e.kind for e in h.emitted] == ["record", "watermark"] * 4
 
 
-def test_a_generator_says_that_its_input_is_idle_and_active_again() -> None:
+def test_generator_can_mark_input_idle_and_active() -> None:
     class Told(WatermarkGenerator):
         def on_event(self, event, event_timestamp, output):
             getattr(output, event[0])()
@@ -145,7 +145,7 @@ def test_a_generator_says_that_its_input_is_idle_and_active_again() -> None:
     ),
     seed=st.integers(0, 500),
 )
-def test_a_punctuated_generator_speaks_between_the_right_records(records, seed) -> None:
+def test_punctuated_watermarks_are_emitted_between_correct_records(records, seed) -> None:
     strategy = WatermarkStrategy.for_generator(Punctuated).with_timestamp_assigner(Second())
 
     def no_restore(room):
@@ -170,7 +170,7 @@ def test_a_punctuated_generator_speaks_between_the_right_records(records, seed) 
     assert [e.value for e in emitted] == [*expected, MAX_WATERMARK]
 
 
-def test_timestamps_that_are_floats_are_cut_off() -> None:
+def test_float_timestamps_are_truncated() -> None:
     """Timestamp assigners written for PyFlink may return `datetime.timestamp() * 1000`."""
     with harness(BOUNDED) as h:
         h.process_elements(("a", 100.9), ("b", 50), ("c", -1.5))
@@ -179,7 +179,7 @@ def test_timestamps_that_are_floats_are_cut_off() -> None:
             h.process_elements(("a", 100.9), ("b", float("nan")))
 
 
-def test_a_timestamp_that_is_none_is_named() -> None:
+def test_invalid_timestamp_error_includes_value() -> None:
     strategy = WatermarkStrategy.for_monotonous_timestamps().with_timestamp_assigner(
         lambda value, before: value[1]
     )
@@ -188,7 +188,7 @@ def test_a_timestamp_that_is_none_is_named() -> None:
         h.process_element(("a", "noon"))
 
 
-def test_a_record_without_the_field_of_timestamps_is_named() -> None:
+def test_missing_timestamp_field_error_includes_record() -> None:
     strategy = WatermarkStrategy.for_monotonous_timestamps().with_timestamp_field(2)
     h = harness(strategy).open()
     with pytest.raises(ProgramError, match=r"no field 2: \('a', 1\)"):

@@ -89,7 +89,9 @@ class Shown(WindowFunction):
     evictor=st.sampled_from(EVICTORS),
     lateness_ms=st.sampled_from([0, 7]),
 )
-def test_windows_are_flinks(assigner, steps, trigger, purging, evictor, lateness_ms) -> None:
+def test_window_operator_matches_flink_model(
+    assigner, steps, trigger, purging, evictor, lateness_ms
+) -> None:
     windows, options = ASSIGNERS[assigner]
     event_time = options.get("event_time", True)
     ours, theirs = trigger

@@ -61,7 +61,7 @@ def ask(
     return asyncio.run(run())
 
 
-def test_all_that_changes_something_is_the_owners() -> None:
+def test_mutating_routes_require_owner_access() -> None:
     """A new route with the wrong access level would be open to unauthenticated clients."""
     reading = {one.method for one in served() if one.access is Access.READ}
     assert reading == {"GET"}
@@ -80,11 +80,11 @@ def test_all_that_changes_something_is_the_owners() -> None:
     ("method", "path"),
     [("POST", "/jobs"), ("POST", "/v1/jobs"), ("DELETE", "/cluster"), ("DELETE", "/v1/cluster")],
 )
-def test_no_spelling_of_a_path_gets_past_the_token(method: str, path: str, tail: str) -> None:
+def test_path_variants_cannot_bypass_token_check(method: str, path: str, tail: str) -> None:
     assert ask((method, path + tail))[0] in (401, 404)
 
 
-def test_results_and_logs_and_cancelling_are_not_for_strangers() -> None:
+def test_results_logs_and_cancellation_require_authentication() -> None:
     requests = [
         ("POST", f"/jobs/{JOB}/coordinators/{JOB}"),
         ("POST", f"/jobs/{JOB}/coordinators/{JOB}%0a"),
@@ -105,7 +105,7 @@ def test_results_and_logs_and_cancelling_are_not_for_strangers() -> None:
     assert ask(*requests) == [401] * len(requests)
 
 
-def test_tokens_for_a_page_and_for_looking_do_no_more() -> None:
+def test_page_and_view_tokens_grant_limited_access() -> None:
     """The server is bound to a non-loopback address, so every API request needs a token."""
     requests = [
         ("GET", "/jobs"),
@@ -125,14 +125,14 @@ def test_tokens_for_a_page_and_for_looking_do_no_more() -> None:
     assert with_token(view_token("t"), **logs) == [200, 404, 401, 401]
 
 
-def test_another_port_of_this_machine_is_another_site() -> None:
+def test_other_local_port_is_rejected_as_cross_origin() -> None:
     assert ask(("GET", "/jobs"), Host="localhost:8081", Origin="http://localhost:8081") == [200]
     assert ask(("GET", "/jobs"), Host="localhost:8081", Origin="http://localhost:3000") == [403]
     assert ask(("GET", "/jobs"), Origin="http://[") == [403]
     assert ask(("PATCH", f"/jobs/{JOB}"), Origin="null") == [403], "a page in a sandbox"
 
 
-def test_beyond_loopback_all_but_the_page_wants_the_token() -> None:
+def test_non_loopback_server_requires_token_except_for_web_ui_assets() -> None:
     requests = [("GET", "/"), ("GET", "/web/app.js"), ("GET", "/jobs"), ("GET", "/overview%0a")]
     page, script, jobs, odd = ask(*requests, address="192.0.2.7")
     assert [page, script, jobs] == [200, 200, 401]
@@ -153,7 +153,7 @@ def connection(request: pytest.FixtureRequest) -> Iterator[tuple[socket.socket, 
             yield client, server
 
 
-def test_the_kernel_says_whose_a_connection_is(
+def test_peer_user_returns_owner_of_client_socket(
     connection: tuple[socket.socket, socket.socket],
 ) -> None:
     client, server = connection
@@ -162,7 +162,7 @@ def test_the_kernel_says_whose_a_connection_is(
     assert peer_user(server) is None, "nobody holds that end any more: it could have been anybody"
 
 
-def test_who_has_hung_up_is_not_taken_for_who_got_his_port() -> None:
+def test_peer_user_is_not_confused_by_port_reuse() -> None:
     """Another client resets its connection, and the owner's browser then reuses the same port."""
     with socket.create_server(("127.0.0.1", 0)) as listener:
         stranger = socket.create_connection(listener.getsockname())

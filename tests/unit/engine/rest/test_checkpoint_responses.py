@@ -45,7 +45,7 @@ def job() -> views.JobView:
     return view(watched)
 
 
-def test_the_newest_checkpoint_comes_first(job: views.JobView) -> None:
+def test_checkpoint_history_lists_newest_first(job: views.JobView) -> None:
     told = shapes.statistics(job.checkpoints)
     assert told["counts"] == dict(restored=0, total=3, in_progress=1, completed=1, failed=1)
     waiting, failed, completed = told["history"]
@@ -61,7 +61,7 @@ def test_the_newest_checkpoint_comes_first(job: views.JobView) -> None:
     assert (completed["end_to_end_duration"], completed["state_size"]) == (300, 30)
 
 
-def test_quantiles_are_flinks() -> None:
+def test_quantiles_match_flink() -> None:
     """The expected values are the output of Flink 1.20.1 for these durations."""
     spread = shapes._spread([10024, 5172, 5674, 5636, 1462])
     assert spread == dict(min=1462, max=10024, avg=5593, p50=5636.0, p90=10024.0) | dict.fromkeys(
@@ -69,7 +69,7 @@ def test_quantiles_are_flinks() -> None:
     )
 
 
-def test_a_checkpoint_is_told_by_vertex(job: views.JobView) -> None:
+def test_checkpoint_details_are_reported_per_vertex(job: views.JobView) -> None:
     assert job.checkpoints is not None
     record = job.checkpoints.history.checkpoints[-1]
     source, maps = shapes.details(job.checkpoints, record, job)["tasks"].values()
@@ -78,7 +78,7 @@ def test_a_checkpoint_is_told_by_vertex(job: views.JobView) -> None:
     assert (maps["state_size"], maps["end_to_end_duration"]) == (10, 40)
 
 
-def test_a_checkpoint_is_told_by_subtask(job: views.JobView) -> None:
+def test_checkpoint_details_are_reported_per_subtask(job: views.JobView) -> None:
     assert job.checkpoints is not None
     record = job.checkpoints.history.checkpoints[-1]
     [vertex] = [one for one in job.vertices if one.id == vertex_id("map")]
@@ -91,7 +91,7 @@ def test_a_checkpoint_is_told_by_subtask(job: views.JobView) -> None:
     assert told["summary"]["checkpoint_duration"]["async"]["max"] == 3
 
 
-def test_savepoints_and_restores_are_told() -> None:
+def test_statistics_include_savepoints_and_restores() -> None:
     watched = WatchedJob()
     watched.hear(msg.SavepointRequested(msg.Savepoint("request", "/s", stop=True), 500))
     watched.history.restored(7, 100, "/old/chk-7", is_savepoint=False)
@@ -108,14 +108,14 @@ def test_savepoints_and_restores_are_told() -> None:
     assert savepoint["checkpoint_type"] == "SYNC_SAVEPOINT"
 
 
-def test_a_job_that_is_over_has_left_none_but_those_that_it_keeps(job: views.JobView) -> None:
+def test_removed_checkpoints_are_reported_as_discarded(job: views.JobView) -> None:
     assert job.checkpoints is not None
     told = shapes.statistics(replace(job.checkpoints, removed=True))
     assert told["latest"]["completed"]["discarded"]
     assert not shapes.statistics(job.checkpoints)["latest"]["completed"]["discarded"]
 
 
-def test_the_settings_are_those_of_the_job(job: views.JobView) -> None:
+def test_checkpoint_config_reflects_job_settings(job: views.JobView) -> None:
     told = shapes.config(job)
     assert (told["mode"], told["interval"], told["timeout"]) == ("exactly_once", 1000, 500)
     assert told["externalization"] == {"enabled": True, "delete_on_cancellation": False}

@@ -31,7 +31,9 @@ def ask(path: str, log_file: Path | None = None, method: str = "GET") -> httpx.R
     return asyncio.run(run())
 
 
-def test_the_end_of_a_log_is_shown(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_log_endpoints_list_files_and_return_tail(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     log = tmp_path / "jm.log"
     log.write_bytes(b"".join(b"%07d\n" % line for line in range(400_000)))  # 3.2 MB, sent in chunks
     (tmp_path / "jm.out").write_text("printed")
@@ -45,26 +47,26 @@ def test_the_end_of_a_log_is_shown(tmp_path: Path, monkeypatch: pytest.MonkeyPat
 
 
 @pytest.mark.parametrize("path", ["log", "stdout", "logs/x", "logs/..%2Fx"])
-def test_without_a_log_there_is_none_to_show(path: str, tmp_path: Path) -> None:
+def test_missing_log_returns_404(path: str, tmp_path: Path) -> None:
     assert ask(f"/jobmanager/{path}").status_code == 404
     assert ask(f"/jobmanager/{path}", tmp_path / "none.log").status_code == 404
 
 
 @pytest.mark.parametrize("path", ["/jars/upload", "/jars/x.jar/run", "/v1/jars/x.jar/plan"])
-def test_jars_are_refused(path: str) -> None:
+def test_jar_endpoints_reject_requests(path: str) -> None:
     answer = ask(path, method="POST")
     assert answer.status_code == 400
     assert "flow run" in answer.json()["errors"][0]
 
 
-def test_metrics_of_no_taskmanager() -> None:
+def test_metrics_without_taskmanagers() -> None:
     assert ask("/taskmanagers/metrics").json() == []
     assert ask("/jobmanager/metrics?get=taskSlotsTotal").json() == [
         {"id": "taskSlotsTotal", "value": "0"}
     ]
 
 
-def test_threads_are_shown() -> None:
+def test_thread_dump_includes_main_thread() -> None:
     threads = ask("/jobmanager/thread-dump").json()["threadInfos"]
     (main,) = [one for one in threads if one["threadName"] == "MainThread"]
     assert "thread_dump" in main["stringifiedThreadInfo"]

@@ -32,14 +32,14 @@ def ask(configuration: dict[str, str], method: str, path: str, **request: Any) -
     return asyncio.run(run())
 
 
-def test_the_dashboards_settings() -> None:
+def test_config_endpoint_returns_web_ui_settings() -> None:
     config = ask({"web.refresh-interval": "5 s", "web.cancel.enable": "false"}, "GET", "/config")
     assert config.json()["refresh-interval"] == 5000
     assert config.json()["features"]["web-cancel"] is False
     assert ask({}, "GET", "/config").json()["refresh-interval"] == 3000
 
 
-def test_who_only_asks_for_the_status_gets_no_view_of_all_subtasks(
+def test_status_polling_does_not_build_full_job_view(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     def job_view(*_: Any) -> Any:
@@ -74,7 +74,9 @@ async def _chunks() -> Any:
         ({"files": {"other": b"x"}}, 400, "other"),
     ],
 )
-def test_submissions_have_a_limit(request_: dict[str, Any], status: int, word: str) -> None:
+def test_submission_rejects_oversized_or_malformed_body(
+    request_: dict[str, Any], status: int, word: str
+) -> None:
     answer = ask({"rest.server.max-content-length": "1000"}, "POST", "/jobs", **request_)
     assert answer.status_code == status
     assert word in answer.text

@@ -28,13 +28,13 @@ from flowyarn_engine.rpc import control_pb2 as pb
         ([1, 2, 3, 4, 5, 6, 7], (2, 4, 6, 7)),
     ],
 )
-def test_percentiles_are_flinks(values: list[int], quartiles: tuple[int, ...]) -> None:
+def test_percentiles_match_flink(values: list[int], quartiles: tuple[int, ...]) -> None:
     spread: dict[str, Any] = job_responses._spread(values)
     assert tuple(spread[name] for name in ("p25", "median", "p75", "p95")) == quartiles
     assert (spread["min"], spread["max"], spread["sum"]) == (min(values), max(values), sum(values))
 
 
-def test_the_first_line_of_a_stack_trace_is_the_reason() -> None:
+def test_stack_trace_starts_with_failure_reason() -> None:
     """Dashboards and scripts show only the first line."""
     told = 'Traceback (most recent call last):\n  File "job.py"\nValueError: no price\nin line 7\n'
     failure = pb.Failure(
@@ -45,14 +45,14 @@ def test_the_first_line_of_a_stack_trace_is_the_reason() -> None:
     assert entry["stacktrace"] == f"ValueError: no price\n{told}in Map"
 
 
-def test_a_failure_without_a_traceback_is_told_once() -> None:
+def test_failure_without_traceback_does_not_repeat_message() -> None:
     failure = pb.Failure(error_class="TaskManagerLost", message="it is gone", hint="look there")
     view = FailureView(failure, 0, "", "", "", -1, -1)
     lines = "TaskManagerLost: it is gone\nHint: look there"
     assert job_responses._history_entry(view)["stacktrace"] == lines
 
 
-def test_a_restart_is_told_in_a_line() -> None:
+def test_failure_is_summarized_in_one_line() -> None:
     failure = pb.Failure(error_class="ValueError", message="no price\nin line 7")
     view = FailureView(failure, 0, "Map #1 (1/2)#3", "manager", "host", 0, 3)
     assert view.in_a_line() == "ValueError: no price in Map #1 (1/2)"
@@ -74,7 +74,7 @@ def attempt(index: int, state: ExecutionState, **metrics: float) -> SubtaskView:
     return SubtaskView(index, view, ())
 
 
-def test_back_pressure_is_that_of_now_and_of_subtasks_that_run() -> None:
+def test_back_pressure_uses_current_metrics_of_running_subtasks() -> None:
     waits = {"backPressuredTimeMsPerSecond": 900.0, "busyTimeMsPerSecond": 100.0}
     subtasks = (
         attempt(0, ExecutionState.FINISHED, **waits),
@@ -92,7 +92,7 @@ def test_back_pressure_is_that_of_now_and_of_subtasks_that_run() -> None:
     assert (one["subtask"], one["ratio"], one["busyRatio"], one["idleRatio"]) == (1, 0.9, 0.1, 0.0)
 
 
-def test_a_task_that_has_ended_has_totals_and_no_rates() -> None:
+def test_terminated_task_keeps_totals_and_reports_zero_rates() -> None:
     """Otherwise, sums of rates across subtasks or jobs would include the task indefinitely."""
     told = {"Map.numRecordsIn": 9.0, "Map.numRecordsInPerSecond": 3.0, "numRecordsInPerSecond": 3.0}
     running = metrics.attempt_metrics(attempt(0, ExecutionState.RUNNING, **told).current)

@@ -33,7 +33,9 @@ def ask(directory: Path, query: str = "", headers: dict[str, str] | None = None)
     ("start", "text", "at"),
     [(0, "0123456789", 0), (4, "456789", 4), (10, "", 10), (-3, "789", 7), (-99, "0123456789", 0)],
 )
-def test_a_page_follows_a_file(tmp_path: Path, start: int, text: str, at: int) -> None:
+def test_start_parameter_returns_log_from_offset(
+    tmp_path: Path, start: int, text: str, at: int
+) -> None:
     answer = ask(tmp_path, f"?start={start}")
     assert (answer.status_code, answer.text) == (200, text)
     assert answer.headers["x-flow-log-start"] == str(at)
@@ -42,13 +44,13 @@ def test_a_page_follows_a_file(tmp_path: Path, start: int, text: str, at: int) -
     assert answer.headers["x-flow-log-modified"] == str(modified_ms)
 
 
-def test_a_file_that_was_cut_is_given_from_its_beginning(tmp_path: Path) -> None:
+def test_truncated_log_is_returned_from_beginning(tmp_path: Path) -> None:
     answer = ask(tmp_path, "?start=11")
     assert (answer.text, answer.headers["x-flow-log-start"]) == ("0123456789", "0")
 
 
 @pytest.mark.parametrize("start", ["x", "1.5", "", "9" * 30, "--1"])
-def test_a_start_is_a_number(tmp_path: Path, start: str) -> None:
+def test_invalid_start_parameter_returns_400(tmp_path: Path, start: str) -> None:
     assert ask(tmp_path, f"?start={start}").status_code == 400
 
 
@@ -67,7 +69,7 @@ def test_a_start_is_a_number(tmp_path: Path, start: str) -> None:
         ("bytes=-", 200, "0123456789", None),
     ],
 )
-def test_ranges(
+def test_range_header_selects_bytes(
     tmp_path: Path, wanted: str, status: int, text: str, content_range: str | None
 ) -> None:
     answer = ask(tmp_path, headers={"Range": wanted})
@@ -75,7 +77,7 @@ def test_ranges(
     assert answer.headers.get("content-range") == content_range
 
 
-def test_an_answer_is_never_larger_than_it_may_be(
+def test_log_response_is_capped_at_size_limit(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(logs, "LOG_BYTES_MAX", 4)

@@ -10,11 +10,11 @@ from tests.unit.engine.checkpoint.watched import WatchedJob
 PARTS = [{"a": 1.0, "b": 2.0}, {"a": 3.0}]
 
 
-def test_names_are_listed_once() -> None:
+def test_metric_names_are_listed_once() -> None:
     assert metrics.aggregated_metrics(PARTS, None, []) == [{"id": "a"}, {"id": "b"}]
 
 
-def test_parts_are_combined_over_those_that_have_a_metric() -> None:
+def test_aggregation_skips_parts_without_metric() -> None:
     assert metrics.aggregated_metrics(PARTS, ["a", "b", "c"], []) == [
         {"id": "a", "min": 1.0, "max": 3.0, "avg": 2.0, "sum": 4.0, "skew": 25.0},
         {"id": "b", "min": 2.0, "max": 2.0, "avg": 2.0, "sum": 2.0, "skew": 0.0},
@@ -22,7 +22,7 @@ def test_parts_are_combined_over_those_that_have_a_metric() -> None:
     assert metrics.aggregated_metrics(PARTS, ["a"], ["max"]) == [{"id": "a", "max": 3.0}]
 
 
-def test_values_are_text_as_in_flink() -> None:
+def test_metric_values_are_strings_as_in_flink() -> None:
     values = {"whole": 3.0, "broken": 0.5}
     assert metrics.metric_values(values, ["broken", "whole", "none"]) == [
         {"id": "broken", "value": "0.5"},
@@ -30,7 +30,7 @@ def test_values_are_text_as_in_flink() -> None:
     ]
 
 
-def test_the_job_managers_metrics_have_flinks_names() -> None:
+def test_job_manager_metrics_use_flink_names() -> None:
     cluster = ClusterView(2, 8, 3, 1, 0, 0, 0)
     values = metrics.job_manager_metrics(cluster, 1000, 4000)
     wanted = ("numRegisteredTaskManagers", "taskSlotsTotal", "taskSlotsAvailable", "numRunningJobs")
@@ -39,7 +39,7 @@ def test_the_job_managers_metrics_have_flinks_names() -> None:
     assert heap == [1000, 1000, 4000], "dashboards divide by the last"
 
 
-def test_the_last_checkpoint_is_that_which_was_completed() -> None:
+def test_last_checkpoint_metrics_describe_last_completed_checkpoint() -> None:
     job = WatchedJob()
     job.checkpoint(1, at_ms=1000)
     job.hear(msg.TimerFired(2000), msg.Declined(2, "disk full", 2050), msg.TimerFired(3000))

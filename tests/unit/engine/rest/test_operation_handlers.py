@@ -48,7 +48,9 @@ def serve(check: Callable[[httpx.AsyncClient], Awaitable[None]]) -> None:
         ("POST", "/savepoint-disposal", {"savepoint-path": 1}, 400),
     ],
 )
-def test_requests_that_are_refused(method: str, path: str, body: Any, status: int) -> None:
+def test_invalid_operation_requests_are_rejected(
+    method: str, path: str, body: Any, status: int
+) -> None:
     async def check(client: httpx.AsyncClient) -> None:
         answer = await client.request(method, path, json=body)
         assert answer.status_code == status, answer.text
@@ -56,7 +58,7 @@ def test_requests_that_are_refused(method: str, path: str, body: Any, status: in
     serve(check)
 
 
-def test_an_operation_tells_why_it_failed(tmp_path: Path) -> None:
+def test_failed_operation_reports_cause(tmp_path: Path) -> None:
     body = {"savepoint-path": str(tmp_path), "triggerId": "t"}
 
     async def check(client: httpx.AsyncClient) -> None:

@@ -31,7 +31,7 @@ FIRST = pb.Profiled(
 SECOND = pb.Profiled(lines=[PARSE], stacks=[stack([0], 10, vertex_id="m", subtask_index=1)])
 
 
-def test_calls_lie_below_their_subtask_the_longest_first() -> None:
+def test_flame_graph_nests_calls_under_subtasks_longest_first() -> None:
     told = flame_graph(JOB, [FIRST, SECOND], None)
     assert (told["name"], told["time"], told["cpu"]) == ("prices", 100.0, 50.0)
     of_map, others = told["children"]
@@ -47,6 +47,6 @@ def test_calls_lie_below_their_subtask_the_longest_first() -> None:
     assert (others["name"], others["children"][0]["name"]) == ("other threads", "mine")
 
 
-def test_of_one_vertex_there_is_nothing_else() -> None:
+def test_flame_graph_filters_by_vertex() -> None:
     assert [one["name"] for one in flame_graph(JOB, [FIRST], "m")["children"]] == ["Map"]
     assert flame_graph(JOB, [FIRST], "x")["children"] == []

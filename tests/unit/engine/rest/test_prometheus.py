@@ -51,7 +51,7 @@ def page_of(group: OperatorMetricGroup, name: str = "job", operator: str = "Map:
     return read(page)
 
 
-def test_names_and_labels_are_those_of_flinks_reporter() -> None:
+def test_names_and_labels_match_flink_reporter() -> None:
     group = OperatorMetricGroup()
     group.counter("numRecordsIn").inc(7)
     samples = page_of(group)
@@ -74,7 +74,7 @@ def test_names_and_labels_are_those_of_flinks_reporter() -> None:
     assert samples.types[f"{TASK}_numRecordsInPerSecond"] == "gauge"
 
 
-def test_a_users_metrics() -> None:
+def test_user_metrics_are_exported() -> None:
     group = OperatorMetricGroup()
     group.counter("bad lines").inc(3)
     group.gauge("ratio", lambda: math.nan)  # type: ignore[arg-type, return-value]
@@ -92,7 +92,7 @@ def test_a_users_metrics() -> None:
     assert samples.of(f"{OPERATOR}_shop_visits") == [1]
 
 
-def test_groups_that_are_a_key_and_its_value_become_labels() -> None:
+def test_key_value_groups_become_labels() -> None:
     group = OperatorMetricGroup()
     for partition in ("0", "1"):
         keyed = group.add_group("topic", "orders").add_group("partition", partition)
@@ -113,7 +113,7 @@ def test_groups_that_are_a_key_and_its_value_become_labels() -> None:
     }
 
 
-def test_whatever_things_are_called_the_page_can_be_read() -> None:
+def test_special_characters_in_names_produce_parsable_output() -> None:
     group = OperatorMetricGroup()
     group.counter("a-b").inc()
     group.counter("a+b").inc(2)  # same Prometheus name; the name that sorts last wins
@@ -125,7 +125,7 @@ def test_whatever_things_are_called_the_page_can_be_read() -> None:
     assert samples.of(f"{OPERATOR}_back_slash__n__line") == [1]
 
 
-def test_rules_and_board_ask_for_what_there_is() -> None:
+def test_alert_rules_and_grafana_dashboard_reference_existing_metrics() -> None:
     group = OperatorMetricGroup()
     for name in ("pendingRecords", LATE_RECORDS):
         group.counter(name)
@@ -140,14 +140,14 @@ def test_rules_and_board_ask_for_what_there_is() -> None:
         assert asked <= there
 
 
-def test_a_series_has_the_last_value() -> None:
+def test_duplicate_series_keeps_last_value() -> None:
     page = MetricsPage()
     for value in (1, 2):
         page.add("jobmanager", label_text({"host": "h"}), {"numRunningJobs": value})
     assert read(page) == {"flink_jobmanager_numRunningJobs": {(("host", "h"),): 2}}
 
 
-def test_a_secured_server_shows_them_to_who_may_look() -> None:
+def test_secured_metrics_endpoint_requires_view_token() -> None:
     async def run() -> list[httpx.Response]:
         configuration = Configuration({"jobmanager.rpc.address": "master"})
         manager = JobManager(configuration, SystemClock(), epoch="e")

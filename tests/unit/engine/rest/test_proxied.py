@@ -62,12 +62,12 @@ class Server:
 @pytest.mark.parametrize(
     "path", ["/", "/jobs", f"/{PREFIX[:-1]}/jobs", f"/{PREFIX}x/jobs", "//jobs", "", "/web/app.js"]
 )
-def test_without_the_prefix_there_is_nothing(path: str) -> None:
+def test_paths_without_prefix_return_404(path: str) -> None:
     (answer,) = Server().ask(("GET", path))
     assert (answer.status_code, answer.json()) == (404, {"errors": ["Not found."]})
 
 
-def test_below_the_prefix_all_can_be_read() -> None:
+def test_web_ui_and_api_are_served_under_prefix() -> None:
     page, jobs, doubled, v1 = Server().ask(
         ("GET", f"/{PREFIX}/"),
         ("GET", f"/{PREFIX}/jobs"),
@@ -79,7 +79,7 @@ def test_below_the_prefix_all_can_be_read() -> None:
     assert jobs.json()["jobs"][0]["id"] == JOB
 
 
-def test_the_page_without_its_slash_leads_to_the_one_with_it() -> None:
+def test_prefix_without_trailing_slash_redirects() -> None:
     (answer,) = Server().ask(("GET", f"/{PREFIX}"))
     assert 'url=flow/"' in answer.text
 
@@ -88,7 +88,7 @@ def test_the_page_without_its_slash_leads_to_the_one_with_it() -> None:
     ("method", "path"),
     [("PUT", "?mode=cancel"), ("PUT", "/yarn-cancel"), ("GET", "/yarn-cancel")],
 )
-def test_a_job_is_cancelled_with_put_or_flinks_get(method: str, path: str) -> None:
+def test_job_is_canceled_with_put_or_yarn_cancel_get(method: str, path: str) -> None:
     cancelled, status = Server().ask(
         (method, f"/{PREFIX}/jobs/{JOB}{path}"), ("GET", f"/{PREFIX}/jobs/{JOB}/status")
     )
@@ -96,7 +96,7 @@ def test_a_job_is_cancelled_with_put_or_flinks_get(method: str, path: str) -> No
     assert status.json() == {"status": "CANCELED"}
 
 
-def test_the_cluster_is_ended_with_put() -> None:
+def test_put_shuts_down_cluster() -> None:
     server = Server()
     (answer,) = server.ask(("PUT", f"/{PREFIX}/cluster"))
     assert (answer.status_code, server.ended) == (200, [True])
@@ -114,14 +114,14 @@ def test_the_cluster_is_ended_with_put() -> None:
         ("OPTIONS", "jobs"),
     ],
 )
-def test_nothing_else_is_taken(method: str, path: str) -> None:
+def test_proxied_app_rejects_other_requests(method: str, path: str) -> None:
     server = Server()
     (answer,) = server.ask((method, f"/{PREFIX}/{path}"))
     assert answer.status_code in (404, 405)
     assert server.ended == []
 
 
-def test_reached_directly_no_get_changes_anything() -> None:
+def test_direct_app_rejects_cancellation_with_get() -> None:
     server = Server()
     answers = server.ask(
         ("GET", f"/jobs/{JOB}/yarn-cancel"), ("GET", f"/jobs/{JOB}/status"), direct=True, token="t"
@@ -130,7 +130,7 @@ def test_reached_directly_no_get_changes_anything() -> None:
     assert answers[1].json() == {"status": "RUNNING"}
 
 
-def test_the_cluster_is_ended_by_who_has_the_token_only() -> None:
+def test_direct_cluster_shutdown_requires_token() -> None:
     server = Server()
     without, page = server.ask(("DELETE", "/cluster"), ("GET", "/"), direct=True)
     assert (without.status_code, page.status_code, server.ended) == (401, 200, [])

@@ -16,14 +16,14 @@ def asked(query: str) -> Request:
     return Request({"type": "http", "query_string": query.encode(), "headers": []})
 
 
-def test_a_list_comes_by_commas_or_the_parameter_again() -> None:
+def test_list_parameter_accepts_commas_and_repetition() -> None:
     """Clients generated from Flink's OpenAPI specification repeat the parameter."""
     assert requests.wanted_metrics(asked("get=a,b&get=c")) == ["a", "b", "c"]
     assert requests.wanted_metrics(asked("agg=sum")) is None, "names are asked for"
     assert requests.wanted_metrics(asked("get=")) == []
 
 
-def test_aggregations_are_taken_in_either_case() -> None:
+def test_aggregation_names_are_case_insensitive() -> None:
     assert requests.combined_metrics(asked("get=a&get=b&agg=MAX&agg=sum"), PARTS) == [
         {"id": "a", "max": 3.0, "sum": 4.0},
         {"id": "b", "max": 5.0, "sum": 10.0},
@@ -41,13 +41,13 @@ def test_aggregations_are_taken_in_either_case() -> None:
         ("subtasks=-1", []),
     ],
 )
-def test_subtasks_are_named_by_numbers_and_spans(query: str, wanted: list[int]) -> None:
+def test_subtasks_parameter_accepts_indexes_and_ranges(query: str, wanted: list[int]) -> None:
     chosen = requests.wanted_subtasks(asked(query))
     assert [index for index in range(6) if chosen(index)] == wanted
 
 
 @pytest.mark.parametrize("digits", ["9" * 19, "9" * 5000])
-def test_numbers_that_nobody_means_are_refused(digits: str) -> None:
+def test_oversized_numbers_are_rejected(digits: str) -> None:
     with pytest.raises(requests.RestError, match="maxExceptions"):
         requests.number(asked(f"maxExceptions={digits}"), "maxExceptions", 1)
     assert not requests.wanted_subtasks(asked(f"subtasks={digits}"))(1)
@@ -67,7 +67,7 @@ def test_numbers_that_nobody_means_are_refused(digits: str) -> None:
         (b'{"position": 1' + b" " * 9000 + b"}", 413),
     ],
 )
-def test_a_body_that_is_no_position_is_refused(body: bytes, status: int) -> None:
+def test_invalid_position_body_is_rejected(body: bytes, status: int) -> None:
     async def receive() -> dict[str, object]:
         return {"type": "http.request", "body": body, "more_body": False}
 

@@ -71,7 +71,7 @@ def get(path: str, status: int = 200) -> Any:
     return answers[0].json()
 
 
-def test_overview_has_flinks_names() -> None:
+def test_overview_uses_flink_field_names() -> None:
     assert get("/overview") == {
         "taskmanagers": 0,
         "slots-total": 0,
@@ -85,7 +85,7 @@ def test_overview_has_flinks_names() -> None:
     }
 
 
-def test_every_path_answers_under_v1_too() -> None:
+def test_routes_are_also_served_under_v1() -> None:
     assert get("/v1/jobs") == get("/jobs") == {"jobs": [{"id": JOB, "status": "RUNNING"}]}
 
 
@@ -102,7 +102,7 @@ IO_KEYS |= {f"{key}-complete" for key in IO_KEYS}
 IO_KEYS |= {f"accumulated-{what}-time" for what in ("backpressured", "idle", "busy")}
 
 
-def test_a_job_has_flinks_shape() -> None:
+def test_job_details_match_flink_schema() -> None:
     job = get(f"/jobs/{JOB}")
     assert set(job) >= JOB_KEYS
     assert job["state"] == "RUNNING"
@@ -115,7 +115,7 @@ def test_a_job_has_flinks_shape() -> None:
     assert "slot" in job["waiting"], "a wait has a reason"
 
 
-def test_a_vertex_has_flinks_shape() -> None:
+def test_vertex_details_match_flink_schema() -> None:
     details = get(f"/jobs/{JOB}/vertices/{VERTEX}")
     assert [set(one) for one in details["subtasks"]] == [SUBTASK_KEYS] * 2
     for path in ("subtasks/1", "subtasks/1/attempts/0"):
@@ -125,7 +125,7 @@ def test_a_vertex_has_flinks_shape() -> None:
         assert where == {"(unassigned)"}, "it waits for a slot"
 
 
-def test_metrics_are_listed_then_read() -> None:
+def test_metrics_can_be_listed_and_queried() -> None:
     path = f"/jobs/{JOB}/vertices/{VERTEX}"
     assert {"id": "0.numRecordsIn"} in get(f"{path}/metrics")
     assert get(f"{path}/metrics?get=1.numRecordsIn,unknown") == [
@@ -150,12 +150,12 @@ def test_metrics_are_listed_then_read() -> None:
         ("/jobmanager/logs/..%2Fsecret", 404, ""),
     ],
 )
-def test_errors_are_flinks(path: str, status: int, text: str) -> None:
+def test_error_responses_match_flink(path: str, status: int, text: str) -> None:
     (error,) = get(path, status)["errors"]
     assert text in error
 
 
-def test_cancel_ends_a_job() -> None:
+def test_patch_cancels_job() -> None:
     async def check(client: httpx.AsyncClient) -> None:
         answer = await client.patch(f"/jobs/{JOB}?mode=cancel", headers=PROVED)
         assert (answer.status_code, answer.json()) == (202, {})
@@ -167,7 +167,7 @@ def test_cancel_ends_a_job() -> None:
     serve(check)
 
 
-def test_a_job_that_failed_cannot_be_cancelled() -> None:
+def test_failed_job_cannot_be_canceled() -> None:
     async def check(client: httpx.AsyncClient) -> None:
         while (await client.get(f"/jobs/{JOB}/status")).json() != {"status": "FAILED"}:
             await asyncio.sleep(0.01)
@@ -177,7 +177,7 @@ def test_a_job_that_failed_cannot_be_cancelled() -> None:
     serve(check, slot_request_timeout="1 ms")
 
 
-def test_submission_needs_the_token_and_a_graph() -> None:
+def test_submission_requires_token_and_valid_job_graph() -> None:
     no_plan = job_graph()
     no_plan.plan_json = "{"
     parts = {"jobgraph": ("jobgraph", job_graph().SerializeToString())}
@@ -212,14 +212,14 @@ def test_submission_needs_the_token_and_a_graph() -> None:
         ({"Origin": "null"}, 403),
     ],
 )
-def test_pages_of_other_sites_reach_nothing(headers: dict[str, str], status: int) -> None:
+def test_foreign_host_or_origin_is_rejected(headers: dict[str, str], status: int) -> None:
     async def check(client: httpx.AsyncClient) -> None:
         assert (await client.get("/overview", headers=headers)).status_code == status
 
     serve(check)
 
 
-def test_beyond_loopback_everything_needs_the_token() -> None:
+def test_non_loopback_server_requires_token() -> None:
     async def check(client: httpx.AsyncClient) -> None:
         assert (await client.get("/overview")).status_code == 401
         assert (await client.get("/overview", headers=PROVED)).status_code == 200
@@ -227,7 +227,7 @@ def test_beyond_loopback_everything_needs_the_token() -> None:
     serve(check, address="192.0.2.7")
 
 
-def test_secrets_are_hidden() -> None:
+def test_config_endpoint_masks_secrets() -> None:
     async def check(client: httpx.AsyncClient) -> None:
         answer = await client.get("/jobmanager/config", headers=PROVED)
         shown = {one["key"]: one["value"] for one in answer.json()}
@@ -249,7 +249,7 @@ def test_routes_are_documented() -> None:
     assert all(one.endpoint.__doc__ for one in served)
 
 
-def test_a_job_whose_files_find_no_room_is_refused(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_submission_returns_507_when_disk_is_full(monkeypatch: pytest.MonkeyPatch) -> None:
     async def no_room(self: UploadFile, data: bytes) -> None:
         raise OSError(errno.ENOSPC, "No space left on device")
 

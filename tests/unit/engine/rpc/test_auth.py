@@ -10,14 +10,14 @@ from flowyarn_engine.rpc import auth
 SECRET = b"s" * 32
 
 
-def test_a_proof_convinces_whoever_knows_the_secret() -> None:
+def test_verify_accepts_proof_with_same_secret() -> None:
     ours, theirs = auth.new_nonce(), auth.new_nonce()
     proof = auth.prove(SECRET, "client", peer_nonce=ours, own_nonce=theirs)
     assert auth.verify(SECRET, "client", theirs, ours, proof)
 
 
 @pytest.mark.parametrize("what", ["secret", "role", "nonce", "proof", "short"])
-def test_a_proof_of_something_else_does_not(what: str) -> None:
+def test_verify_rejects_mismatched_proof(what: str) -> None:
     ours, theirs = auth.new_nonce(), auth.new_nonce()
     proof = auth.prove(SECRET, "client", peer_nonce=ours, own_nonce=theirs)
     secret = b"t" * 32 if what == "secret" else SECRET
@@ -28,13 +28,13 @@ def test_a_proof_of_something_else_does_not(what: str) -> None:
     assert not auth.verify(secret, role, peer, own, given)
 
 
-def test_an_answer_cannot_be_played_back_to_the_one_who_asked() -> None:
+def test_verify_rejects_reflected_proof() -> None:
     nonce = auth.new_nonce()
     proof = auth.prove(SECRET, "server", peer_nonce=nonce, own_nonce=nonce)
     assert not auth.verify(SECRET, "client", nonce, nonce, proof)
 
 
-def test_a_secret_is_made_once_and_kept_from_others(tmp_path: Path) -> None:
+def test_secret_file_is_created_once_with_owner_only_permissions(tmp_path: Path) -> None:
     path = tmp_path / "directory" / "secret"
     secret = auth.read_or_create_secret(path)
     assert len(secret) >= auth.SECRET_BYTES_MIN
@@ -43,7 +43,7 @@ def test_a_secret_is_made_once_and_kept_from_others(tmp_path: Path) -> None:
     assert [file.name for file in path.parent.iterdir()] == ["secret"]
 
 
-def test_a_secret_that_others_may_read_is_refused(tmp_path: Path) -> None:
+def test_world_readable_secret_file_is_rejected(tmp_path: Path) -> None:
     path = tmp_path / "secret"
     auth.read_or_create_secret(path)
     path.chmod(0o644)
@@ -51,14 +51,14 @@ def test_a_secret_that_others_may_read_is_refused(tmp_path: Path) -> None:
         auth.read_secret(path)
 
 
-def test_a_link_is_refused(tmp_path: Path) -> None:
+def test_symlinked_secret_file_is_rejected(tmp_path: Path) -> None:
     auth.read_or_create_secret(tmp_path / "secret")
     (tmp_path / "link").symlink_to(tmp_path / "secret")
     with pytest.raises(AuthenticationError, match="cannot be read"):
         auth.read_or_create_secret(tmp_path / "link")
 
 
-def test_a_short_secret_is_refused(tmp_path: Path) -> None:
+def test_short_secret_is_rejected(tmp_path: Path) -> None:
     path = tmp_path / "secret"
     path.write_text("short")
     path.chmod(0o600)
@@ -66,6 +66,6 @@ def test_a_short_secret_is_refused(tmp_path: Path) -> None:
         auth.read_secret(path)
 
 
-def test_a_missing_secret_is_named(tmp_path: Path) -> None:
+def test_missing_secret_error_includes_path(tmp_path: Path) -> None:
     with pytest.raises(AuthenticationError, match="nowhere"):
         auth.read_secret(tmp_path / "nowhere")

@@ -56,14 +56,14 @@ def shake_hands(
         thread.join()
 
 
-def test_processes_with_one_secret_understand_each_other() -> None:
+def test_handshake_succeeds_with_same_secret() -> None:
     one, two = certificates_of(SECRET), certificates_of(SECRET)
     assert one.key != two.key
     shake_hands(one.server_context(), two.client_context())
     shake_hands(two.server_context(), one.client_context())
 
 
-def test_another_secret_gets_nowhere() -> None:
+def test_handshake_fails_with_different_secret() -> None:
     own, stranger = certificates_of(SECRET), certificates_of(OTHER)
     for server, client in ((own, stranger), (stranger, own)):
         with pytest.raises(OSError):
@@ -72,7 +72,7 @@ def test_another_secret_gets_nowhere() -> None:
         shake_hands(own.server_context(), pinned_context(authority_of(SECRET)))
 
 
-def test_the_authority_says_nothing_of_the_secret_and_signs_for_nobody_else() -> None:
+def test_ca_certificate_omits_secret_and_has_stable_public_key() -> None:
     """The CA certificate lets clients verify a server, but not impersonate it."""
     found = x509.load_pem_x509_certificate(authority_of(SECRET))
     assert SECRET not in authority_of(SECRET)
@@ -111,7 +111,7 @@ def own_identity(directory: Path, password: str | None = None) -> dict[str, Path
     return files
 
 
-def test_a_colleague_with_a_certificate_of_the_same_authority_is_a_stranger(
+def test_other_certificate_from_same_ca_is_rejected(
     tmp_path: Path,
 ) -> None:
     company = ec.generate_private_key(ec.SECP256R1())
@@ -177,7 +177,7 @@ def signed(
 
 
 @pytest.mark.parametrize("kind", ["pem", "p12"])
-def test_a_keystore_of_ones_own(tmp_path: Path, kind: str) -> None:
+def test_custom_keystore_is_used_for_internal_and_rest_tls(tmp_path: Path, kind: str) -> None:
     files = own_identity(tmp_path, "word")
     values = {
         "security.ssl.internal.keystore": str(files[kind]),
@@ -200,7 +200,7 @@ def test_a_keystore_of_ones_own(tmp_path: Path, kind: str) -> None:
         shake_hands(rest.context, pinned_context(authority_of(SECRET)))
 
 
-def test_rest_may_want_certificates_of_its_clients(tmp_path: Path) -> None:
+def test_rest_server_can_require_client_certificates(tmp_path: Path) -> None:
     files = own_identity(tmp_path)
     values = {"security.ssl.rest.authentication-enabled": "true"}
     with pytest.raises(ConfigurationError, match="needs to know whom to believe"):
@@ -223,7 +223,7 @@ def test_rest_may_want_certificates_of_its_clients(tmp_path: Path) -> None:
         ("0.0.0.0", "false", False),
     ],
 )
-def test_beyond_loopback_it_is_encrypted_unless_told_otherwise(
+def test_tls_is_enabled_by_default_on_non_loopback_addresses(
     host: str, said: str | None, encrypted: bool
 ) -> None:
     keys = ("security.ssl.internal.enabled", "security.ssl.rest.enabled")
@@ -241,7 +241,9 @@ def test_beyond_loopback_it_is_encrypted_unless_told_otherwise(
         (b"\xfe\xed\xfe\xed....", "Java's old format"),
     ],
 )
-def test_a_keystore_that_is_none_is_named(tmp_path: Path, data: bytes | None, says: str) -> None:
+def test_invalid_keystore_raises_descriptive_error(
+    tmp_path: Path, data: bytes | None, says: str
+) -> None:
     path = tmp_path / "store"
     if data is not None:
         path.write_bytes(data)

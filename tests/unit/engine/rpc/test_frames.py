@@ -15,7 +15,9 @@ def event(payload: bytes) -> pb.ToSlot:
 
 
 @given(st.lists(st.binary(max_size=300), max_size=8), st.lists(st.integers(1, 50), min_size=1))
-def test_frames_arrive_however_the_stream_is_cut(payloads: list[bytes], cuts: list[int]) -> None:
+def test_decoder_reassembles_frames_from_arbitrary_chunks(
+    payloads: list[bytes], cuts: list[int]
+) -> None:
     stream = b"".join(encode(event(payload)) for payload in payloads)
     decoder = FrameDecoder(pb.ToSlot)
     received = []
@@ -28,18 +30,18 @@ def test_frames_arrive_however_the_stream_is_cut(payloads: list[bytes], cuts: li
     assert decoder.pending_bytes == 0
 
 
-def test_a_stream_that_was_cut_shows() -> None:
+def test_truncated_stream_leaves_pending_bytes() -> None:
     decoder = FrameDecoder(pb.ToSlot)
     assert decoder.feed(encode(event(b"whole")) + encode(event(b"cut"))[:-1])
     assert decoder.pending_bytes > 0
 
 
-def test_a_frame_of_absurd_length_ends_the_stream() -> None:
+def test_decoder_rejects_oversized_frame_length() -> None:
     with pytest.raises(ClusterError, match="announces"):
         FrameDecoder(pb.ToSlot).feed(b"\xff\xff\xff\xff")
 
 
-def test_a_message_that_is_too_long_is_not_sent(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_encode_rejects_oversized_message(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(frames, "FRAME_BYTES_MAX", 10)
     with pytest.raises(ClusterError, match="longer than 10 bytes"):
         encode(event(b"x" * 20))

@@ -56,7 +56,7 @@ def serve(test: Callable[[str, JobManager, ControlServer], Awaitable[None]]) -> 
     asyncio.run(run())
 
 
-def test_messages_go_both_ways_and_the_end_is_noticed() -> None:
+def test_link_is_bidirectional_and_detects_close() -> None:
     async def test(address: str, job_manager: JobManager, server: ControlServer) -> None:
         tm = await connect(address, SECRET)
         assert tm.epoch == "e1"
@@ -71,7 +71,7 @@ def test_messages_go_both_ways_and_the_end_is_noticed() -> None:
     serve(test)
 
 
-def test_the_job_manager_hangs_up_after_its_last_word() -> None:
+def test_job_manager_delivers_last_message_before_closing() -> None:
     async def test(address: str, job_manager: JobManager, server: ControlServer) -> None:
         tm = await connect(address, SECRET)
         tm.send(pb.ToJobManager(heartbeat=pb.TaskManagerHeartbeat(sequence=1)))
@@ -85,7 +85,7 @@ def test_the_job_manager_hangs_up_after_its_last_word() -> None:
     serve(test)
 
 
-def test_a_job_manager_that_hangs_is_left() -> None:
+def test_link_closes_after_job_manager_heartbeat_timeout() -> None:
     async def test(address: str, job_manager: JobManager, server: ControlServer) -> None:
         tm = await connect(address, SECRET)
         while not job_manager.links:
@@ -101,7 +101,7 @@ def test_a_job_manager_that_hangs_is_left() -> None:
     serve(test)
 
 
-def test_blobs_come_in_chunks_and_only_with_proof() -> None:
+def test_blob_download_is_chunked_and_requires_proof() -> None:
     async def test(address: str, job_manager: JobManager, server: ControlServer) -> None:
         tm = await connect(address, SECRET)
         assert len(await tm.fetch_blob("big")) == grpc_link.BLOB_CHUNK_BYTES * 2 + 5
@@ -115,7 +115,7 @@ def test_blobs_come_in_chunks_and_only_with_proof() -> None:
     serve(test)
 
 
-def test_a_blob_proof_ends_with_its_stream() -> None:
+def test_blob_proof_expires_when_its_stream_closes() -> None:
     async def test(address: str, job_manager: JobManager, server: ControlServer) -> None:
         first, second = await connect(address, SECRET), await connect(address, SECRET)
         second._blob_proof = first._blob_proof
@@ -129,7 +129,7 @@ def test_a_blob_proof_ends_with_its_stream() -> None:
     serve(test)
 
 
-def test_a_wrong_secret_gets_nowhere() -> None:
+def test_connect_fails_with_wrong_secret() -> None:
     async def test(address: str, job_manager: JobManager, server: ControlServer) -> None:
         with pytest.raises(AuthenticationError, match="does not know this cluster's secret"):
             await connect(address, b"t" * 32)
@@ -138,7 +138,7 @@ def test_a_wrong_secret_gets_nowhere() -> None:
     serve(test)
 
 
-def test_a_peer_that_skips_the_proof_is_never_served() -> None:
+def test_server_rejects_peer_that_skips_proof() -> None:
     async def test(address: str, job_manager: JobManager, server: ControlServer) -> None:
         async with grpc.aio.insecure_channel(address) as channel:
             call = channel.stream_stream(
@@ -156,7 +156,9 @@ def test_a_peer_that_skips_the_proof_is_never_served() -> None:
     serve(test)
 
 
-def test_another_version_is_refused_and_both_are_named(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_connect_reports_both_versions_on_protocol_mismatch(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
     async def test(address: str, job_manager: JobManager, server: ControlServer) -> None:
         def old(nonce: bytes, proof: bytes = b"") -> pb.Hello:
             return pb.Hello(protocol="0", python=versions.PYTHON_VERSION, nonce=nonce)
@@ -170,7 +172,7 @@ def test_another_version_is_refused_and_both_are_named(monkeypatch: pytest.Monke
     serve(test)
 
 
-def test_nobody_there() -> None:
+def test_connect_to_closed_port_fails_as_unreachable() -> None:
     async def run() -> None:
         with pytest.raises(ClusterUnreachableError, match="127.0.0.1:1 cannot be reached"):
             await connect("127.0.0.1:1", SECRET)
@@ -178,7 +180,7 @@ def test_nobody_there() -> None:
     asyncio.run(run())
 
 
-def test_a_port_in_use_is_said_so() -> None:
+def test_listen_reports_port_in_use() -> None:
     async def test(address: str, job_manager: JobManager, server: ControlServer) -> None:
         port = int(address.split(":")[1])
         other = ControlServer(
@@ -190,7 +192,7 @@ def test_a_port_in_use_is_said_so() -> None:
     serve(test)
 
 
-def test_a_socket_and_an_encrypted_port_serve_the_same(tmp_path: Path) -> None:
+def test_server_accepts_connections_on_unix_socket_and_tls_port(tmp_path: Path) -> None:
     own, stranger = certificates_of(SECRET), certificates_of(b"t" * 32)
 
     async def run() -> None:
@@ -218,7 +220,7 @@ def test_a_socket_and_an_encrypted_port_serve_the_same(tmp_path: Path) -> None:
     asyncio.run(run())
 
 
-def test_clients_find_the_rest_server() -> None:
+def test_rest_address_returns_rest_server_url() -> None:
     async def test(address: str, job_manager: JobManager, server: ControlServer) -> None:
         answer = await asyncio.to_thread(rest_address, address)
         assert answer.url == "http://here:8081"

@@ -11,7 +11,7 @@ from flowyarn_engine.rpc.heartbeat import (
 )
 
 
-def test_a_peer_is_asked_until_it_has_been_silent_for_too_long() -> None:
+def test_monitor_requests_heartbeats_until_timeout() -> None:
     monitor: HeartbeatMonitor[str] = HeartbeatMonitor(timeout_ms=50)
     monitor.handle(Joined("a", at_ms=0))
     assert monitor.handle(Tick(10)) == [Request("a", 1)]
@@ -22,7 +22,7 @@ def test_a_peer_is_asked_until_it_has_been_silent_for_too_long() -> None:
     assert monitor.handle(Tick(90)) == []
 
 
-def test_who_stood_still_itself_gives_its_peers_time() -> None:
+def test_monitor_restarts_timeout_after_own_pause() -> None:
     monitor: HeartbeatMonitor[str] = HeartbeatMonitor(timeout_ms=50)
     monitor.handle(Joined("a", at_ms=0))
     assert monitor.handle(Tick(10)) == [Request("a", 1)]
@@ -31,7 +31,7 @@ def test_who_stood_still_itself_gives_its_peers_time() -> None:
     assert monitor.handle(Tick(1_051)) == [HeartbeatTimedOut("a", 51)]
 
 
-def test_one_who_left_is_not_missed() -> None:
+def test_peer_that_left_does_not_time_out() -> None:
     monitor: HeartbeatMonitor[str] = HeartbeatMonitor(timeout_ms=50)
     monitor.handle(Joined("a", at_ms=0))
     monitor.handle(Left("a"))

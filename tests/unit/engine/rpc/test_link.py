@@ -18,7 +18,7 @@ async def echo(end: TaskManagerLink) -> None:
         assert message.epoch == "e"
 
 
-def test_messages_go_both_ways_in_order_with_the_epoch() -> None:
+def test_link_delivers_messages_in_both_directions_with_epoch() -> None:
     async def run() -> None:
         tm = connect_in_process(echo, epoch="e", blobs=lambda digest: None)
         for _ in range(3):
@@ -33,7 +33,7 @@ def test_messages_go_both_ways_in_order_with_the_epoch() -> None:
     asyncio.run(run())
 
 
-def test_what_was_sent_before_the_end_arrives() -> None:
+def test_messages_sent_before_close_are_delivered() -> None:
     async def say_and_leave(end: TaskManagerLink) -> None:
         end.send(pb.ToTaskManager(shutdown=pb.Shutdown(reason="last word")))
         end.close("done")
@@ -46,7 +46,7 @@ def test_what_was_sent_before_the_end_arrives() -> None:
     asyncio.run(run())
 
 
-def test_blobs() -> None:
+def test_fetch_blob_returns_data_or_raises() -> None:
     async def run() -> None:
         tm = connect_in_process(echo, epoch="e", blobs={"a": b"data"}.get)
         assert await tm.fetch_blob("a") == b"data"
@@ -59,7 +59,7 @@ def test_blobs() -> None:
     asyncio.run(run())
 
 
-def test_a_peer_that_does_not_read_is_given_up(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_message_queue_closes_on_overflow(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(link, "OUTBOX_MESSAGES_MAX", 3)
 
     async def run() -> None:
@@ -70,6 +70,6 @@ def test_a_peer_that_does_not_read_is_given_up(monkeypatch: pytest.MonkeyPatch) 
     asyncio.run(run())
 
 
-def test_it_needs_no_grpc() -> None:
+def test_link_module_does_not_import_grpc() -> None:
     code = "import sys, flowyarn_engine.rpc.link; sys.exit('grpc' in sys.modules)"
     assert subprocess.run([sys.executable, "-c", code], check=False).returncode == 0

@@ -6,7 +6,7 @@ from flowyarn_engine.rpc.commands import StartTimer, StopTimer, TimerKey
 from flowyarn_engine.rpc.timers import Timers
 
 
-def test_a_timer_fires_once_unless_it_is_stopped_or_started_anew() -> None:
+def test_timer_fires_once_unless_stopped_or_restarted() -> None:
     async def check() -> None:
         fired: asyncio.Queue[TimerKey] = asyncio.Queue()
         timers = Timers(fired.put_nowait)

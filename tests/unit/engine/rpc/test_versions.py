@@ -6,11 +6,11 @@ from flowyarn.errors import ClusterError
 from flowyarn_engine.rpc import versions
 
 
-def test_equal_versions_fit() -> None:
+def test_equal_versions_are_compatible() -> None:
     versions.check_compatible(versions.hello(b"n"), "we", "they")
 
 
-def test_another_protocol_is_refused_and_both_are_named() -> None:
+def test_protocol_mismatch_error_includes_both_versions() -> None:
     peer = versions.hello(b"n")
     peer.protocol, peer.version = "0", "0.0.9"
     with pytest.raises(ClusterError) as error:
@@ -21,7 +21,7 @@ def test_another_protocol_is_refused_and_both_are_named() -> None:
     assert "0.0.9" in text
 
 
-def test_another_python_is_refused_and_both_are_named() -> None:
+def test_python_mismatch_error_includes_both_versions() -> None:
     peer = versions.hello(b"n")
     peer.python = "2.7"
     with pytest.raises(ClusterError, match=f"2.7.*{versions.PYTHON_VERSION}"):

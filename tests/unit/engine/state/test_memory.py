@@ -68,7 +68,7 @@ class Mean(AggregateFunction):
         return acc_a[0] + acc_b[0], acc_a[1] + acc_b[1]
 
 
-def test_every_kind_of_state_speaks_of_the_current_key() -> None:
+def test_all_state_types_are_scoped_to_current_key() -> None:
     one = backend()
     value = one.get_state(ValueStateDescriptor("v", LONG))
     items = one.get_state(ListStateDescriptor("l", LONG))
@@ -99,7 +99,7 @@ def test_every_kind_of_state_speaks_of_the_current_key() -> None:
     assert value.value() == 10 and mapping["10"] == 10
 
 
-def test_a_name_belongs_to_one_kind() -> None:
+def test_state_name_cannot_be_reused_for_another_state_type() -> None:
     one = backend()
     one.get_state(ValueStateDescriptor("v", LONG))
     with pytest.raises(StateError, match="'v'"):
@@ -118,7 +118,7 @@ operations = st.lists(
 
 @settings(max_examples=150, deadline=None)
 @given(operations)
-def test_a_snapshot_holds_what_was_there_when_it_was_taken(steps) -> None:
+def test_snapshot_is_isolated_from_later_writes(steps) -> None:
     one = backend()
     states = _states(one)
     model: dict = {}
@@ -157,7 +157,7 @@ def restored(one: KeyedStateBackend, pieces: Iterable[Piece]) -> KeyedStateBacke
     return one
 
 
-def test_a_snapshot_that_was_given_up_cannot_be_gone_on_with() -> None:
+def test_superseded_snapshot_cannot_be_resumed() -> None:
     one = backend(kind="hashmap")
     one.key = "k"
     _states(one)[0].update(1)
@@ -168,7 +168,7 @@ def test_a_snapshot_that_was_given_up_cannot_be_gone_on_with() -> None:
 
 
 @pytest.mark.parametrize("parallelism", [1, 3, 4])
-def test_each_subtask_takes_its_keys_of_a_snapshot(parallelism: int) -> None:
+def test_each_subtask_restores_only_its_key_groups(parallelism: int) -> None:
     cursor, pieces = Cursor(), []
     for subtask in range(4):
         one = backend(key_groups=key_group_range(subtask, 128, 4))
@@ -222,7 +222,7 @@ def ttl(update=StateTtlConfig.UpdateType.OnCreateAndWrite, visibility=None) -> S
     return builder.build()
 
 
-def test_values_expire() -> None:
+def test_values_expire_after_ttl() -> None:
     clock = ManualClock(1000)
     one = backend(clock)
     descriptors = (
@@ -251,7 +251,7 @@ def test_values_expire() -> None:
     assert again.get_state(descriptors[0]).value() is None
 
 
-def test_reading_refreshes_and_expired_values_may_be_shown() -> None:
+def test_ttl_supports_refresh_on_read_and_returning_expired_values() -> None:
     clock = ManualClock()
     one = backend(clock)
     refreshed = ValueStateDescriptor("r", LONG)
@@ -270,7 +270,7 @@ def test_reading_refreshes_and_expired_values_may_be_shown() -> None:
     assert shows.value() == 2 and shows.value() is None, "shown once, then cleaned up"
 
 
-def test_what_expired_is_not_merged() -> None:
+def test_namespace_merge_skips_expired_values() -> None:
     clock, cursor = ManualClock(), Cursor()
     one = backend(clock)
     descriptors = (
@@ -293,7 +293,7 @@ def test_what_expired_is_not_merged() -> None:
     assert [state.get() for state in states] == [[3], 5, 2.5], "values live from the merge on"
 
 
-def test_a_state_may_get_a_time_to_live_later() -> None:
+def test_ttl_can_be_enabled_on_restored_state() -> None:
     clock = ManualClock()
     one = backend(clock)
     one.key = "k"
@@ -309,7 +309,7 @@ def test_a_state_may_get_a_time_to_live_later() -> None:
     assert state.value() is None
 
 
-def test_what_expired_goes_though_nobody_reads_it() -> None:
+def test_expired_state_is_cleaned_up_without_reads() -> None:
     clock = ManualClock(1_000)
     one = backend(clock, "hashmap")
     descriptors = (
@@ -335,7 +335,7 @@ def test_what_expired_goes_though_nobody_reads_it() -> None:
     assert value.value() == 499
 
 
-def test_restored_state_that_expired_goes_too() -> None:
+def test_expired_restored_state_is_cleaned_up() -> None:
     clock = ManualClock()
     one = backend(clock, "hashmap")
     descriptor = ValueStateDescriptor("v", LONG)
@@ -353,7 +353,7 @@ def test_restored_state_that_expired_goes_too() -> None:
     assert list(again._tables["v"].entries) == ["new"]
 
 
-def test_cleanup_in_background_can_be_switched_off() -> None:
+def test_background_cleanup_can_be_disabled() -> None:
     clock = ManualClock()
     one = backend(clock, "hashmap")
     descriptor = ValueStateDescriptor("v", LONG)
@@ -367,7 +367,7 @@ def test_cleanup_in_background_can_be_switched_off() -> None:
     assert len(one._tables["v"].entries) == 100
 
 
-def test_lists_with_and_without_a_time_to_live_refuse_none() -> None:
+def test_list_state_rejects_none_with_and_without_ttl() -> None:
     one = backend()
     one.key = "k"
     expiring = ListStateDescriptor("e", LONG)
@@ -412,7 +412,7 @@ SUM = lambda a, b: a + b  # noqa: E731
     ids=str,
 )
 @pytest.mark.parametrize("as_files", [False, True])
-def test_restored_values_are_not_taken_for_others(
+def test_restored_keyed_state_rejects_incompatible_type(
     before: StateDescriptor, now: StateDescriptor, message: str, as_files: bool
 ) -> None:
     one = backend()

@@ -14,7 +14,7 @@ OFFSETS = ListStateDescriptor("offsets", Types.LONG())
 ALL_OFFSETS = ListStateDescriptor("all-offsets", Types.LONG())
 
 
-def test_broadcast_state_is_one_after_a_restore_from_all_subtasks() -> None:
+def test_restore_from_all_subtasks_yields_one_broadcast_state() -> None:
     one, two = OperatorStateBackend(), OperatorStateBackend()
     for backend in (one, two):
         state = backend.get_broadcast_state(RULES)
@@ -34,7 +34,7 @@ def test_broadcast_state_is_one_after_a_restore_from_all_subtasks() -> None:
     assert OperatorStateBackend().is_empty() and not restored.is_empty()
 
 
-def test_restored_state_is_not_taken_for_other_state() -> None:
+def test_operator_state_rejects_incompatible_descriptor() -> None:
     one, restored = OperatorStateBackend(), OperatorStateBackend()
     one.get_broadcast_state(RULES).put("a", 1)
     one.get_list_state(OFFSETS).add(5)
@@ -50,7 +50,7 @@ def test_restored_state_is_not_taken_for_other_state() -> None:
         assert list(again.get_list_state(OFFSETS)) == [5]
 
 
-def test_the_other_side_only_reads() -> None:
+def test_broadcast_state_view_is_read_only() -> None:
     state = OperatorStateBackend().get_broadcast_state(RULES)
     state["a"] = 1
     view = ReadOnlyView(state)

@@ -57,7 +57,7 @@ def change(module: str, name: str, attribute: str) -> bytes:
 
 
 @pytest.mark.parametrize("name", harmful(Path("x")))
-def test_nothing_runs(tmp_path: Path, name: str) -> None:
+def test_reading_does_not_execute_code(tmp_path: Path, name: str) -> None:
     mark = tmp_path / "mark"
     data = harmful(mark)[name]
     with suppress(StateError):  # rejecting the pickle is also safe
@@ -68,12 +68,12 @@ def test_nothing_runs(tmp_path: Path, name: str) -> None:
     assert mark.exists(), "it would have"
 
 
-def test_nothing_is_imported() -> None:
+def test_reading_does_not_import_modules() -> None:
     list(records_in(b"cantigravity\nfly\n."))
     assert "antigravity" not in sys.modules
 
 
-def test_nothing_is_changed() -> None:
+def test_reading_does_not_modify_classes() -> None:
     for module, name in (("uuid", "UUID"), ("collections", "Counter"), ("datetime", "datetime")):
         with suppress(StateError):
             list(records_in(change(module, name, "harmed")))
@@ -154,11 +154,11 @@ BERLIN = datetime(2026, 1, 2, tzinfo=ZoneInfo("Europe/Berlin"))
     ],
     ids=lambda value: type(value).__name__,
 )
-def test_objects(value: Any, read: Any) -> None:
+def test_objects_are_decoded_as_plain_values(value: Any, read: Any) -> None:
     [record] = records_in(pickle.dumps(value, 5))
     assert (record.value() if isinstance(record, Record) else record) == read
 
 
-def test_what_is_no_pickle_is_told() -> None:
+def test_invalid_pickle_raises_state_error() -> None:
     with pytest.raises(StateError, match="no pickle that can be read"):
         list(records_in(b"\x80\x05nonsense"))

@@ -55,7 +55,7 @@ def no_index(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(pickling, "_loaded", {})
 
 
-def test_objects_get_the_methods_of_the_program_that_restores_them() -> None:
+def test_restored_objects_use_methods_of_restoring_program() -> None:
     old = cloudpickle_io.loads(program("old")[0])
     data = pickling.dumps([old(1), old(2)], "state")
     assert b"old" not in data and len(data) < 200
@@ -65,7 +65,7 @@ def test_objects_get_the_methods_of_the_program_that_restores_them() -> None:
     assert type(values[0]) is type(new(3)), "isinstance holds"
 
 
-def test_a_class_that_no_function_brought_is_fetched_from_the_job() -> None:
+def test_class_not_yet_loaded_is_fetched_from_job() -> None:
     make = cloudpickle_io.loads(program("old")[0])
     data = pickling.dumps(make(1), "state")
     blob = program("x")[0]
@@ -86,25 +86,25 @@ print(next(pickling.loads_all({data!r})).text())
     ]
 
 
-def test_the_index_names_the_pickle_that_has_a_class() -> None:
+def test_class_index_maps_class_to_its_pickle() -> None:
     data, module = program("one")
     pickles = {"a": pickle.dumps(1), "b": data}
     assert cloudpickle_io.class_index(pickles)["__main__:Reading"] == "b"
     assert module.Reading
 
 
-def test_of_several_classes_of_one_name_none_is_taken_for_another() -> None:
+def test_classes_with_same_name_remain_distinct() -> None:
     made = [cloudpickle_io.loads(program(text)[0]) for text in ("one", "two")]
     [values] = pickling.loads_all(pickling.dumps([make(0) for make in made], "state"))
     assert [one.text() for one in values] == ["one 0", "two 0"]
 
 
 @pytest.mark.parametrize("name", LASTING)
-def test_names_of_ours_in_state_last(name: str) -> None:
+def test_persisted_class_names_remain_resolvable(name: str) -> None:
     assert pickling.find_class(*name.split())
 
 
-def test_windows_stand_under_lasting_names() -> None:
+def test_windows_are_pickled_under_stable_names() -> None:
     windows = [TimeWindow(1, 2), GlobalWindow(), CountWindow(3)]
     data = pickling.dumps(windows, "state")
     strings = [arg for _, arg, _ in pickletools.genops(data) if isinstance(arg, str)]
@@ -114,6 +114,6 @@ def test_windows_stand_under_lasting_names() -> None:
     assert next(pickling.loads_all(data)) == windows
 
 
-def test_a_class_that_is_gone_is_named() -> None:
+def test_missing_class_error_includes_class_name() -> None:
     with pytest.raises(StateError, match=r"shop\.Order"):
         list(pickling.loads_all(b"cshop\nOrder\n."))

@@ -26,7 +26,7 @@ def written() -> io.BytesIO:
     return file
 
 
-def test_pieces_come_back_by_operator_and_state() -> None:
+def test_snapshot_pieces_round_trip_by_operator_and_state() -> None:
     file = written()
     index = read_index(file)
     found = [(one.operator_id[0], one.state.name, one.entries) for one in index]
@@ -39,7 +39,7 @@ def test_pieces_come_back_by_operator_and_state() -> None:
     assert items_of(items) == [1, "x"] and items.state.distribution == "list"
 
 
-def test_what_is_damaged_or_not_complete_is_refused() -> None:
+def test_corrupt_or_truncated_snapshot_is_rejected() -> None:
     whole = written().getvalue()
     sections = read_index(io.BytesIO(whole))
     pieces_end = max(section.offset + section.length for section in sections)
@@ -60,7 +60,7 @@ def test_what_is_damaged_or_not_complete_is_refused() -> None:
                 list(read_pieces(file, section))
 
 
-def test_a_file_of_another_version_is_refused_with_both() -> None:
+def test_format_mismatch_error_includes_both_versions() -> None:
     data = bytearray(written().getvalue())
     data[15] = 9
     with pytest.raises(StateError, match="format 9, but format 1"):

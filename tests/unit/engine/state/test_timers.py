@@ -66,7 +66,7 @@ def test_timers_fire_in_order_once_and_survive_a_snapshot(new_queue, seed: int) 
         assert set(later) == {one for one in alive if one[0] > 15} and one.next_ms() is None
 
 
-def test_what_is_registered_while_timers_fire_has_its_turn() -> None:
+def test_timer_changes_during_firing_take_effect_in_order() -> None:
     queue = TimerQueue()
     for key in "abcd":
         queue.add(10, key)
@@ -87,7 +87,7 @@ def test_what_is_registered_while_timers_fire_has_its_turn() -> None:
 
 @pytest.mark.parametrize("seed", range(30))
 @pytest.mark.parametrize("bucket_bits", [2, 10])
-def test_timers_of_equal_time_fire_in_the_order_of_their_registration(
+def test_timers_with_equal_timestamps_fire_in_registration_order(
     monkeypatch: pytest.MonkeyPatch, seed: int, bucket_bits: int
 ) -> None:
     monkeypatch.setattr(timers, "_BUCKET_BITS", bucket_bits)
@@ -115,7 +115,7 @@ def test_timers_of_equal_time_fire_in_the_order_of_their_registration(
             del model[timer]
 
 
-def test_timers_that_are_set_again_and_again_do_not_pile_up() -> None:
+def test_repeatedly_registered_timers_do_not_accumulate() -> None:
     queue = TimerQueue()
     for start in (0, 500):  # first in a later bucket, then in the nearest bucket
         for _ in range(50_000):
@@ -127,14 +127,14 @@ def test_timers_that_are_set_again_and_again_do_not_pile_up() -> None:
         assert list(queue.due(start + 400)) == [(start + 200, "a", None)]
 
 
-def test_times_beyond_64_bits_fire_in_order_too() -> None:
+def test_timestamps_beyond_int64_fire_in_order() -> None:
     queue = TimerQueue()
     for time in range(2**63 + 200, 2**63, -1):
         queue.add(time, "a")
     assert [time for time, _, _ in queue.due(2**64)] == list(range(2**63 + 1, 2**63 + 201))
 
 
-def test_many_timers_of_one_time_are_no_slower() -> None:
+def test_queue_scales_to_many_timers_with_same_timestamp() -> None:
     queue = TimerQueue()
     for key in range(100_000):
         queue.add(1, key)
@@ -142,7 +142,7 @@ def test_many_timers_of_one_time_are_no_slower() -> None:
 
 
 @pytest.mark.parametrize("seed", range(10))
-def test_timers_that_fire_register_others(new_queue, seed: int) -> None:
+def test_firing_timers_can_register_new_timers(new_queue, seed: int) -> None:
     rng = random.Random(seed)
     queue = new_queue()
     alive = set()

@@ -9,7 +9,7 @@ from flowyarn.errors import ClusterError
 from flowyarn_engine.taskmanager.blob_cache import BlobCache
 
 
-def test_a_jobs_blobs_are_fetched_once_and_removed_with_its_last_slot(tmp_path: Path) -> None:
+def test_job_blobs_are_fetched_once_and_removed_on_last_release(tmp_path: Path) -> None:
     fetched: list[str] = []
 
     async def fetch(digest: str) -> bytes:
@@ -34,7 +34,7 @@ def test_a_jobs_blobs_are_fetched_once_and_removed_with_its_last_slot(tmp_path: 
     assert sorted(fetched) == ["a", "b"]
 
 
-def test_a_failed_fetch_can_be_tried_again(tmp_path: Path) -> None:
+def test_failed_fetch_can_be_retried(tmp_path: Path) -> None:
     async def fail(digest: str) -> bytes:
         raise ClusterError("gone")
 

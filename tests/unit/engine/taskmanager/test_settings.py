@@ -10,12 +10,12 @@ from flowyarn.errors import ConfigurationError
 from flowyarn_engine.taskmanager.settings import TaskManagerSettings
 
 
-def test_defaults() -> None:
+def test_empty_configuration_uses_defaults() -> None:
     settings = TaskManagerSettings.of(Configuration())
     assert settings == TaskManagerSettings()
 
 
-def test_what_is_configured_counts() -> None:
+def test_settings_are_read_from_configuration() -> None:
     configuration = Configuration(
         {
             "task.cancellation.grace": "2 s",
@@ -32,7 +32,7 @@ def test_what_is_configured_counts() -> None:
     assert settings.tmp_dir == "/data/a"
 
 
-def test_the_directory_for_temporary_files_is_made(tmp_path: Path) -> None:
+def test_make_tmp_dir_creates_directory(tmp_path: Path) -> None:
     directory = tmp_path / "a" / "b"
     TaskManagerSettings(tmp_dir=str(directory)).make_tmp_dir()
     assert directory.is_dir()
@@ -41,7 +41,7 @@ def test_the_directory_for_temporary_files_is_made(tmp_path: Path) -> None:
         TaskManagerSettings(tmp_dir=f"{os.devnull}/x").make_tmp_dir()
 
 
-def test_a_directory_in_which_all_can_exchange_files_is_refused(tmp_path: Path) -> None:
+def test_make_tmp_dir_rejects_world_writable_parent_without_sticky_bit(tmp_path: Path) -> None:
     old = os.umask(0)
     try:
         TaskManagerSettings(tmp_dir=str(tmp_path / "new")).make_tmp_dir()

@@ -126,7 +126,7 @@ class SlotsDriver:
         return message.WhichOneof("message") or ""
 
 
-def test_a_cancelled_task_that_hangs_in_the_users_process_is_left_behind() -> None:
+def test_hanging_cancelled_task_in_user_process_is_abandoned() -> None:
     driver = SlotsDriver()
     driver.table = slots.TaskSlotTable(pb.TaskManagerInfo(slots=1), grace_ms=500, killable=False)
     for line in ("connected e1", "allocate a", "ready a", "deploy a x", "cancel a x"):

@@ -148,7 +148,7 @@ def state(attempt_id: str, value: pb.ExecutionState) -> pb.FromSlot:
     return pb.FromSlot(task_state=pb.TaskState(attempt=attempt, state=value))
 
 
-def test_a_slot_is_started_with_the_jobs_blobs_and_offered() -> None:
+def test_slot_is_started_with_job_blobs_and_offered() -> None:
     async def test(leader: Leader, executor: TaskExecutor) -> None:
         slot = await leader.slot()
         assert Path(slot.start.blob_dir, "blob").read_bytes() == b"data"
@@ -160,7 +160,7 @@ def test_a_slot_is_started_with_the_jobs_blobs_and_offered() -> None:
     run(test)
 
 
-def test_a_slot_that_cannot_be_made_is_free_again() -> None:
+def test_slot_is_freed_after_launch_failure() -> None:
     async def test(leader: Leader, executor: TaskExecutor) -> None:
         leader.launcher.error = ClusterError("no such interpreter")
         leader.tell(pb.ToTaskManager(allocate_slot=pb.AllocateSlot(allocation_id="a")))
@@ -172,7 +172,7 @@ def test_a_slot_that_cannot_be_made_is_free_again() -> None:
     run(test)
 
 
-def test_a_freed_slot_ends_as_expected() -> None:
+def test_freed_slot_shuts_down_gracefully() -> None:
     async def test(leader: Leader, executor: TaskExecutor) -> None:
         slot = await leader.slot()
         leader.tell(pb.ToTaskManager(free_slot=pb.FreeSlot(allocation_id="a")))
@@ -183,7 +183,7 @@ def test_a_freed_slot_ends_as_expected() -> None:
     run(test)
 
 
-def test_a_slot_that_does_not_obey_is_killed() -> None:
+def test_slot_that_ignores_shutdown_is_killed() -> None:
     async def test(leader: Leader, executor: TaskExecutor) -> None:
         slot = await leader.slot()
         slot.obeys = False
@@ -195,7 +195,7 @@ def test_a_slot_that_does_not_obey_is_killed() -> None:
 
 
 @pytest.mark.parametrize("in_process", [False, True])
-def test_a_slot_that_is_freed_while_it_is_made_ends_too(
+def test_slot_freed_during_launch_is_stopped(
     in_process: bool, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     async def test(leader: Leader, executor: TaskExecutor) -> None:
@@ -210,7 +210,7 @@ def test_a_slot_that_is_freed_while_it_is_made_ends_too(
     run(test)
 
 
-def test_a_lost_slot_is_told_with_how_it_ended() -> None:
+def test_lost_slot_is_reported_with_exit_reason() -> None:
     async def test(leader: Leader, executor: TaskExecutor) -> None:
         slot = await leader.slot()
         slot.on_end("killed by SIGSEGV")
@@ -222,7 +222,7 @@ def test_a_lost_slot_is_told_with_how_it_ended() -> None:
     run(test)
 
 
-def test_a_cancelled_task_that_hangs_costs_its_process() -> None:
+def test_hanging_cancelled_task_gets_its_process_killed() -> None:
     async def test(leader: Leader, executor: TaskExecutor) -> None:
         slot = await leader.slot()
         leader.deploy("x")
@@ -236,7 +236,7 @@ def test_a_cancelled_task_that_hangs_costs_its_process() -> None:
     run(test)
 
 
-def test_heartbeats_carry_what_the_tasks_reported() -> None:
+def test_heartbeat_includes_task_metrics() -> None:
     async def test(leader: Leader, executor: TaskExecutor) -> None:
         slot = await leader.slot()
         metrics = pb.TaskMetrics(attempt_id="x", values={"Map.lines": 3})
@@ -250,7 +250,7 @@ def test_heartbeats_carry_what_the_tasks_reported() -> None:
     run(test)
 
 
-def test_a_lost_leader_ends_the_slots_and_it_registers_again() -> None:
+def test_executor_stops_slots_and_reregisters_after_leader_loss() -> None:
     async def test(leader: Leader, executor: TaskExecutor) -> None:
         slot = await leader.slot()
         assert leader.link is not None
@@ -262,7 +262,7 @@ def test_a_lost_leader_ends_the_slots_and_it_registers_again() -> None:
     run(test)
 
 
-def test_it_gives_up_where_nobody_answers() -> None:
+def test_registration_times_out_if_jobmanager_is_unreachable() -> None:
     async def connect():  # type: ignore[no-untyped-def]
         raise ClusterUnreachableError("nobody there")
 

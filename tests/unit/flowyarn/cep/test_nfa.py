@@ -46,14 +46,14 @@ def begin(letters: str, skip=None) -> Pattern:
 class TestContiguity:
     A = "a c b1 b2"
 
-    def test_strict(self):
+    def test_next_requires_strict_contiguity(self):
         assert found(begin("a").next("b").where(like("b")), self.A) == []
         assert found(begin("a").next("b").where(like("b")), "a b1 b2") == ["a b1"]
 
-    def test_relaxed(self):
+    def test_followed_by_skips_non_matching_events(self):
         assert found(begin("a").followed_by("b").where(like("b")), self.A) == ["a b1"]
 
-    def test_any(self):
+    def test_followed_by_any_also_skips_matching_events(self):
         assert found(begin("a").followed_by_any("b").where(like("b")), self.A) == ["a b1", "a b2"]
 
 
@@ -63,19 +63,19 @@ class TestTimeBetween:
     As in Flink, the limit does not apply to the last event or to the iterations of a loop.
     """
 
-    def test_so_many_events(self):
+    def test_times_with_window_time_limits_gaps(self):
         pattern = begin("a").times(3, window_time=3)
         assert run(pattern, ["a1", "a2", "a3", "a4"], [0, 2, 4, 9]) == (
             ["a1 a2 a3", "a2 a3 a4"],
             ["a3"],
         )
 
-    def test_the_first_event_comes_in_time_after_the_stage_before(self):
+    def test_window_time_limits_gap_after_previous_stage(self):
         pattern = begin("s").followed_by("a").where(like("a")).one_or_more(window_time=3)
         assert run(pattern, ["s1", "a1", "a2"], [0, 2, 9])[0] == ["s1 a1", "s1 a1 a2"]
         assert run(pattern, ["s1", "a1"], [0, 3]) == ([], ["s1"])
 
-    def test_it_is_within_that_of_the_match(self):
+    def test_window_time_longer_than_within_is_rejected(self):
         pattern = begin("a").times(1, 3, window_time=30).within(20)
         with pytest.raises(ProgramError, match="from event to event of 'a' is longer"):
             NFA(pattern)
@@ -88,7 +88,7 @@ class TestLoops:
         pattern = inner(begin("a").followed_by_any("b").where(like("b")).one_or_more())
         return set(found(pattern.followed_by("c").where(like("c")), events))
 
-    def test_relaxed(self):
+    def test_loop_has_relaxed_contiguity_by_default(self):
         assert self.ends(lambda p: p) == {
             "a b1 c",
             "a b1 b2 c",
@@ -122,7 +122,7 @@ class TestLoops:
         matches = set(found(pattern, "C D A1 A2 A3 D A4 B"))
         assert matches == {f"C {one} B" for one in expected.split("|")}
 
-    def test_until(self):
+    def test_until_stops_loop(self):
         pattern = begin("a").one_or_more().until(like("b"))
         assert set(found(pattern, "a1 c a2 b a3")) == {"a1 a2", "a1", "a2", "a3"}
 
@@ -141,12 +141,12 @@ class TestLoops:
         pattern = begin("a").next("b").where(like("b")).optional().next("c").where(like("c"))
         assert found(pattern, "a b c a c") == ["a b c", "a c"]
 
-    def test_greedy_leaves_nothing_to_later_stages(self):
+    def test_greedy_loop_leaves_no_matching_event_to_later_stages(self):
         loop = begin("a").one_or_more()
         end = loop.greedy().followed_by("end").where(like("a", "b"))
         assert found(end, "a1 a2 b") == ["a1 a2 b", "a2 b"]
 
-    def test_greedy_at_the_end(self):
+    def test_greedy_has_no_effect_on_last_stage(self):
         loop = begin("c").followed_by("a").where(like("a")).one_or_more().optional()
         loop = loop.consecutive().greedy()
         assert found(loop, "c a1 a2") == ["c", "c a1", "c a1 a2"]
@@ -167,18 +167,18 @@ class TestNot:
         assert found(pattern, "a b n") == ["a b"]
         assert found(pattern, "a x n b") == ["a b"]
 
-    def test_not_next_behind_a_loop_ends_the_loop(self):
+    def test_not_next_after_loop_ends_loop(self):
         loop = begin("a").followed_by_any("b").where(like("b")).one_or_more()
         pattern = loop.not_next("n").where(like("n")).followed_by("c").where(like("c"))
         assert found(pattern, "a b1 n b2 c") == ["a b2 c"]
 
-    def test_an_event_that_completes_a_match_may_be_what_must_not_follow(self):
+    def test_not_followed_by_ignores_event_that_completes_match(self):
         pattern = begin("a").not_followed_by("n").where(like("n")).followed_by("end")
         assert found(pattern, "a n") == ["a n"]
         longer = pattern.next("last")
         assert found(longer, "a n x") == []
 
-    def test_not_next_at_the_end_waits_for_one_event(self):
+    def test_trailing_not_next_waits_for_one_event(self):
         pattern = begin("a").not_next("n").where(like("n"))
         assert found(pattern, "a1 n a2 x") == ["a2"]
         assert found(pattern, "a1") == []
@@ -188,7 +188,7 @@ class TestNot:
         assert found(pattern, "a x n b") == []
         assert found(pattern, "a x b n") == ["a b"]
 
-    def test_not_followed_by_at_the_end_waits_for_the_time(self):
+    def test_trailing_not_followed_by_waits_for_timeout(self):
         pattern = begin("a").not_followed_by("n").where(like("n")).within(10)
         assert run(pattern, ["a1", "n", "a2", "x", "y"], [0, 9, 20, 29, 30]) == (["a2"], [])
 
@@ -196,20 +196,20 @@ class TestNot:
 class TestWithin:
     PATTERN = begin("a").followed_by("b").where(like("b")).within(10)
 
-    def test_the_limit_is_not_within(self):
+    def test_within_limit_is_exclusive(self):
         assert run(self.PATTERN, ["a", "b"], [0, 9]) == (["a b"], [])
         assert run(self.PATTERN, ["a", "b"], [0, 10]) == ([], ["a"])
 
-    def test_the_shortest_counts(self):
+    def test_shortest_within_applies(self):
         pattern = begin("a").within(5).next("b").where(like("b")).within(10)
         assert run(pattern, ["a", "b"], [0, 6]) == ([], ["a"])
 
-    def test_a_part_that_waits_in_two_ways_is_one(self):
+    def test_partial_match_with_two_branches_times_out_once(self):
         loop = begin("a").followed_by("b").where(like("b")).one_or_more()
         pattern = loop.followed_by("c").where(like("c")).within(10)
         assert run(pattern, ["a", "b", "x"], [0, 1, 20]) == ([], ["a b"])
 
-    def test_the_time_between_two_events(self):
+    def test_previous_and_current_limits_gap_between_events(self):
         pattern = begin("a").followed_by("b").where(like("b")).followed_by("c").where(like("c"))
         pattern.within(5, WithinType.PREVIOUS_AND_CURRENT)
         assert run(pattern, ["a", "b", "c"], [0, 9, 13]) == (["a b c"], [])
@@ -218,7 +218,7 @@ class TestWithin:
         none.within(5, WithinType.PREVIOUS_AND_CURRENT)
         assert run(none, ["a", "x", "n"], [0, 5, 6]) == (["a"], [])
 
-    def test_the_time_was_up_when_it_was_not_when_that_is_noticed(self):
+    def test_timeout_timestamp_is_deadline_not_detection_time(self):
         nfa = NFA(self.PATTERN)
         begun = nfa.process(State(), "a", 3).state
         assert nfa.process(begun, "x", 20).timed_out == [({"a": ["a"]}, 13)]
@@ -227,7 +227,7 @@ class TestWithin:
 class TestAsInFlink:
     """Behavior that follows from no rule but was observed in Flink's NFA."""
 
-    def test_the_order_of_matches_that_one_event_completes(self):
+    def test_order_of_matches_completed_by_same_event(self):
         loop = begin("a").one_or_more().allow_combinations()
         assert found(loop, "a1 a2 a3 a4")[-8:] == [
             "a1 a2 a3 a4",
@@ -240,17 +240,17 @@ class TestAsInFlink:
             "a4",
         ]
 
-    def test_a_part_times_out_for_each_way_that_an_event_was_ignored(self):
+    def test_partial_match_times_out_once_per_ignore_branch(self):
         loop = begin("a").one_or_more().followed_by("b").where(like("b")).within(10)
         assert run(loop, ["a", "x"], [0, 20]) == ([], ["a"])
         assert run(loop, ["a", "x", "x"], [0, 1, 20]) == ([], ["a", "a"])
 
-    def test_a_loop_waits_for_what_must_not_follow_from_the_next_event_on(self):
+    def test_not_followed_by_after_loop_starts_waiting_at_next_event(self):
         pattern = begin("a").one_or_more().not_followed_by("n").where(like("n")).within(3)
         assert run(pattern, ["a", "x"], [0, 3]) == ([], ["a"])
         assert run(pattern, ["a", "x", "x"], [0, 1, 3]) == (["a"], ["a"])
 
-    def test_a_time_said_before_is_not_that_of_a_not_at_the_end(self):
+    def test_earlier_within_does_not_apply_to_trailing_not_followed_by(self):
         pattern = begin("a").within(5).not_followed_by("n").where(like("n"))
         assert found(pattern, "a n") == ["a"]
 
@@ -258,31 +258,31 @@ class TestAsInFlink:
 class TestGroups:
     A_B = begin("a").followed_by("b").where(like("b"))
 
-    def test_a_group_as_a_stage(self):
+    def test_group_as_stage(self):
         pattern = begin("c").followed_by(self.A_B).next("d").where(like("d"))
         assert found(pattern, "c x a x b d") == ["c a b d"]
         assert found(pattern, "c a b x d") == []
         assert found(begin("c").next(self.A_B), "c x a b") == []
         assert found(begin("c").followed_by_any(self.A_B), "c a1 a2 b") == ["c a1 b", "c a2 b"]
 
-    def test_several_times(self):
+    def test_group_with_times(self):
         twice = Pattern.begin(self.A_B).times(2)
         assert found(twice, "a1 b1 x a2 b2") == ["a1 a2 b1 b2"]
         assert found(twice.consecutive().next("c").where(like("c")), "a b x a b c") == []
 
-    def test_until_and_optional(self):
+    def test_group_with_until_and_optional(self):
         loop = begin("c").followed_by(self.A_B).one_or_more().until(like("u")).optional()
         pattern = loop.followed_by("d").where(like("d"))
         assert found(pattern, "c d") == ["c d"]
         assert found(pattern, "c a1 b1 a2 b2 d") == ["c a1 a2 b1 b2 d", "c d", "c a1 b1 d"]
         assert found(pattern, "c a1 b1 u a2 b2 d") == ["c a1 b1 d", "c d"]
 
-    def test_a_group_in_a_group(self):
+    def test_nested_groups(self):
         inner = begin("b").next("c").where(like("c"))
         pattern = begin("a").next(Pattern.begin(inner).times(2).next("d").where(like("d")))
         assert found(pattern, "a b1 c1 b2 c2 d") == ["a b1 b2 c1 c2 d"]
 
-    def test_no_round_without_an_event(self):
+    def test_looping_group_that_can_match_no_events_is_rejected(self):
         loop = begin("c").next(begin("a").optional()).one_or_more()
         with pytest.raises(ProgramError, match="no event at all .* several times") as refused:
             NFA(loop)
@@ -300,7 +300,7 @@ class TestSkip:
             (AfterMatchSkipStrategy.skip_to_last("b"), ["b1 b2 b3 c", "b3 c"]),
         ],
     )
-    def test_b_plus_c(self, skip, expected):
+    def test_skip_strategies_on_loop_followed_by_stage(self, skip, expected):
         pattern = begin("b", skip).one_or_more().consecutive().next("c").where(like("c"))
         assert found(pattern, "b1 b2 b3 c") == expected
 
@@ -339,7 +339,7 @@ class TestSkip:
         pattern = begin("a", skip).next("b").where(like("b")).one_or_more()
         assert found(pattern, "a b1 b2 b3") == expected
 
-    def test_a_match_waits_for_one_that_began_earlier(self):
+    def test_match_waits_for_earlier_partial_match(self):
         skip = AfterMatchSkipStrategy.skip_past_last_event()
 
         def grows(event, context):
@@ -364,7 +364,7 @@ class TestSkip:
         past = AfterMatchSkipStrategy.skip_past_last_event()
         assert found(begin("b", past).times(3), events) == ["b1 b2 b3", "b4 b5 b6"]
 
-    def test_the_first_of_several_choices_counts(self):
+    def test_first_of_several_alternative_matches_is_emitted(self):
         past = AfterMatchSkipStrategy.skip_past_last_event()
         pattern = begin("a", past).followed_by_any("b").where(like("b"))
         pattern = pattern.followed_by_any("c").where(like("c")).followed_by("d").where(like("d"))
@@ -373,7 +373,7 @@ class TestSkip:
         following = following.followed_by_any("b").where(like("b"))
         assert found(following, "a1 b1 a2 b2") == ["a1 b1", "a2 b2"]
 
-    def test_loops_at_the_end_and_at_the_beginning(self):
+    def test_skip_to_last_with_trailing_and_leading_loops(self):
         skip = AfterMatchSkipStrategy.skip_to_last("b")
         end = begin("a", skip).next("b").where(like("b")).one_or_more().consecutive()
         assert found(end, "a1 b1 a2 b2 b3 a3 b4") == ["a1 b1", "a2 b2", "a3 b4"]
@@ -381,19 +381,19 @@ class TestSkip:
         last = last.greedy().next("b").where(like("b"))
         assert found(last, "a1 a2 a3 b1") == ["a1 a2 a3 b1", "a3 b1"]
 
-    def test_nothing_to_skip_to_may_be_an_error(self):
+    def test_throw_exception_on_miss_raises_if_target_stage_is_empty(self):
         skip = AfterMatchSkipStrategy.skip_to_first("b").throw_exception_on_miss()
         pattern = begin("a", skip).next("b").where(like("b")).optional().next("c").where(like("c"))
         assert found(pattern, "a b c") == ["a b c"]
         with pytest.raises(ProgramError, match="no event of 'b' behind its first"):
             found(pattern, "a c")
 
-    def test_a_stage_without_events_discards_nothing(self):
+    def test_skip_to_empty_stage_discards_nothing(self):
         pattern = begin("a", AfterMatchSkipStrategy.skip_to_first("b")).next("b").where(like("b"))
         pattern = pattern.one_or_more().optional().consecutive().next("c").where(like("c"))
         assert found(pattern, "a c") == ["a c"]
 
-    def test_matches_come_in_the_order_of_their_beginnings(self):
+    def test_matches_are_emitted_in_start_order(self):
         def same(event, context):
             (first,) = context.get_events_for_pattern("a")
             return event[0] == "b" and event[1] == first[1]
@@ -404,7 +404,7 @@ class TestSkip:
 
 
 class TestConditions:
-    def test_and_or(self):
+    def test_conditions_combine_with_and_or(self):
         pattern = Pattern.begin("p").where(lambda n: n > 2).where(lambda n: n < 5)
         pattern = pattern.or_where(lambda n: n == 9)
         result = [n for n in range(10) if NFA(pattern).process(State(), n, 0).matches]
@@ -413,7 +413,7 @@ class TestConditions:
         pattern.where(lambda n: n > 3)
         assert [n for n in range(10) if NFA(pattern).process(State(), n, 0).matches] == [4, 9]
 
-    def test_iterative(self):
+    def test_iterative_condition_sees_previous_events(self):
         def rises(event, context):
             so_far = context.get_events_for_pattern("rise")
             assert context.timestamp() == 7
@@ -427,21 +427,21 @@ class TestConditions:
             matches += result.matches
         assert matches == [{"rise": [1, 2, 3]}]
 
-    def test_a_state_can_be_gone_back_to(self):
+    def test_process_does_not_mutate_input_state(self):
         nfa = NFA(begin("a").next("b").where(like("b")))
         middle = nfa.process(State(), "a", 0).state
         assert nfa.process(middle, "x", 1).matches == []
         assert nfa.process(middle, "b", 1).matches == [{"a": ["a"], "b": ["b"]}]
 
 
-def test_a_long_pattern_travels():
+def test_nfa_of_long_pattern_can_be_pickled():
     pattern = begin("a").times(1, 500).followed_by("b").where(like("b"))
     nfa = cloudpickle.loads(cloudpickle.dumps(NFA(pattern)))
     state = nfa.process(State(), "a", 0).state
     assert nfa.process(state, "b", 1).matches == [{"a": ["a"], "b": ["b"]}]
 
 
-def test_what_cannot_work_is_refused():
+def test_nfa_rejects_invalid_patterns():
     with pytest.raises(ProgramError, match="without within"):
         NFA(begin("a").not_followed_by("n"))
     with pytest.raises(ProgramError, match="which the pattern has not"):
@@ -560,6 +560,6 @@ def patterns(draw) -> Pattern:
 
 @settings(max_examples=300, deadline=None)
 @given(pattern=patterns(), letters=st.text("abcd", max_size=6))
-def test_the_matches_are_those_that_the_rules_allow(pattern, letters):
+def test_nfa_agrees_with_brute_force_matcher(pattern, letters):
     events = [f"{letter}{number}" for number, letter in enumerate(letters)]
     assert sorted(run(pattern, events)[0]) == all_matches(pattern, events)

@@ -9,7 +9,7 @@ from flowyarn.datastream.utils import ArgumentTypeError, ArgumentValueError
 from flowyarn.errors import ProgramError
 
 
-def test_stages_are_those_of_the_path_to_the_beginning() -> None:
+def test_stages_follow_path_from_first_stage() -> None:
     start = Pattern.begin("start")
     one, other = start.next("one"), start.followed_by("other")
     assert [stage.name for stage in one.stages()] == ["start", "one"]
@@ -18,19 +18,19 @@ def test_stages_are_those_of_the_path_to_the_beginning() -> None:
     assert other.get_name() == "other"
 
 
-def test_the_skip_strategy_is_the_beginnings() -> None:
+def test_skip_strategy_is_taken_from_first_stage() -> None:
     skip = AfterMatchSkipStrategy.skip_to_first("a")
     assert Pattern.begin("a", skip).next("b").get_after_match_skip_strategy() == skip
     assert Pattern.begin("a").get_after_match_skip_strategy() == AfterMatchSkipStrategy.no_skip()
 
 
-def test_within_is_the_shortest() -> None:
+def test_shortest_within_applies() -> None:
     pattern = Pattern.begin("a").within(Time.seconds(3)).next("b").within(Time.seconds(5))
     assert Graph(pattern.stages()).within_ms == 3000
     assert Graph(Pattern.begin("a").stages()).within_ms is None
 
 
-def test_conditions_may_be_objects() -> None:
+def test_conditions_accept_objects_and_callables() -> None:
     class Big(SimpleCondition):
         def filter(self, value):
             return value > 5
@@ -89,6 +89,6 @@ def test_conditions_may_be_objects() -> None:
         ),
     ],
 )
-def test_what_cannot_be_is_refused(make, error, message) -> None:
+def test_invalid_pattern_is_rejected(make, error, message) -> None:
     with pytest.raises(error, match=message):
         make()

@@ -58,7 +58,7 @@ def first(event):
     return event[0]
 
 
-def test_events_are_taken_in_the_order_of_their_time_by_key() -> None:
+def test_events_are_processed_in_timestamp_order_per_key() -> None:
     with operator(lambda p: p.process(Report())) as harness:
         harness.process_elements(("a", 7), ("b", 1), ("a", 1), ("b", 9), timestamps=[4, 1, 2, 3])
         assert harness.records == []
@@ -68,7 +68,7 @@ def test_events_are_taken_in_the_order_of_their_time_by_key() -> None:
         assert harness.records[1:] == [(("a", 1), ("a", 7), 4)]
 
 
-def test_parts_time_out_and_late_events_leave() -> None:
+def test_timed_out_matches_and_late_events_go_to_side_outputs() -> None:
     with operator(lambda p: p.side_output_late_data(LATE).process(Report())) as harness:
         harness.process_elements(("a", 1), timestamps=[5])
         harness.process_watermark(14)
@@ -80,7 +80,7 @@ def test_parts_time_out_and_late_events_leave() -> None:
         assert harness.records == []
 
 
-def test_in_batch_mode_time_passes_once_a_key_is_through() -> None:
+def test_batch_mode_advances_time_after_each_key() -> None:
     def played(batch: bool) -> tuple[list, list]:
         spec = spec_of(streamed(lambda patterns: patterns.process(Report())))
         harness = OperatorHarness(spec, keys=(first,), batch=batch, side_outputs=("cut",))
@@ -115,7 +115,7 @@ class Downwards:
         return other[1] - one[1]
 
 
-def test_a_comparator_orders_events_of_the_same_time() -> None:
+def test_comparator_orders_events_with_equal_timestamps() -> None:
     pattern = Pattern.begin("one").next("two")
     stream = StreamExecutionEnvironment.get_execution_environment().from_collection([("k", 1)])
     keyed = stream.key_by(first)
@@ -159,7 +159,7 @@ def test_rich_conditions_are_opened_and_closed(tmp_path) -> None:
     assert (tmp_path / "closed").exists()
 
 
-def test_conditions_know_the_time(tmp_path) -> None:
+def test_condition_context_exposes_timestamp_and_processing_time(tmp_path) -> None:
     def asked(event, context):
         times = context.timestamp(), context.current_processing_time()
         return (tmp_path / "times").write_text(str(times)) == 0
@@ -173,7 +173,7 @@ def test_conditions_know_the_time(tmp_path) -> None:
         assert (tmp_path / "times").read_text() == str((5, harness.clock.now_ms()))
 
 
-def test_an_event_without_timestamp_is_an_error() -> None:
+def test_event_without_timestamp_raises() -> None:
     harness = operator(lambda p: p.process(Report())).open()
     with pytest.raises(ProgramError, match="without timestamp"):
         harness.process_elements(("a", 1))
@@ -187,7 +187,7 @@ def test_an_event_without_timestamp_is_an_error() -> None:
     ),
     seed=st.integers(0, 99),
 )
-def test_batches_and_snapshots_change_nothing(events, seed) -> None:
+def test_output_is_independent_of_batching_and_snapshots(events, seed) -> None:
     made = Script()
     for index, (key, number, time) in enumerate(events):
         made.record((key, number), time)
@@ -212,7 +212,7 @@ def test_select_and_flat_select() -> None:
         assert harness.records == [("a", 6), ("a", 6)]
 
 
-def test_select_with_what_timed_out() -> None:
+def test_select_emits_timed_out_matches_to_side_output() -> None:
     class Alert(PatternSelectFunction):
         def open(self, runtime_context):
             self.prefix = "high: "
@@ -236,13 +236,13 @@ def test_select_with_what_timed_out() -> None:
         assert harness.side_output("cut") == ["low", "!"]
 
 
-def test_without_a_key_there_is_one_instance() -> None:
+def test_non_keyed_stream_has_parallelism_one() -> None:
     stream = streamed(lambda p: p.select(len), keyed=False)
     assert stream._transformation.parallelism == 1
     assert stream.get_name() == "CepOperator"
 
 
-def test_the_type_is_declared_or_hinted() -> None:
+def test_output_type_is_declared_or_inferred_from_hints() -> None:
     def count(match) -> int:
         return len(match)
 
@@ -252,7 +252,7 @@ def test_the_type_is_declared_or_hinted() -> None:
     assert (declared.get_type(), declared._transformation.declared) == (Types.INT(), True)
 
 
-def test_wrong_arguments() -> None:
+def test_invalid_arguments_are_rejected() -> None:
     with pytest.raises(ArgumentTypeError, match="Pattern"):
         CEP.pattern([1], rising())
     with pytest.raises(ArgumentTypeError, match="PatternProcessFunction"):
@@ -265,7 +265,7 @@ def test_wrong_arguments() -> None:
         streamed(lambda p: p.side_output_late_data("late"))
 
 
-def test_runs_of_another_pattern_are_refused() -> None:
+def test_restore_with_different_pattern_is_rejected() -> None:
     def harness(pattern):
         env = StreamExecutionEnvironment.get_execution_environment()
         stream = env.from_collection([("k", 1)]).key_by(lambda event: event[0])

@@ -70,7 +70,7 @@ def test_list(jobs, capsys, options, expected):
     assert capsys.readouterr().out == "Waiting for response...\n" + expected
 
 
-def test_list_tells_what_is_wrong_and_what_helps(cluster, capsys):
+def test_list_shows_diagnosis_and_advice(cluster, capsys):
     found = {"rule": "event-time", "sentence": "It waits for \x1bsouth", "advice": "mend south"}
     ill = job(A, "counts", "RUNNING", 1000) | {"diagnosis": [found | {"since": 1}]}
     cluster.answers["GET", "/v1/jobs/overview"] = 200, {"jobs": [ill]}
@@ -79,7 +79,7 @@ def test_list_tells_what_is_wrong_and_what_helps(cluster, capsys):
     assert told in capsys.readouterr().out
 
 
-def test_list_tells_of_checkpoints_and_restarts(cluster, capsys):
+def test_list_shows_checkpoints_and_restarts(cluster, capsys):
     first, second = job(A, "counts", "RUNNING", 1000), job(B, "sums", "FINISHED", 2000)
     first |= {"duration": 99_000, "restarts": 3, "checkpoint": {"id": 17, "timestamp": 10_000}}
     second |= {"restarts": 1, "checkpoint": {"id": 8, "timestamp": 2500}}
@@ -97,7 +97,7 @@ def test_list_tells_of_checkpoints_and_restarts(cluster, capsys):
     assert (found["restarts"], found["checkpoint"]) == (3, {"id": 17, "timestamp": 10_000})
 
 
-def test_info_tells_how_a_job_is(cluster, capsys):
+def test_info_shows_job_status(cluster, capsys):
     """Identical errors are shown once, and a failed job shows the command that resumes it."""
     details = job(A, "counts", "FAILED", 1000) | {"waiting": "", "diagnosis": []}
     metrics = {"read-records": 1200, "write-records": 7}
@@ -127,7 +127,7 @@ def test_info_tells_how_a_job_is(cluster, capsys):
     assert json.loads(capsys.readouterr().out) == details
 
 
-def test_list_of_nothing(cluster, capsys):
+def test_list_without_jobs(cluster, capsys):
     cluster.answers["GET", "/v1/jobs/overview"] = 200, {"jobs": []}
     assert flow(["list", "-m", cluster.address]) == 0
     assert capsys.readouterr().out == (
@@ -153,14 +153,14 @@ def test_list_as_json(jobs, capsys):
     }
 
 
-def test_the_cluster_that_runs_here_is_found(jobs, job_manager, capsys):
+def test_local_cluster_is_discovered(jobs, job_manager, capsys):
     here = {"rest": f"http://{jobs.address}", "rpc": "127.0.0.1:1", "pid": job_manager}
     (installation_directory() / "flowyarn-1-standalone.json").write_text(json.dumps(here))
     assert flow(["list", "-r"]) == 0
     assert RUNNING in capsys.readouterr().out
 
 
-def test_the_configuration_names_the_cluster(jobs, nothing_else, capsys):
+def test_cluster_address_is_read_from_configuration(jobs, nothing_else, capsys):
     host, port = jobs.address.split(":")
     nothing_else.write_text(f"rest.address: {host}\nrest.port: {port}\n")
     assert flow(["list", "-r"]) == 0
@@ -168,7 +168,7 @@ def test_the_configuration_names_the_cluster(jobs, nothing_else, capsys):
     assert f"{host}:1 cannot be reached" in capsys.readouterr().err
 
 
-def test_no_cluster(capsys):
+def test_commands_fail_without_cluster(capsys):
     assert flow(["list"]) == 1
     first, hint = capsys.readouterr().err.splitlines()
     assert first == "error: no cluster is named, and none runs on this machine"
@@ -177,7 +177,7 @@ def test_no_cluster(capsys):
     assert "embedded jobs cannot be reached" in capsys.readouterr().err
 
 
-def test_a_stale_address_is_ignored_with_a_warning(capsys):
+def test_stale_address_is_ignored_with_warning(capsys):
     dead = {"rest": "http://h:1", "rpc": "h:2", "pid": 2**22 + 1}
     (installation_directory() / "flowyarn-1-standalone.json").write_text(json.dumps(dead))
     assert flow(["list"]) == 1
@@ -193,7 +193,7 @@ def test_cancel(cluster, capsys):
 
 
 @pytest.mark.parametrize(("deleted", "told"), [(False, ["/c/a"]), (True, [])])
-def test_cancel_says_where_a_checkpoint_stays(cluster, capsys, deleted, told):
+def test_cancel_prints_location_of_retained_checkpoint(cluster, capsys, deleted, told):
     cluster.answers["PATCH", f"/v1/jobs/{A}?mode=cancel"] = 202, {}
     kept = {"enabled": True, "delete_on_cancellation": deleted}
     cluster.answers["GET", f"/v1/jobs/{A}/checkpoints/config"] = 200, {"externalization": kept}
@@ -203,14 +203,14 @@ def test_cancel_says_where_a_checkpoint_stays(cluster, capsys, deleted, told):
     assert re.findall("stays in (.*):", capsys.readouterr().out) == told
 
 
-def test_cancel_of_a_job_that_nobody_knows(cluster, capsys):
+def test_cancel_of_unknown_job_fails(cluster, capsys):
     assert flow(["cancel", "-m", cluster.address, A]) == 1
     found = capsys.readouterr()
     assert found.out == f"Cancelling job {A}.\n"
     assert found.err.startswith(f"error: the cluster knows no job {A}\n")
 
 
-def test_a_job_may_be_named_as_logs_do(cluster, capsys):
+def test_cancel_accepts_unique_job_id_prefix(cluster, capsys):
     ids = [A, "f" * 32, "f" * 31 + "0"]
     overview = {"jobs": [{"jid": one} for one in ids]}
     cluster.answers["GET", "/v1/jobs/overview"] = 200, overview
@@ -222,26 +222,26 @@ def test_a_job_may_be_named_as_logs_do(cluster, capsys):
         assert f"{words} of the cluster have an id that begins" in capsys.readouterr().err
 
 
-def test_cancel_without_a_job(capsys):
+def test_cancel_rejects_missing_or_invalid_job_id(capsys):
     assert flow(["cancel"]) == 2
     assert "Missing JobID. Specify a JobID to cancel a job." in capsys.readouterr().err
     assert flow(["cancel", "abc"]) == 2
     assert 'Cannot parse JobID from "abc"' in capsys.readouterr().err
 
 
-def test_an_unknown_configuration_key_is_warned_of_with_the_nearest(jobs, capsys):
+def test_unknown_configuration_key_warns_with_suggestion(jobs, capsys):
     assert flow(["list", "-m", jobs.address, "-Dparalelism.default=2"]) == 0
     assert "paralelism.default; did you mean parallelism.default?" in capsys.readouterr().err
 
 
-def test_tracebacks_only_with_v(capsys):
+def test_traceback_is_printed_only_in_verbose_mode(capsys):
     flow(["list", "-m", "127.0.0.1:1"])
     assert "Traceback" not in capsys.readouterr().err
     flow(["list", "-v", "-m", "127.0.0.1:1"])
     assert capsys.readouterr().err.startswith("Traceback")
 
 
-def test_tab_completes_ids(jobs, monkeypatch, capsys):
+def test_shell_completion_offers_job_ids(jobs, monkeypatch, capsys):
     address = jobs.address
     monkeypatch.setenv("_FLOW_COMPLETE", "zsh_complete")
     for words, expected in (

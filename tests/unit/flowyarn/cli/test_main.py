@@ -33,7 +33,7 @@ def cpu_s(program: str) -> tuple[float, subprocess.CompletedProcess[str]]:
     return after.ru_utime + after.ru_stime - before.ru_utime - before.ru_stime, done
 
 
-def test_help_loads_nothing_heavy_and_is_quick():
+def test_help_is_fast_and_imports_no_heavy_modules():
     program = (
         "import sys; from flowyarn.cli.main import flow; code = flow(['--help']); "
         "heavy = {'flowyarn_engine', 'pyarrow', 'grpc', 'skein', 'numpy', 'google', 'yaml'}; "
@@ -49,7 +49,7 @@ def test_help_loads_nothing_heavy_and_is_quick():
     assert min(taken_s) < HELP_TIMES_CLICK * min(bare_s)
 
 
-def test_the_version(capsys):
+def test_version_option_prints_version(capsys):
     for option in ("-v", "--version"):
         assert flow([option]) == 0
         assert said(capsys)[0] == f"Version: {__version__}\n"
@@ -66,7 +66,7 @@ def test_every_command_and_every_option_has_help(name, capsys):
             assert option.help, option.name
 
 
-def test_without_a_command_help_is_shown(capsys):
+def test_help_is_shown_without_command(capsys):
     assert flow([]) == 2
     assert "Usage: flow" in "".join(said(capsys))
 
@@ -89,7 +89,7 @@ def test_without_a_command_help_is_shown(capsys):
         ("list more", "unexpected extra argument", "flow list --help"),
     ],
 )
-def test_a_wrong_command_line_is_one_line_and_a_hint_and_code_2(capsys, line, message, hint):
+def test_usage_error_prints_message_and_hint_and_exits_with_2(capsys, line, message, hint):
     assert flow(line.split()) == 2
     out, err = said(capsys)
     first, *rest = err.splitlines()
@@ -97,7 +97,7 @@ def test_a_wrong_command_line_is_one_line_and_a_hint_and_code_2(capsys, line, me
     assert rest[-1].startswith("Hint: ") and hint in rest[-1]
 
 
-def test_clusters_on_kubernetes_have_to_be_named_and_found(capsys, monkeypatch, tmp_path):
+def test_kubernetes_session_requires_valid_cluster_id_and_kubeconfig(capsys, monkeypatch, tmp_path):
     monkeypatch.setenv("KUBECONFIG", str(tmp_path / "none"))
     monkeypatch.delenv("KUBERNETES_SERVICE_HOST", raising=False)
     assert flow(["list", "-t", "kubernetes-session"]) == 1
@@ -115,13 +115,13 @@ def test_yarn_session(capsys):
     assert said(capsys)[1].startswith("error: no Hadoop cluster is configured here")
 
 
-def test_a_reader_that_has_left_is_no_disaster():
+def test_closed_stdout_pipe_prints_no_error():
     command = f"{sys.executable} -m flowyarn.cli.main --help | true"
     done = subprocess.run(command, shell=True, capture_output=True, text=True, check=False)
     assert done.stderr == ""
 
 
-def test_a_working_directory_that_was_removed_is_named(tmp_path, monkeypatch, capsys):
+def test_deleted_working_directory_is_reported(tmp_path, monkeypatch, capsys):
     (gone := tmp_path / "gone").mkdir()
     monkeypatch.chdir(gone)
     gone.rmdir()
@@ -131,7 +131,7 @@ def test_a_working_directory_that_was_removed_is_named(tmp_path, monkeypatch, ca
     )
 
 
-def test_a_full_disk_is_named():
+def test_full_disk_is_reported():
     command = [sys.executable, "-m", "flowyarn.cli.main", "--help"]
     with open("/dev/full", "w") as full:
         done = subprocess.run(command, stdout=full, stderr=subprocess.PIPE, text=True, check=False)
@@ -140,7 +140,7 @@ def test_a_full_disk_is_named():
     assert "Traceback" not in done.stderr
 
 
-def test_the_directory_of_the_configuration_holds_for_all_that_a_command_does(tmp_path):
+def test_config_dir_option_applies_for_duration_of_command(tmp_path):
     seen = []
 
     @click.command()

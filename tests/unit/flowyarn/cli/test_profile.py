@@ -27,13 +27,13 @@ def asked(cluster):
     return [json.loads(body) for method, _, _, body in cluster.requests if method == "POST"]
 
 
-def test_the_top_is_printed(profiled, capsys):
+def test_profile_prints_top_functions(profiled, capsys):
     assert flow(["profile", JOB, "-m", profiled.address]) == 0
     assert "100.0%    99%  parse (job.py:41)" in capsys.readouterr().out
     assert asked(profiled) == [{"seconds": 30}]
 
 
-def test_a_vertex_is_named_by_a_part_of_its_name(profiled, capsys):
+def test_vertex_is_selected_by_name_substring(profiled, capsys):
     options = ["--vertex", "MAP", "--seconds", "2", "--json", "-m", profiled.address]
     assert flow(["profile", JOB, *options]) == 0
     assert json.loads(capsys.readouterr().out) == FOUND
@@ -43,7 +43,7 @@ def test_a_vertex_is_named_by_a_part_of_its_name(profiled, capsys):
 
 
 @pytest.mark.parametrize(("name", "begin"), [("p.svg", "<svg"), ("p.folded", "prices;parse")])
-def test_a_file_gets_the_whole(profiled, tmp_path, capsys, name, begin):
+def test_output_option_writes_full_profile_to_file(profiled, tmp_path, capsys, name, begin):
     path = tmp_path / name
     assert flow(["profile", JOB, "-o", str(path), "-m", profiled.address]) == 0
     assert path.read_text().startswith(begin)
@@ -59,7 +59,7 @@ def test_a_file_gets_the_whole(profiled, tmp_path, capsys, name, begin):
         (["--seconds", "0"], "is not in the range"),
     ],
 )
-def test_what_cannot_be_is_said_before_anybody_looks(profiled, capsys, options, error):
+def test_invalid_options_are_rejected_before_any_request(profiled, capsys, options, error):
     assert flow(["profile", JOB, *options, "-m", profiled.address]) == 2
     assert error in capsys.readouterr().err
     assert profiled.requests == []

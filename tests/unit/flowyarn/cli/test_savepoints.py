@@ -45,7 +45,7 @@ def test_savepoint(job, capsys):
     )
 
 
-def test_a_savepoint_that_nobody_waits_for(job, capsys):
+def test_detached_savepoint_does_not_wait(job, capsys):
     assert run(job, f"savepoint -detached {A}") == (0, [{}])
     assert capsys.readouterr().out == (
         f"Triggering savepoint in detached mode for job {A}.\n"
@@ -106,12 +106,12 @@ def test_dispose(job, capsys):
         ("savepoint inspect", "which savepoint?"),
     ],
 )
-def test_wrong_command_lines(job, capsys, line, message):
+def test_invalid_command_lines_are_rejected(job, capsys, line, message):
     assert run(job, line) == (2, [])
     assert message in capsys.readouterr().err
 
 
-def test_state_is_printed_and_written(tmp_path, capsys):
+def test_inspect_prints_and_exports_state(tmp_path, capsys):
     inspect = ["savepoint", "inspect", str(KEPT)]
     assert flow([*inspect, "--operator", "seen", "--state", "count"]) == 0
     rows = [json.loads(line) for line in capsys.readouterr().out.splitlines()]

@@ -35,7 +35,7 @@ def test_rows_as_json(capsys: pytest.CaptureFixture[str]) -> None:
     }
 
 
-def test_what_there_is(capsys: pytest.CaptureFixture[str]) -> None:
+def test_show_statements_and_stop_of_unknown_job(capsys: pytest.CaptureFixture[str]) -> None:
     shell().run("""
         CREATE TABLE t (n INT) WITH ('connector' = 'datagen');
         SHOW TABLES FROM default_database;
@@ -51,7 +51,7 @@ def test_what_there_is(capsys: pytest.CaptureFixture[str]) -> None:
         shell().run("STOP JOB 'x'")
 
 
-def test_a_query_that_does_not_wait_for_an_insert(tmp_path: Path) -> None:
+def test_failed_query_hints_at_running_insert(tmp_path: Path) -> None:
     with pytest.raises(JobFailedError) as raised:
         shell().run(f"""
             CREATE TABLE t (n INT) WITH (

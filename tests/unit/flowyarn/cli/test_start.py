@@ -14,7 +14,7 @@ from flowyarn.cli import start
         (signal.SIG_IGN, signal.SIG_IGN),  # as for a background job of a shell script
     ],
 )
-def test_ctrl_c_while_modules_load_ends_the_command_quietly(monkeypatch, before, loading):
+def test_ctrl_c_during_imports_exits_quietly(monkeypatch, before, loading):
     seen = []
 
     class Loading(types.ModuleType):
@@ -31,7 +31,7 @@ def test_ctrl_c_while_modules_load_ends_the_command_quietly(monkeypatch, before,
     assert seen == [loading, before]
 
 
-def test_the_installed_commands_are_these(monkeypatch):
+def test_console_entry_points_run(monkeypatch):
     monkeypatch.setattr(sys, "argv", ["flow", "--version"])
     assert start.flow() == 0
     monkeypatch.setattr(sys, "argv", ["yarn-session", "--help"])

@@ -33,7 +33,7 @@ def ran(tmp_path, monkeypatch):
     return contexts
 
 
-def test_a_cluster_for_the_job_with_all_its_options(ran, capsys):
+def test_per_job_cluster_options_map_to_configuration(ran, capsys):
     line = (
         "run -m yarn-cluster -yn 2 -ys 3 -yjm 1g -ytm 1024 -ynm wc -yqu small -ynl gpu "
         "-yt data -yDparallelism.default=7 -yd job.py -yn not-ours"
@@ -65,14 +65,14 @@ def test_a_cluster_for_the_job_with_all_its_options(ran, capsys):
         "-Dexecution.target=yarn-session -Dyarn.application.id=application_1_0002",
     ],
 )
-def test_a_running_application_by_its_id(ran, line):
+def test_application_id_selects_yarn_session(ran, line):
     assert flow(["run", *line.split(), "job.py"]) == 0
     assert ran[0]["target"] == "yarn-session"
     assert ran[0]["configuration"]["yarn.application.id"] == "application_1_0002"
 
 
 @pytest.mark.parametrize("line", ["-m yarn-cluster", "-t yarn-per-job", "-t yarn-cluster"])
-def test_names_of_a_cluster_for_the_job(ran, line):
+def test_per_job_target_aliases(ran, line):
     assert flow(["run", *line.split(), "job.py"]) == 0
     assert ran[0]["target"] == "yarn-per-job" and ran[0]["attached"]
 
@@ -97,7 +97,7 @@ def test_names_of_a_cluster_for_the_job(ran, line):
         ("logs application_1_0002 -yid application_1_0002", 2, "an application is named twice"),
     ],
 )
-def test_mistakes(ran, capsys, line, code, words):
+def test_invalid_yarn_options_are_reported(ran, capsys, line, code, words):
     assert flow(line.split()) == code
     assert words in capsys.readouterr().err
 
@@ -113,19 +113,19 @@ def test_mistakes(ran, capsys, line, code, words):
         ("-q", 1, "HADOOP_CONF_DIR is not set"),
     ],
 )
-def test_mistakes_of_sessions(capsys, line, code, words):
+def test_invalid_yarn_session_options_are_reported(capsys, line, code, words):
     assert yarn_session(line.split()) == code
     assert words in capsys.readouterr().err
 
 
-def test_an_id_that_is_empty_is_not_as_if_there_were_none(capsys):
+def test_empty_application_id_is_rejected(capsys):
     assert flow(["cancel", "-yid", "", "0" * 32]) == 2
     assert "-yid has no application's id" in capsys.readouterr().err
     assert yarn_session(["-id", ""]) == 2
     assert "-id has no application's id" in capsys.readouterr().err
 
 
-def test_a_properties_file_leads_to_its_session(ran, capsys):
+def test_properties_file_selects_session_by_default(ran, capsys):
     path = properties_file({})
     write_properties(path, LastSession("application_1_0009"))
     assert flow(["run", "job.py"]) == 1
@@ -137,7 +137,7 @@ def test_a_properties_file_leads_to_its_session(ran, capsys):
     assert [one["target"] for one in ran] == ["local", "remote"]
 
 
-def test_what_a_session_was_started_with_holds_for_its_jobs(ran, monkeypatch):
+def test_session_configuration_applies_to_its_jobs(ran, monkeypatch):
     monkeypatch.setattr(YarnCluster, "__init__", lambda *_: None)
     monkeypatch.setattr(YarnCluster, "running", lambda _: None)
     started_with = {"parallelism.default": "2", "client.timeout": "9 s", "pipeline.name": "ü=#"}
@@ -147,7 +147,7 @@ def test_what_a_session_was_started_with_holds_for_its_jobs(ran, monkeypatch):
     assert expected.items() <= ran[0]["configuration"].items()
 
 
-def test_a_properties_file_that_others_could_write_is_not_believed(ran, capsys):
+def test_world_writable_or_symlinked_properties_file_is_rejected(ran, capsys):
     path = properties_file({})
     write_properties(path, LastSession("application_1_0009"))
     path.chmod(0o666)
@@ -160,7 +160,7 @@ def test_a_properties_file_that_others_could_write_is_not_believed(ran, capsys):
     assert "is not believed" in capsys.readouterr().err
 
 
-def test_memory_is_in_mebibytes_without_a_unit():
+def test_memory_option_defaults_to_mebibytes():
     assert memory_option("1024", "-jm", 512) == "1024m"
     assert memory_option("2g", "-jm", 512) == "2048m"
     assert memory_option("512 mb", "-jm", 512) == "512m"
@@ -168,7 +168,7 @@ def test_memory_is_in_mebibytes_without_a_unit():
         memory_option("1x", "-tm", 256)
 
 
-def test_the_properties_file_is_its_owners(tmp_path):
+def test_properties_file_is_accessible_only_to_owner(tmp_path):
     path = properties_file({"yarn.properties-file.location": str(tmp_path / "new")})
     write_properties(path, LastSession("application_1_0001"))
     write_properties(path, LastSession("application_1_0002"))

@@ -41,7 +41,7 @@ def secret(directory):
     return secret
 
 
-def test_what_is_configured_comes_first_then_what_runs_here(directory, job_manager):
+def test_configured_rest_address_takes_precedence_over_local_cluster(directory, job_manager):
     assert connect({}).url == "http://localhost:8081"
     assert connect({"jobmanager.rpc.address": "master"}).url == "https://master:8081"
     here = {"rest": "http://127.0.0.1:1", "rpc": "127.0.0.1:2", "pid": job_manager}
@@ -54,7 +54,7 @@ def test_what_is_configured_comes_first_then_what_runs_here(directory, job_manag
     assert connect(proxy).url == "https://h:443/proxy"
 
 
-def test_a_cluster_of_this_users_is_reached_at_its_socket(cluster):
+def test_own_cluster_is_reached_through_unix_socket(cluster):
     cluster.answers["POST", "/v1/x"] = 200, {}
     host, port = cluster.address.split(":")
     for name in (host, "localhost"):
@@ -98,7 +98,7 @@ class Https:
         self._server.server_close()
 
 
-def test_a_token_goes_only_to_the_cluster_whose_secret_it_is_of(secret):
+def test_token_is_sent_only_to_cluster_with_same_secret(secret):
     cluster = certificates_of(b"a" * 32)
     with Https(cluster.certificate, cluster.key) as server:
         own = {"rest.address": server.address, "security.internal.secret-file": secret("a")}
@@ -110,7 +110,7 @@ def test_a_token_goes_only_to_the_cluster_whose_secret_it_is_of(secret):
         assert len(server.tokens) == 1
 
 
-def test_a_server_without_encryption_is_told_nothing(secret):
+def test_plain_http_server_receives_no_token_or_program_by_default(secret):
     from rest_server import FakeCluster
 
     cluster = FakeCluster()
@@ -149,7 +149,7 @@ def believed_by_all(name, directory, monkeypatch):
     return certificate, key.private_bytes(Encoding.PEM, PrivateFormat.PKCS8, NoEncryption())
 
 
-def test_who_answers_at_an_rpc_port_cannot_lead_to_another_host(directory, monkeypatch):
+def test_rpc_server_cannot_redirect_client_to_another_host(directory, monkeypatch):
     """The other host would authenticate with its own certificate and receive the program."""
     with Https(*believed_by_all("localhost", directory, monkeypatch)) as elsewhere:
         url = elsewhere.address.replace("127.0.0.1", "localhost")
@@ -175,7 +175,7 @@ def test_who_answers_at_an_rpc_port_cannot_lead_to_another_host(directory, monke
         assert len(elsewhere.tokens) == 1
 
 
-def test_nobody_there(secret):
+def test_closed_port_raises_cluster_unreachable(secret):
     address = f"https://127.0.0.1:{free_port()}"
     with pytest.raises(ClusterUnreachableError, match="cannot be reached"):
         connect({"rest.address": address}).get("/jobs")

@@ -28,11 +28,11 @@ def write(job_manager, pid_dir):
     return write
 
 
-def test_no_file_no_cluster():
+def test_no_cluster_is_found_without_address_file():
     assert find_standalone() is None
 
 
-def test_the_running_cluster_that_was_started_last_is_found(write, job_manager):
+def test_most_recently_started_running_cluster_is_found(write, job_manager):
     write(age_s=9, rest="http://127.0.0.1:9")
     write("flowyarn-2-standalone.json")
     write("flowyarn-3-standalone.json", age_s=-9, pid=2**22 + 1)  # killed
@@ -41,7 +41,7 @@ def test_the_running_cluster_that_was_started_last_is_found(write, job_manager):
     )
 
 
-def test_a_file_that_a_dead_cluster_left_is_stale(write):
+def test_address_file_of_dead_cluster_is_stale(write):
     child = subprocess.Popen([sys.executable, "-c", ""])
     child.wait()
     write(pid=child.pid)
@@ -51,7 +51,7 @@ def test_a_file_that_a_dead_cluster_left_is_stale(write):
     assert isinstance(find_standalone(), Stale)
 
 
-def test_a_broken_file_is_named(pid_dir):
+def test_malformed_address_file_is_reported_as_stale(pid_dir):
     path = pid_dir / "flowyarn-1-standalone.json"
     for text in ("{", "[]", "{}", '{"rest": 1, "rpc": 2, "pid": "x"}'):
         path.write_text(text)
@@ -60,7 +60,7 @@ def test_a_broken_file_is_named(pid_dir):
 
 
 @pytest.mark.skipif(os.geteuid() != 0, reason="needs root")
-def test_a_file_of_another_users_is_not_believed(write):
+def test_address_file_of_another_user_is_not_trusted(write):
     os.chown(write(), 65534, 65534)
     found = find_standalone()
     assert isinstance(found, Stale) and "65534" in found.reason

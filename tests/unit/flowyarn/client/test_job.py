@@ -18,26 +18,26 @@ def built(**configuration):
     return build_job(pipeline, embedded=True).graph
 
 
-def test_paths_of_checkpoints_mean_the_same_in_any_directory(tmp_path, monkeypatch):
+def test_relative_checkpoint_paths_are_made_absolute(tmp_path, monkeypatch):
     monkeypatch.chdir(tmp_path)
     graph = built(**{BEGIN: "old/chk-7", "execution.checkpointing.dir": "new"})
     assert graph.savepoint_path == f"{tmp_path}/old/chk-7"
     assert graph.configuration["execution.checkpointing.dir"] == f"{tmp_path}/new"
 
 
-def test_a_start_from_nothing_in_particular_is_a_mistake():
+def test_empty_recovery_path_is_rejected():
     with pytest.raises(ConfigurationError, match="names no checkpoint"):
         built(**{BEGIN: ""})
 
 
-def test_in_batch_mode_a_job_begins_anew():
+def test_recovery_path_is_rejected_in_batch_mode():
     mode = {"execution.runtime-mode": "BATCH"}
     assert built(**mode).batch
     with pytest.raises(ConfigurationError, match="BATCH mode"):
         built(**{BEGIN: "/old/chk-7"}, **mode)
 
 
-def test_a_program_that_runs_again_finds_its_jobs(monkeypatch):
+def test_job_ids_are_deterministic_per_application(monkeypatch):
     monkeypatch.setattr(job, "_next_id", job._next_id)
 
     def ids(application_id):

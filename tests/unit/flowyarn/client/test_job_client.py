@@ -38,7 +38,7 @@ def test_status_and_cancel(cluster, job):
     assert [request[0] for request in cluster.requests] == ["GET", "PATCH"]
 
 
-def test_the_result_is_waited_for(cluster, job):
+def test_execution_result_is_polled_until_completed(cluster, job):
     running = 200, {"status": {"id": "IN_PROGRESS"}}
     done = completed(**{"application-status": "SUCCEEDED", "net-runtime": 42})
     cluster.answers["GET", f"{PATH}/execution-result"] = [running, running, done]
@@ -47,7 +47,7 @@ def test_the_result_is_waited_for(cluster, job):
     assert len(cluster.requests) == 3
 
 
-def test_a_failed_job_brings_the_users_traceback(cluster, job):
+def test_job_failure_includes_user_traceback(cluster, job):
     cause = {
         "class": "ValueError",
         "stack-trace": "ValueError: bad\n  somewhere",
@@ -69,13 +69,13 @@ def test_a_failed_job_brings_the_users_traceback(cluster, job):
     assert (error.task, error.hint) == ("Map (1/2)#0", "mend it")
 
 
-def test_an_exception_without_a_text_is_named():
+def test_failure_without_message_shows_exception_class():
     cause = {"class": "AssertionError", "message": "", "stack-trace": "Traceback ..."}
     assert failed_job(JOB, cause).message == f"job {JOB} failed: AssertionError"
     assert failed_job(JOB, {}).message == f"job {JOB} failed: no reason is known"
 
 
-def test_flinks_own_failure_cause_is_understood_too(cluster, job):
+def test_failure_cause_in_flink_format_is_parsed(cluster, job):
     cause = {"class": "java.lang.X", "stack-trace": "java.lang.X: no\n\tat y"}
     cluster.answers["GET", f"{PATH}/execution-result"] = completed(
         **{"application-status": "FAILED", "failure-cause": cause}
@@ -84,7 +84,7 @@ def test_flinks_own_failure_cause_is_understood_too(cluster, job):
         job.get_job_execution_result().result()
 
 
-def test_a_cancelled_job(cluster, job):
+def test_canceled_job_raises_job_cancelled_error(cluster, job):
     cluster.answers["GET", f"{PATH}/execution-result"] = completed(
         **{"application-status": "CANCELED"}
     )
@@ -92,12 +92,12 @@ def test_a_cancelled_job(cluster, job):
         job.get_job_execution_result().result()
 
 
-def test_a_job_that_nobody_knows(job):
+def test_unknown_job_raises_job_not_found_error(job):
     with pytest.raises(JobNotFoundError, match=JOB):
         job.get_job_status().result()
 
 
-def test_a_job_manager_that_has_gone_is_waited_for_and_then_given_up():
+def test_unreachable_job_manager_is_retried_until_timeout():
     slept = []
     rest = RestClient("127.0.0.1:1")
     job = RestJobClient(rest, JOB, sleep=slept.append)
@@ -112,7 +112,7 @@ def chunk(*records):
     return struct.pack(">I", len(data)) + data
 
 
-def test_collected_records_come_in_order_until_the_job_has_ended(cluster, job):
+def test_collect_yields_records_in_order_until_job_ends(cluster, job):
     path = f"{PATH}/coordinators/{'ab' * 16}"
     cluster.answers["POST", path] = [
         (200, b"", {"X-Flow-Position": "0", "X-Flow-Finished": "false"}),
@@ -127,7 +127,7 @@ def test_collected_records_come_in_order_until_the_job_has_ended(cluster, job):
     assert bodies == [b'{"position": 0}', b'{"position": 0}', b'{"position": 2}']
 
 
-def test_collecting_from_a_job_that_fails_raises_after_what_it_sent(cluster, job):
+def test_collect_raises_job_failure_after_yielding_received_records(cluster, job):
     path = f"{PATH}/coordinators/{'ab' * 16}"
     finished = {"X-Flow-Position": "1", "X-Flow-Finished": "true"}
     cluster.answers["POST", path] = 200, chunk(1), finished
@@ -140,7 +140,7 @@ def test_collecting_from_a_job_that_fails_raises_after_what_it_sent(cluster, job
         next(records)
 
 
-def test_progress_reads_flinks_job_details(cluster, job):
+def test_progress_parses_flink_job_details(cluster, job):
     cluster.answers["GET", PATH] = (
         200,
         {
@@ -163,7 +163,7 @@ def test_progress_reads_flinks_job_details(cluster, job):
     assert (vertex.name, vertex.records_in, vertex.records_out) == ("Map", 5, 7)
 
 
-def test_why_a_job_was_restarted_is_asked_until_all_is_known(cluster, job):
+def test_restart_details_are_polled_until_checkpoint_is_known(cluster, job):
     details = {"state": "RESTARTING", "duration": 1500, "vertices": [], "restarts": 1}
     cluster.answers["GET", PATH] = 200, details
 
@@ -185,7 +185,7 @@ def test_accumulators(cluster, job):
     assert job.get_accumulators().result() == {"n": "3"}
 
 
-def test_savepoints_are_begun_and_waited_for(cluster, job, tmp_path, monkeypatch):
+def test_savepoints_are_triggered_and_awaited(cluster, job, tmp_path, monkeypatch):
     monkeypatch.chdir(tmp_path)
     begun = 202, {"request-id": "t"}
     cluster.answers["POST", f"{PATH}/savepoints"] = cluster.answers["POST", f"{PATH}/stop"] = begun
@@ -198,7 +198,7 @@ def test_savepoints_are_begun_and_waited_for(cluster, job, tmp_path, monkeypatch
     assert bodies == [{"target-directory": f"{tmp_path}/s"}, {"drain": True}]
 
 
-def test_why_there_is_no_savepoint(cluster, job):
+def test_failed_savepoint_reports_cause(cluster, job):
     cluster.answers["POST", f"{PATH}/savepoints"] = 202, {"request-id": "t"}
     cause = {"class": "ClusterError", "stack-trace": "x", "message": "no", "detail": "disk full"}
     answer = {"status": {"id": "COMPLETED"}, "operation": {"failure-cause": cause}}

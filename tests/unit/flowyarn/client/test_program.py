@@ -24,12 +24,12 @@ def write(path, text=""):
     return path
 
 
-def test_a_script(here):
+def test_script_runs_as_file(here):
     job = write(here / "job.py")
     assert find_program("job.py") == Program(kind="file", target=str(job))
 
 
-def test_a_program_may_come_through_a_pipe(here):
+def test_program_can_be_read_from_pipe(here):
     assert find_program("-") == Program(kind="file", target="/dev/stdin", search_paths=(str(here),))
     read_end, write_end = os.pipe()
     path = f"/dev/fd/{read_end}"
@@ -39,14 +39,14 @@ def test_a_program_may_come_through_a_pipe(here):
 
 
 @pytest.mark.parametrize("entry", ["main", "job:main", "job.main"])
-def test_a_function_of_a_script(here, entry):
+def test_entry_selects_function_in_script(here, entry):
     job = write(here / "job.py")
     found = find_program("job.py", entry=entry)
     assert (found.kind, found.target) == ("entry", "job:main")
     assert (found.search_paths, found.ship) == ((str(here),), (str(job),))
 
 
-def test_a_directory_with_a_main(here):
+def test_directory_with_main_module(here):
     write(here / "app" / "__main__.py")
     found = find_program("app")
     assert (found.kind, found.target, found.ship) == (
@@ -56,14 +56,14 @@ def test_a_directory_with_a_main(here):
     )
 
 
-def test_a_package_runs_as_a_module(here):
+def test_package_runs_as_module(here):
     write(here / "app" / "__main__.py")
     write(here / "app" / "__init__.py")
     found = find_program("app/")
     assert (found.kind, found.target, found.search_paths) == ("module", "app", (str(here),))
 
 
-def test_a_directory_with_an_entry(here):
+def test_directory_with_entry_point(here):
     write(here / "app" / "jobs.py")
     found = find_program("app", entry="jobs:main")
     assert (found.kind, found.target) == ("entry", "jobs:main")
@@ -90,7 +90,7 @@ def test_archives_and_wheels(here):
     assert find_program("b.whl", entry="app:main").kind == "entry"
 
 
-def test_a_module_by_name():
+def test_module_is_selected_by_name():
     assert find_program(None, module="app.job") == Program(kind="module", target="app.job")
 
 
@@ -108,7 +108,7 @@ def test_a_module_by_name():
         ({"path": "text.txt", "entry": "main"}, ProgramError, "-c cannot look into"),
     ],
 )
-def test_what_cannot_be_run_is_refused(here, said, kind, reason):
+def test_invalid_program_is_rejected(here, said, kind, reason):
     write(here / "app" / "jobs.py")
     write(here / "fake.zip", "no zip")
     write(here / "old.jar")
@@ -118,7 +118,7 @@ def test_what_cannot_be_run_is_refused(here, said, kind, reason):
         find_program(**said)
 
 
-def test_a_directory_that_does_not_say_where_it_begins_shows_what_it_has(here):
+def test_directory_without_entry_point_lists_its_modules(here):
     write(here / "app" / "jobs.py")
     with pytest.raises(ProgramError) as caught:
         find_program("app")
@@ -140,7 +140,7 @@ def driver(here, monkeypatch):
     return str(interpreter)
 
 
-def test_the_child_is_told_what_to_run_and_how(here, driver):
+def test_child_receives_program_context_and_arguments(here, driver):
     write(here / "code", "3")
     lib = write(here / "lib.py")
     job = write(here / "job.py")
@@ -164,7 +164,7 @@ def test_the_child_is_told_what_to_run_and_how(here, driver):
     assert "flowyarn-pyfs-" in own and not os.path.exists(own)
 
 
-def test_a_program_gets_as_many_arguments_as_a_command_line_holds(here, driver):
+def test_long_argument_list_is_passed_to_program(here, driver):
     write(here / "code", "0")
     job = find_program(str(write(here / "job.py")))
     files = [f"{number:050}" for number in range(5000)]
@@ -172,7 +172,7 @@ def test_a_program_gets_as_many_arguments_as_a_command_line_holds(here, driver):
     assert (here / "arguments").read_text().split() == files
 
 
-def test_a_child_that_a_signal_ended(here, driver):
+def test_child_killed_by_signal_returns_128_plus_signal(here, driver):
     write(here / "code", "0")
     write(here / "kill")
     job = write(here / "job.py")
@@ -180,7 +180,7 @@ def test_a_child_that_a_signal_ended(here, driver):
     assert code == 128 + 15
 
 
-def test_ctrl_c_waits_until_the_child_has_begun(here):
+def test_sigint_is_blocked_during_child_startup(here):
     interpreter = write(here / "python", "#!/bin/sh\nkill -INT $$\nexit 3\n")
     interpreter.chmod(0o755)
     job = find_program(str(write(here / "job.py")))
@@ -188,7 +188,7 @@ def test_ctrl_c_waits_until_the_child_has_begun(here):
     assert signal.SIGINT not in signal.pthread_sigmask(signal.SIG_BLOCK, ())
 
 
-def test_an_interpreter_that_is_none(here):
+def test_nonexistent_interpreter_is_reported(here):
     job = find_program(str(write(here / "job.py")))
     with pytest.raises(ProgramError, match="/no/python cannot be started"):
         program.run_program(job, [], context_json="{}", interpreter="/no/python")
@@ -196,7 +196,7 @@ def test_an_interpreter_that_is_none(here):
         program.check_interpreter("/no/python")
 
 
-def test_an_interpreter_without_flowyarn(here):
+def test_interpreter_without_flowyarn_is_reported(here):
     fake = write(here / "python", "#!/bin/sh\necho ModuleNotFoundError: nope >&2\nexit 1\n")
     fake.chmod(0o755)
     with pytest.raises(ProgramError, match="has no flowyarn") as caught:
@@ -204,7 +204,7 @@ def test_an_interpreter_without_flowyarn(here):
     assert caught.value.detail == "ModuleNotFoundError: nope"
 
 
-def test_a_child_whose_command_is_gone_ends():
+def test_child_terminates_when_parent_has_exited():
     gone = subprocess.Popen(["true"])
     gone.wait()
     for parent, code in ((gone.pid, -signal.SIGTERM), (os.getpid(), 0)):
@@ -215,7 +215,7 @@ def test_a_child_whose_command_is_gone_ends():
         assert done.returncode == code
 
 
-def test_a_command_that_was_stopped_for_a_while_leaves_its_child_alone(monkeypatch):
+def test_suspending_and_resuming_parent_does_not_signal_child(monkeypatch):
     never_filled_in = signal.struct_siginfo((-1409847560, -1417581760, 0, 0, 0, 0, 0))
     wait = signal.sigtimedwait
     with subprocess.Popen(["cat"], stdin=subprocess.PIPE) as child:

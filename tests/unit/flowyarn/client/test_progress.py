@@ -16,7 +16,7 @@ def at(duration_ms=0, *vertices):
     return JobProgress(JobStatus.RUNNING, duration_ms, vertices)
 
 
-def test_one_line_says_it_all():
+def test_progress_text_summarizes_job_in_one_line():
     source = VertexProgress("a", "Source: in -> Map", 1, "FINISHED", 1_204_551, 7)
     sink = VertexProgress("b", "Sum -> Sink: out", 2, "RUNNING", 7, 1_200_000)
     assert progress_text(at(3_725_000, source, sink)) == (
@@ -45,7 +45,7 @@ class Terminal(io.StringIO):
         return True
 
 
-def test_the_line_is_redrawn_and_wiped(monkeypatch):
+def test_line_is_redrawn_and_cleared(monkeypatch):
     monkeypatch.setattr(progress, "FIRST_DRAWN_S", 0.001)
     monkeypatch.setattr(progress, "INTERVAL_S", 0.001)
     monkeypatch.setattr(sys, "stdout", io.StringIO())
@@ -59,7 +59,7 @@ def test_the_line_is_redrawn_and_wiped(monkeypatch):
     line.close()
 
 
-def test_what_the_job_prints_on_the_same_terminal_wipes_the_line_first(monkeypatch):
+def test_job_output_on_same_terminal_clears_line_first(monkeypatch):
     monkeypatch.setattr(progress, "FIRST_DRAWN_S", 0.001)
     terminal = Terminal()
     monkeypatch.setattr(sys, "stdout", terminal)
@@ -74,7 +74,7 @@ def test_what_the_job_prints_on_the_same_terminal_wipes_the_line_first(monkeypat
     assert terminal.getvalue().endswith("00:01\r\033[Kresult\n")
 
 
-def test_what_is_waited_for_stays_to_be_read_to_its_end(monkeypatch):
+def test_wait_reason_is_printed_untruncated_on_its_own_line(monkeypatch):
     monkeypatch.setattr(progress, "FIRST_DRAWN_S", 0.001)
     monkeypatch.setattr(progress, "INTERVAL_S", 0.001)
     waiting = JobProgress(JobStatus.RUNNING, 1000, (), waiting="no slots; start some")
@@ -86,7 +86,7 @@ def test_what_is_waited_for_stays_to_be_read_to_its_end(monkeypatch):
     assert terminal.getvalue().count("waiting: no slots; start some\n") == 1
 
 
-def test_without_a_terminal_only_what_is_waited_for_is_said_once(monkeypatch):
+def test_without_terminal_only_wait_reason_is_printed_once(monkeypatch):
     monkeypatch.setattr(progress, "FIRST_DRAWN_S", 0.001)
     monkeypatch.setattr(progress, "INTERVAL_S", 0.001)
     waiting = JobProgress(JobStatus.RUNNING, 1000, (), waiting="no slots")
@@ -116,7 +116,7 @@ def told_of(monkeypatch, *answers):
     return out.getvalue().splitlines()
 
 
-def test_every_restart_has_a_line_with_its_cause(monkeypatch):
+def test_each_restart_is_printed_with_its_cause(monkeypatch):
     assert told_of(
         monkeypatch,
         restarted(0),
@@ -133,7 +133,7 @@ def test_every_restart_has_a_line_with_its_cause(monkeypatch):
     ]
 
 
-def test_the_users_traceback_is_told_once_a_cause():
+def test_user_traceback_is_printed_once_per_cause():
     text = "Traceback (most recent call last):\n  File job.py\nValueError: a\n"
     restarts = tuple(Restart(cause, 0, 1, text) for cause in ("a", "a", "b"))
     job = JobProgress(JobStatus.RUNNING, 0, restarts=3, last_restarts=restarts)
@@ -142,7 +142,7 @@ def test_the_users_traceback_is_told_once_a_cause():
     assert lines[1:4] == lines[6:] == text.splitlines()
 
 
-def test_a_restart_is_told_when_its_checkpoint_is_known(monkeypatch):
+def test_restart_is_printed_once_its_checkpoint_is_known(monkeypatch):
     under_way = restarted(1, ("a", None), status=JobStatus.RESTARTING)
     assert told_of(monkeypatch, under_way, under_way) == []
     assert progress_text(under_way) == "RESTARTING  a  00:00"
@@ -150,7 +150,7 @@ def test_a_restart_is_told_when_its_checkpoint_is_known(monkeypatch):
     assert lines == ["restarted from checkpoint 7 (1st time): a"]
 
 
-def test_a_failure_is_told_at_once_if_the_restart_has_to_wait_for_slots(monkeypatch):
+def test_failure_is_printed_immediately_if_restart_waits_for_slots(monkeypatch):
     under_way = restarted(2, ("a", 6), ("b", None))
     waiting = replace(under_way, waiting="asked for 1 slot, 0 free")
     later = replace(waiting, waiting="asked for 1 slot, 0 free; start some")
@@ -165,7 +165,7 @@ def test_a_failure_is_told_at_once_if_the_restart_has_to_wait_for_slots(monkeypa
     )
 
 
-def test_a_job_that_ends_at_once_after_a_restart_tells_of_it(monkeypatch):
+def test_restart_just_before_job_ends_is_printed(monkeypatch):
     monkeypatch.setattr(progress, "FIRST_DRAWN_S", 0.001)
     monkeypatch.setattr(sys, "stdout", io.StringIO())
     under_way = restarted(1, ("a", None), status=JobStatus.RESTARTING)
@@ -178,7 +178,7 @@ def test_a_job_that_ends_at_once_after_a_restart_tells_of_it(monkeypatch):
     assert "restarted from checkpoint 7 (1st time): a\n" in terminal.getvalue()
 
 
-def test_a_closed_stream_ends_the_telling(monkeypatch):
+def test_closed_stream_stops_progress_thread(monkeypatch):
     monkeypatch.setattr(progress, "FIRST_DRAWN_S", 0.001)
     stream = io.StringIO()
     stream.close()
@@ -187,7 +187,7 @@ def test_a_closed_stream_ends_the_telling(monkeypatch):
     assert not line._thread.is_alive()
 
 
-def test_a_job_manager_that_does_not_answer_is_told_once(monkeypatch):
+def test_unreachable_job_manager_is_reported_once(monkeypatch):
     monkeypatch.setattr(progress, "FIRST_DRAWN_S", 0.001)
     monkeypatch.setattr(progress, "INTERVAL_S", 0.001)
 

@@ -28,17 +28,17 @@ from flowyarn.errors import (
         ("[::1]:99", "http://[::1]:99"),
     ],
 )
-def test_addresses_are_understood(said, meant):
+def test_parse_address_normalizes_to_url(said, meant):
     assert parse_address(said) == meant
 
 
 @pytest.mark.parametrize("said", ["", "host:port", "ftp://host", "http://host?x=1", "host:99999"])
-def test_what_is_no_address_is_a_usage_error(said):
+def test_invalid_address_raises_usage_error(said):
     with pytest.raises(UsageError, match="not the address"):
         parse_address(said)
 
 
-def test_requests_go_below_v1_and_carry_the_token(cluster):
+def test_requests_use_v1_prefix_and_bearer_token(cluster):
     cluster.answers["GET", "/v1/jobs"] = 200, {"jobs": []}
     client = RestClient(cluster.address, trusted_token="secret")
     assert client.get("/jobs") == {"jobs": []}
@@ -46,7 +46,7 @@ def test_requests_go_below_v1_and_carry_the_token(cluster):
     assert (method, path, headers["Authorization"]) == ("GET", "/v1/jobs", "Bearer secret")
 
 
-def test_a_job_is_submitted_as_multipart(cluster):
+def test_job_is_submitted_as_multipart(cluster):
     cluster.answers["POST", "/v1/jobs"] = 202, {"jobUrl": "/jobs/abc"}
     digest = "ab" * 32
     client = RestClient(cluster.address, socket_path=cluster.socket_path)
@@ -62,7 +62,7 @@ def test_a_job_is_submitted_as_multipart(cluster):
     assert found == {"jobgraph": b"graph\r\n--x", f"blob-{digest}": b"\x00blob"}
 
 
-def test_a_program_goes_only_to_a_server_that_proves_who_it_is(cluster):
+def test_program_is_not_sent_to_unauthenticated_server(cluster):
     cluster.answers["GET", "/v1/jobs"] = 200, {"jobs": []}
     client = RestClient(cluster.address)
     assert client.get("/jobs") == {"jobs": []}
@@ -72,7 +72,7 @@ def test_a_program_goes_only_to_a_server_that_proves_who_it_is(cluster):
     assert [method for method, *_ in cluster.requests] == ["GET"]
 
 
-def test_statuses_become_errors_of_ours(cluster):
+def test_http_error_statuses_map_to_flowyarn_errors(cluster):
     client = RestClient(cluster.address, socket_path=cluster.socket_path)
     cluster.answers["GET", "/v1/jobs/ff"] = 404, {"errors": ["Job ff not found"]}
     with pytest.raises(JobNotFoundError, match="knows no job ff"):
@@ -90,19 +90,19 @@ def test_statuses_become_errors_of_ours(cluster):
         client.get("/y")
 
 
-def test_nobody_there():
+def test_closed_port_raises_cluster_unreachable():
     address = f"127.0.0.1:{free_port()}"
     with pytest.raises(ClusterUnreachableError, match=re.escape(address)) as caught:
         RestClient(address).get("/jobs")
     assert "refused" in caught.value.detail and "flow cluster start" in caught.value.hint
 
 
-def test_a_host_that_is_not_known():
+def test_unknown_host_raises_cluster_unreachable():
     with pytest.raises(ClusterUnreachableError, match="nowhere.invalid"):
         RestClient("nowhere.invalid").get("/jobs")
 
 
-def test_a_server_that_does_not_answer():
+def test_unresponsive_server_times_out():
     with socket.socket() as silent:
         silent.bind(("127.0.0.1", 0))
         silent.listen()
@@ -112,7 +112,7 @@ def test_a_server_that_does_not_answer():
     assert "no answer" in caught.value.detail
 
 
-def test_a_port_that_does_not_speak_http_may_say_where_rest_is(cluster):
+def test_rest_port_is_discovered_through_rpc_port(cluster):
     cluster.answers["GET", "/v1/jobs"] = 200, {"jobs": []}
     asked = []
 
@@ -140,7 +140,7 @@ def test_a_port_that_does_not_speak_http_may_say_where_rest_is(cluster):
     assert client.url == f"http://{cluster.address}"
 
 
-def test_the_client_is_light():
+def test_client_imports_no_heavy_modules():
     program = (
         "import sys, flowyarn.client.rest_client, flowyarn.client.connect; "
         "sys.exit(any(m in sys.modules for m in ('grpc', 'pyarrow', 'google', 'numpy')))"
@@ -149,7 +149,7 @@ def test_the_client_is_light():
 
 
 @pytest.mark.parametrize("answer", [{"hello": "world"}, b"<html>"])
-def test_what_is_no_job_manager_is_said_to_be_none(cluster, answer):
+def test_response_from_other_service_raises_cluster_error(cluster, answer):
     cluster.answers["GET", "/v1/jobs/overview"] = 200, answer
     with pytest.raises(ClusterError, match="is no JobManager of flowyarn"):
         RestClient(cluster.address).get("/jobs/overview")["jobs"]

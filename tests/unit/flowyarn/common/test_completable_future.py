@@ -6,7 +6,7 @@ from deadline import DEADLINE_S
 from flowyarn.common.completable_future import CancelledFutureError, CompletableFuture
 
 
-def test_a_result():
+def test_future_completes_once_with_result():
     future = CompletableFuture()
     assert not future.done()
     assert future.complete(5)
@@ -15,7 +15,7 @@ def test_a_result():
     assert CompletableFuture.completed("x").result() == "x"
 
 
-def test_an_error():
+def test_future_completes_exceptionally():
     future = CompletableFuture()
     future.complete_exceptionally(ValueError("no"))
     assert isinstance(future.exception(), ValueError)
@@ -23,7 +23,7 @@ def test_an_error():
         future.result()
 
 
-def test_cancelled():
+def test_only_pending_future_can_be_cancelled():
     future = CompletableFuture()
     assert future.cancel() and future.cancelled() and future.done()
     with pytest.raises(CancelledFutureError):
@@ -31,7 +31,7 @@ def test_cancelled():
     assert not CompletableFuture.completed(1).cancel()
 
 
-def test_waiting():
+def test_result_blocks_until_completion_or_timeout():
     future = CompletableFuture()
     with pytest.raises(TimeoutError):
         future.result(timeout=0.001)
@@ -41,7 +41,7 @@ def test_waiting():
     thread.join()
 
 
-def test_callbacks():
+def test_callbacks_run_when_added_before_or_after_completion():
     seen = []
     future = CompletableFuture()
     future.add_done_callback(lambda f: seen.append(f.result()))

@@ -26,7 +26,7 @@ from flowyarn.errors import ConfigurationError
         (OptionType.MAP, "", {}),
     ],
 )
-def test_reading(type, raw, value):
+def test_option_parses_raw_value(type, raw, value):
     option = ConfigOption("k", type, choices=("AT_LEAST_ONCE",) if type is OptionType.ENUM else ())
     assert option.parse(raw) == value
 
@@ -48,7 +48,7 @@ def test_reading(type, raw, value):
         (ConfigOption("my.key", OptionType.LIST), "'a"),
     ],
 )
-def test_errors_name_key_and_value(option, raw):
+def test_parse_error_includes_key_and_value(option, raw):
     with pytest.raises(ConfigurationError) as caught:
         option.parse(raw)
     assert "my.key" in str(caught.value) and repr(raw) in str(caught.value)
@@ -58,7 +58,7 @@ TEXT = st.text(st.characters(exclude_characters="\r\n\t", exclude_categories=["Z
 
 
 @given(st.dictionaries(TEXT, TEXT))
-def test_maps_are_read_as_printed(pairs):
+def test_map_option_round_trips(pairs):
     assert ConfigOption("k", OptionType.MAP).parse(format_value(pairs)) == pairs
 
 
@@ -73,7 +73,7 @@ def test_maps_are_read_as_printed(pairs):
         ("string_type", OptionType.STRING, "x"),
     ],
 )
-def test_options_of_programs(build, type, value):
+def test_config_options_builder_creates_typed_options(build, type, value):
     builder = getattr(ConfigOptions.key("my.key"), build)()
     assert builder.default_value(value) == ConfigOption("my.key", type, value)
     assert builder.no_default_value() == ConfigOption("my.key", type)

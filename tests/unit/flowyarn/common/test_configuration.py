@@ -7,7 +7,7 @@ from flowyarn.config import options
 from flowyarn.errors import ConfigurationError
 
 
-def test_by_key():
+def test_configuration_gets_and_sets_by_key():
     conf = Configuration()
     conf.set_string("s", "x").set_integer("i", 4).set_float("f", 0.5).set_boolean("b", True)
     conf.set_bytearray("y", bytearray(b"\x01"))
@@ -25,12 +25,12 @@ def test_by_key():
     assert conf.remove_config("s") and not conf.remove_config("s")
 
 
-def test_a_value_of_the_wrong_type_names_key_and_value():
+def test_wrong_type_error_includes_key_and_value():
     with pytest.raises(ConfigurationError, match="my.key: 'x'"):
         Configuration({"my.key": "x"}).get_integer("my.key", 1)
 
 
-def test_by_option():
+def test_configuration_gets_and_sets_by_option():
     conf = Configuration({"execution.buffer-timeout": "5 ms"})
     assert conf.get(options.BUFFER_TIMEOUT) == Duration.of_millis(5), "an old spelling"
     assert conf.get(options.PARALLELISM_DEFAULT) == 1
@@ -44,13 +44,13 @@ def test_by_option():
         conf.set(options.PARALLELISM_DEFAULT, 0)
 
 
-def test_false_and_zero_are_values():
+def test_false_and_zero_override_defaults():
     conf = Configuration({"b": False, "i": 0})
     assert conf.get(ConfigOption("b", OptionType.BOOLEAN, True)) is False
     assert conf.get_integer("i", 5) == 0
 
 
-def test_together():
+def test_configuration_copies_merges_and_compares():
     first = Configuration({"a": 1})
     second = Configuration(first).add_all(Configuration({"b": "x"}), "p.")
     assert second.to_dict() == {"a": "1", "p.b": "x"}

@@ -30,7 +30,7 @@ from flowyarn.errors import ArgumentTypeError
         ("restart_strategy", RestartStrategies.fall_back_restart()),
     ],
 )
-def test_what_is_set_is_given_back(name, value):
+def test_getter_returns_value_from_setter(name, value):
     config = ExecutionConfig()
     assert getattr(config, f"set_{name}")(value) is config
     assert getattr(config, f"get_{name}")() == value
@@ -51,7 +51,7 @@ def test_what_is_set_is_given_back(name, value):
         ),
     ],
 )
-def test_switches(enable, disable, ask):
+def test_flags_can_be_enabled_and_disabled(enable, disable, ask):
     config = ExecutionConfig()
     getattr(config, enable)()
     assert getattr(config, ask)() is True
@@ -59,7 +59,7 @@ def test_switches(enable, disable, ask):
     assert getattr(config, ask)() is False
 
 
-def test_the_configuration_is_the_truth():
+def test_execution_config_is_backed_by_configuration():
     configuration = Configuration()
     ExecutionConfig(configuration).set_parallelism(3).set_auto_watermark_interval(50)
     assert configuration.to_dict() == {
@@ -70,7 +70,7 @@ def test_the_configuration_is_the_truth():
     assert ExecutionConfig(configuration).get_parallelism() == 1
 
 
-def test_java_registrations_are_kept_and_warned_of():
+def test_java_type_registrations_are_stored_and_cause_warnings():
     config = ExecutionConfig()
     config.register_kryo_type("a.B").register_kryo_type("a.B").register_pojo_type("a.C")
     config.add_default_kryo_serializer("a.B", "s.B").register_type_with_kryo_serializer("x", "y")
@@ -84,7 +84,7 @@ def test_java_registrations_are_kept_and_warned_of():
     assert len(warnings) == 5 and all("no effect" in text for text in warnings)
 
 
-def test_compression_and_parameters():
+def test_execution_config_stores_snapshot_compression_and_job_parameters():
     config = ExecutionConfig().set_use_snapshot_compression(True)
     assert config.is_use_snapshot_compression()
     config.set_global_job_parameters(ParameterTool.from_args(["--a", "1"]))
@@ -94,7 +94,7 @@ def test_compression_and_parameters():
     assert hash(ExecutionConfig()) == hash(ExecutionConfig())
 
 
-def test_restart_strategies():
+def test_restart_strategies_expose_settings_and_descriptions():
     fixed = RestartStrategies.fixed_delay_restart(3, timedelta(seconds=1))
     assert fixed == RestartStrategies.fixed_delay_restart(3, 1_000)
     assert fixed.get_restart_attempts() == 3
@@ -112,14 +112,14 @@ def test_restart_strategies():
         RestartStrategies.fixed_delay_restart(3, "soon")
 
 
-def test_another_strategy_replaces_all_of_the_first():
+def test_new_restart_strategy_clears_previous_options():
     config = ExecutionConfig()
     config.set_restart_strategy(RestartStrategies.fixed_delay_restart(3, 500))
     config.set_restart_strategy(RestartStrategies.no_restart())
     assert config._configuration.to_dict() == {"restart-strategy.type": "none"}
 
 
-def test_a_strategy_by_its_name_is_refused_in_a_sentence():
+def test_restart_strategy_string_is_rejected_with_hint():
     with pytest.raises(ArgumentTypeError, match="not a RestartStrategyConfiguration") as raised:
         ExecutionConfig().set_restart_strategy("fixed-delay")
     assert "RestartStrategies.fixed_delay_restart(" in raised.value.hint
@@ -130,6 +130,6 @@ def test_a_strategy_by_its_name_is_refused_in_a_sentence():
     ["set_auto_watermark_interval", "set_execution_mode", "set_default_input_dependency_constraint",
      "set_global_job_parameters"],
 )  # fmt: skip
-def test_arguments_of_another_kind_are_refused(setter):
+def test_setters_reject_wrong_argument_type(setter):
     with pytest.raises(ArgumentTypeError, match="not an? .*: 'fixed'"):
         getattr(ExecutionConfig(), setter)("fixed")

@@ -6,7 +6,7 @@ import pytest
 
 
 @pytest.mark.slow
-def test_exports_load_nothing_heavy():
+def test_common_exports_do_not_import_heavy_dependencies():
     program = (
         "import json, sys\nfrom flowyarn.common import *\n"
         "print(json.dumps([m for m in ('pyarrow', 'numpy', 'yaml', 'grpc', 'cloudpickle', 'click')"

@@ -44,14 +44,14 @@ class Reading:
         (("*",), 7, 7),
     ],
 )
-def test_getter(fields, record, expected):
+def test_getter_extracts_fields_by_position_or_name(fields, record, expected):
     assert getter(fields)(record) == expected
 
 
 @pytest.mark.parametrize(
     ("field", "record"), [(2, ("a", "b")), (0, 7), ("f2", ("a", "b")), ("x", Row(name=1)), ("x", 7)]
 )
-def test_a_reader_says_which_field_of_which_record_there_is_not(field, record):
+def test_reader_error_includes_missing_field_and_record(field, record):
     with pytest.raises(ProgramError) as raised:
         reader((field,))([record])
     assert raised.value.message == f"a record has no field {field!r}: {record!r}"
@@ -73,23 +73,23 @@ def test_a_reader_says_which_field_of_which_record_there_is_not(field, record):
         (("*",), [7, 8]),
     ],
 )
-def test_a_reader_reads_what_a_getter_gets(fields, records):
+def test_reader_matches_getter(fields, records):
     assert reader(fields)(records) == [getter(fields)(record) for record in records]
 
 
-def test_positions_cost_no_python_call():
+def test_positional_getter_uses_itemgetter():
     assert isinstance(getter((0, 1)), operator.itemgetter)
 
 
 @pytest.mark.parametrize("record", [Row(a=1), {"a": 1}, Reading("x"), Pair(1, 2)])
-def test_a_missing_field_is_named(record):
+def test_missing_field_error_includes_field_name(record):
     with pytest.raises(ProgramError, match="'speed'"):
         getter(("speed",))(record)
     with pytest.raises(ProgramError, match="'speed'"):
         reader(("speed",))([record, record])
 
 
-def test_column_indices():
+def test_column_indices_resolves_names_and_positions():
     schema = pa.schema([("id", pa.int32()), ("name", pa.string())])
     assert column_indices(schema, ("name", 0, "f1")) == [1, 0, 1]
     for missing in ("speed", 2, "f2", -1):
@@ -122,7 +122,7 @@ def name_of(record):
         (str, None),
     ],
 )
-def test_functions_that_only_take_a_field(function, field):
+def test_plain_field_access_is_detected_in_functions(function, field):
     assert taken_field(function) == field
 
 
@@ -151,7 +151,7 @@ class Assigner:
         (None, None),
     ],
 )
-def test_timestamp_assigners_that_only_take_a_field(function, field):
+def test_plain_field_access_is_detected_in_timestamp_assigners(function, field):
     assert taken_time(function) == field
 
 
@@ -168,7 +168,7 @@ def test_timestamp_assigners_that_only_take_a_field(function, field):
         (None, 0, False),
     ],
 )
-def test_what_records_of_a_type_have(records, field, has):
+def test_has_field_checks_record_type(records, field, has):
     assert has_field(records, field) is has
 
 

@@ -44,7 +44,7 @@ LOCAL = LocalTimeTypeInfo(LocalTimeTypeInfo.TimeType.LOCAL_DATE_TIME)
         (Instant(-1, 0), None, "1969-12-31T23:59:59Z"),
     ],
 )
-def test_prints_as_java(value, type_info, text):
+def test_to_java_string_matches_java_output(value, type_info, text):
     assert to_java_string(value, type_info) == text
 
 
@@ -57,7 +57,7 @@ def test_prints_as_java(value, type_info, text):
         (float("nan"), "NaN"), (float("inf"), "Infinity"), (float("-inf"), "-Infinity"),
     ],
 )  # fmt: skip
-def test_doubles(value, text):
+def test_java_float_matches_java_double_format(value, text):
     assert java_float(value) == text
 
 
@@ -71,7 +71,7 @@ FIELDS = {
 
 
 @given(st.lists(st.sampled_from("sldfa"), max_size=3), st.booleans(), st.data())
-def test_many_are_formatted_as_one(letters, nullable, data):
+def test_batch_formatting_matches_per_record_formatting(letters, nullable, data):
     types = [FIELDS[letter][0] for letter in letters]
     values = [FIELDS[letter][1] | (st.none() if nullable else st.nothing()) for letter in letters]
     tuples = data.draw(st.lists(st.tuples(*values), max_size=4))
@@ -86,7 +86,7 @@ def test_many_are_formatted_as_one(letters, nullable, data):
         assert java_formatter(type_info)(records) == expected
 
 
-def test_records_of_another_shape_are_formatted_all_the_same():
+def test_formatter_handles_records_that_do_not_match_type():
     pair = java_formatter(Types.TUPLE([Types.STRING(), Types.INT()]))
     assert pair([("a", 1), None, ("b",), "x"]) == ["(a,1)", "null", "(b)", "x"]
     assert pair([]) == []

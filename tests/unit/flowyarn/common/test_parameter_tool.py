@@ -24,17 +24,17 @@ FLAG = ParameterTool.NO_VALUE_KEY
         ("--url http://x:1/-y", {"url": "http://x:1/-y"}),
     ],
 )  # fmt: skip
-def test_arguments_as_flink_reads_them(line, expected):
+def test_from_args_parses_like_flink(line, expected):
     assert ParameterTool.from_args(line.split()).to_map() == expected
 
 
 @pytest.mark.parametrize("args", [["a"], ["--a", "1", "b"], ["--"], ["-"], ["--a", "--"], [""]])
-def test_wrong_arguments(args):
+def test_from_args_rejects_malformed_arguments(args):
     with pytest.raises(UsageError):
         ParameterTool.from_args(args)
 
 
-def test_getters():
+def test_getters_convert_values_and_apply_defaults():
     tool = ParameterTool.from_map({"i": "5", "f": "1.5", "b": "TRUE", "s": "x", "n": 3})
     assert tool.get("s") == "x" and tool.get("none") is None and tool.get("none", "d") == "d"
     assert tool.get_required("s") == "x"
@@ -62,13 +62,13 @@ def test_getters():
         ("get_int", "flag", "without a value"),
     ],
 )
-def test_missing_and_wrong_values(method, key, word):
+def test_getters_reject_missing_and_invalid_values(method, key, word):
     tool = ParameterTool({"s": "x", "flag": FLAG})
     with pytest.raises(UsageError, match=word):
         getattr(tool, method)(key)
 
 
-def test_unrequested_and_merged():
+def test_unrequested_parameters_are_tracked_across_merge():
     tool = ParameterTool.from_map({"a": "1", "b": "2"})
     tool.get("a")
     assert tool.get_unrequested_parameters() == {"b"}
@@ -80,7 +80,7 @@ def test_unrequested_and_merged():
     assert "'a': '1'" in repr(merged)
 
 
-def test_properties_file(tmp_path):
+def test_properties_file_is_parsed(tmp_path):
     (tmp_path / "p").write_text(
         "# c\n! d\na = 1\nb:2\nc 3\n\nlong = x\\\n   y\nk\\=z=w\\n\nu=\\u00e9\nempty\n"
     )
@@ -95,11 +95,11 @@ WORD = st.text("abcXYZ09._/", min_size=1)
 
 
 @given(st.dictionaries(WORD, WORD))
-def test_arguments_of_a_dict_give_the_dict(pairs):
+def test_from_args_round_trips_dict(pairs):
     args = [text for key, value in pairs.items() for text in (f"--{key}", value)]
     assert ParameterTool.from_args(args).to_map() == pairs
 
 
 @given(st.dictionaries(WORD, WORD))
-def test_plain_properties(pairs):
+def test_parse_properties_round_trips_plain_pairs(pairs):
     assert parse_properties("\n".join(f"{k}={v}" for k, v in pairs.items())) == pairs

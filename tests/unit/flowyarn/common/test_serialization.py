@@ -15,7 +15,7 @@ from flowyarn.common.types import Row
 
 
 @pytest.mark.parametrize("charset", ["UTF-8", "latin-1", "UTF-16"])
-def test_simple_string_schema(charset):
+def test_simple_string_schema_round_trips(charset):
     schema = SimpleStringSchema(charset)
     assert schema.serialize("tést") == "tést".encode(charset)
     assert schema.deserialize(schema.serialize("tést")) == "tést"
@@ -23,7 +23,7 @@ def test_simple_string_schema(charset):
     assert not schema.is_end_of_stream("x")
 
 
-def test_simple_string_schema_refuses():
+def test_simple_string_schema_handles_invalid_input():
     with pytest.raises(TypeError, match="5"):
         SimpleStringSchema().serialize(5)
     with pytest.raises(LookupError):
@@ -42,7 +42,7 @@ def test_simple_string_schema_refuses():
         (Types.PICKLED_BYTE_ARRAY(), Row(a=1), "Row(a=1)\n"),
     ],
 )
-def test_string_encoder(type_info, record, line):
+def test_string_encoder_formats_records_by_type(type_info, record, line):
     stream = BytesIO()
     Encoder.simple_string_encoder().with_type(type_info).encode(record, stream)
     assert stream.getvalue() == line.encode()
@@ -56,7 +56,7 @@ class IntSerializer(TypeSerializer[int]):
         return int.from_bytes(stream.read(4), "big")
 
 
-def test_type_serializers():
+def test_type_serializers_round_trip_and_compare_by_class():
     stream = BytesIO()
     IntSerializer().serialize(7, stream)
     VoidNamespaceSerializer().serialize(b"", stream)
@@ -68,7 +68,7 @@ def test_type_serializers():
     assert repr(IntSerializer()) == "IntSerializer()"
 
 
-def test_wrappers():
+def test_wrappers_return_wrapped_values():
     assert InputFormat("x").get_java_object() == "x"
 
     class Factory(RowDataBulkWriterFactory):
@@ -78,7 +78,7 @@ def test_wrappers():
     assert Factory("type").get_row_type() == "type"
 
 
-def test_a_field_of_bytes_is_extracted():
+def test_row_field_extractor_returns_bytes_field():
     schema = RowFieldExtractorSchema(1)
     assert schema == RowFieldExtractorSchema(1) != RowFieldExtractorSchema(0)
     assert schema.serialize(Row("a", b"key")) == schema.serialize(("a", b"key")) == b"key"
@@ -89,7 +89,7 @@ def test_a_field_of_bytes_is_extracted():
         RowFieldExtractorSchema(-1)
 
 
-def test_many_texts_as_a_column():
+def test_simple_string_schema_deserializes_batch_to_column():
     messages = ["a", "", "ß\U0001f600", "a\x00b"]
     columns = SimpleStringSchema().deserialize_columns([one.encode() for one in messages])
     assert columns.column(0).to_pylist() == messages

@@ -16,7 +16,7 @@ from flowyarn.common.time import Duration, Instant, Time
         (Duration.of_seconds(-90), -90 * 10**9, "PT-1M-30S"),
     ],
 )
-def test_duration(duration, nanos, text):
+def test_duration_converts_units_and_formats_as_iso_8601(duration, nanos, text):
     assert duration.to_nanos() == nanos
     assert duration.to_millis() == nanos // 10**6
     assert str(duration) == text
@@ -30,7 +30,7 @@ def test_durations_compare():
 
 
 @pytest.mark.parametrize("millis", [0, 1, 999, 1_000, -1, -1_000, -1_001, 1_700_000_000_123])
-def test_instant_from_and_to_millis(millis):
+def test_instant_round_trips_epoch_millis(millis):
     instant = Instant.of_epoch_milli(millis)
     assert instant.to_epoch_milli() == millis
     assert 0 <= instant.nanos < 10**9
@@ -42,12 +42,12 @@ def test_instants_compare_and_print():
     assert repr(Instant(1, 5)) == "Instant<1, 5>"
 
 
-def test_where_one_is_taken_so_is_the_other():
+def test_duration_and_time_are_interchangeable():
     assert Duration.of_seconds(2).to_milliseconds() == Time.seconds(2).to_millis() == 2000
     assert repr(Time.hours(-1.5).to_milliseconds()) == "-5400000"
 
 
-def test_time():
+def test_time_converts_units_and_compares():
     assert Time.days(1) == Time.hours(24) == Time.minutes(1440) == Time.seconds(86_400)
     assert Time.milliseconds(5).to_milliseconds() == 5
     assert str(Time.seconds(1)) == "1000 ms"

@@ -26,7 +26,7 @@ ALL = [
 
 
 @pytest.mark.parametrize("type_info", ALL, ids=str)
-def test_types_equal_themselves_only(type_info):
+def test_type_info_equals_only_itself(type_info):
     assert [other for other in ALL if other == type_info] == [type_info]
     again = pickle.loads(pickle.dumps(type_info))
     assert again == type_info and hash(again) == hash(type_info)
@@ -47,11 +47,11 @@ def test_types_equal_themselves_only(type_info):
         (LocalTimeTypeInfo(LocalTimeTypeInfo.TimeType.LOCAL_TIME), "LocalTimeTypeInfo<LOCAL_TIME>"),
     ],
 )  # fmt: skip
-def test_prints_as_flink(type_info, text):
+def test_type_info_str_matches_flink(type_info, text):
     assert str(type_info) == text
 
 
-def test_row_type():
+def test_row_type_exposes_field_names_and_types():
     row_type = RowTypeInfo([Types.STRING(), Types.INT()], ["a", "b"])
     assert row_type.get_field_names() == ["a", "b"]
     assert row_type.get_field_types() == [Types.STRING(), Types.INT()]
@@ -63,7 +63,7 @@ def test_row_type():
         RowTypeInfo([Types.INT()], ["a", "b"])
 
 
-def test_arrays_refuse_elements_that_java_cannot_hold():
+def test_array_types_reject_unsupported_element_types():
     with pytest.raises(TypeError):
         Types.PRIMITIVE_ARRAY(Types.STRING())
     with pytest.raises(TypeError):
@@ -82,7 +82,7 @@ def test_arrays_refuse_elements_that_java_cannot_hold():
         (Types.SQL_DATE(), None, None),
     ],
 )
-def test_internal_form_and_back(type_info, value, internal):
+def test_internal_type_conversion_round_trips(type_info, value, internal):
     assert type_info.to_internal_type(value) == internal
     assert type_info.from_internal_type(internal) == value
 
@@ -92,12 +92,12 @@ def test_internal_form_and_back(type_info, value, internal):
     [Row(a=1, d=datetime.date(1970, 1, 2)), Row(1, datetime.date(1970, 1, 2)),
      (1, datetime.date(1970, 1, 2)), {"a": 1, "d": datetime.date(1970, 1, 2)}],
 )  # fmt: skip
-def test_internal_form_of_rows(value):
+def test_rows_convert_to_internal_type(value):
     row_type = Types.ROW_NAMED(["a", "d"], [Types.INT(), Types.SQL_DATE()])
     assert row_type.to_internal_type(value) == (RowKind.INSERT.value, 1, 1)
 
 
-def test_internal_form_of_tuples():
+def test_tuples_convert_to_internal_type():
     tuple_type = TupleTypeInfo([Types.INT(), Types.SQL_DATE()])
     assert tuple_type.to_internal_type((1, datetime.date(1970, 1, 2))) == (1, 1)
     assert tuple_type.need_conversion()

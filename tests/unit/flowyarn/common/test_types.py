@@ -6,7 +6,7 @@ import pytest
 from flowyarn.common.types import Row, RowKind, packed, row_maker
 
 
-def test_fields_are_reached_by_position_name_and_attribute():
+def test_row_fields_are_accessible_by_position_name_and_attribute():
     row = Row(name="Alice", age=11)
     assert (row[0], row["age"], row.name, list(row), len(row)) == (
         "Alice",
@@ -29,11 +29,11 @@ def test_fields_are_reached_by_position_name_and_attribute():
         (Row(), "<Row()>"),
     ],
 )
-def test_prints_as_pyflink(row, text):
+def test_row_repr_matches_pyflink(row, text):
     assert str(row) == repr(row) == text
 
 
-def test_equality_is_of_kind_names_and_values():
+def test_row_equality_compares_kind_names_and_values():
     assert Row(a=1, b=2) == Row(b=2, a=1)
     assert hash(Row(a=1, b=2)) == hash(Row(b=2, a=1))
     assert Row(1, 2) != Row(a=1, b=2)
@@ -42,7 +42,7 @@ def test_equality_is_of_kind_names_and_values():
     assert Row(a=1) != Row(b=1)
 
 
-def test_assignment_and_its_refusals():
+def test_row_supports_item_assignment_and_rejects_invalid_access():
     row = Row(a=1, b=2)
     row[0], row["b"] = 5, 6
     assert row == Row(a=5, b=6)
@@ -60,7 +60,7 @@ def test_assignment_and_its_refusals():
         Row("a")(1, 2)
 
 
-def test_as_dict_recursive():
+def test_as_dict_converts_nested_rows_if_recursive():
     row = Row(a=Row(b=1), c=[Row(d=2)], e={"f": Row(g=3)})
     assert row.as_dict() == {"a": Row(b=1), "c": [Row(d=2)], "e": {"f": Row(g=3)}}
     assert row.as_dict(True) == {"a": {"b": 1}, "c": [{"d": 2}], "e": {"f": {"g": 3}}}
@@ -68,7 +68,7 @@ def test_as_dict_recursive():
         Row(1).as_dict()
 
 
-def test_fields_by_names():
+def test_get_fields_by_names_returns_values_in_requested_order():
     assert Row(a=1, b=2).get_fields_by_names(["b", "a"]) == [2, 1]
     assert Row(1, 2).get_fields_by_names(["b", "a"]) == [1, 2]
     with pytest.raises(ValueError, match="x"):
@@ -82,14 +82,14 @@ class Reading(Row):
 @pytest.mark.parametrize(
     "row", [Row(1, "a"), Row(a=1), Row.of_kind(RowKind.UPDATE_AFTER, 1), Reading(1), Row()]
 )
-def test_survives_pickle_and_copy(row):
+def test_row_survives_pickle_and_copy(row):
     for other in (pickle.loads(pickle.dumps(row, 5)), copy.copy(row), copy.deepcopy(row)):
         assert other == row
         assert type(other) is type(row)
         assert other.get_row_kind() is row.get_row_kind()
 
 
-def test_rows_made_in_bulk_are_rows():
+def test_row_maker_creates_independent_rows():
     rows = row_maker(["a", "b"])([(1, 2), [3, 4]])
     assert rows == [Row(a=1, b=2), Row(a=3, b=4)]
     rows[0].set_field_names(["x", "y"])
@@ -97,7 +97,7 @@ def test_rows_made_in_bulk_are_rows():
     assert row_maker(None)([(1,)]) == [Row(1)]
 
 
-def test_rows_travel_in_blocks():
+def test_packed_rows_round_trip_through_pickle():
     rows = row_maker(["a", "b"])([(1, "x"), (2, "y")])
     block = packed(rows)
     assert block is not rows
@@ -118,5 +118,5 @@ def test_rows_travel_in_blocks():
         [Reading(1)],
     ],
 )
-def test_what_is_not_of_one_shape_travels_as_it_is(records):
+def test_records_other_than_uniform_rows_are_not_packed(records):
     assert packed(records) is records

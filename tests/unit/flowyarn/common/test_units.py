@@ -21,7 +21,7 @@ from flowyarn.common.units import (
         ("5 parsecs", None), ("-5 s", None),
     ],
 )  # fmt: skip
-def test_durations(text, nanos):
+def test_parse_duration_accepts_only_valid_strings(text, nanos):
     if nanos is None:
         with pytest.raises(ValueError):
             parse_duration(text)
@@ -37,7 +37,7 @@ def test_durations(text, nanos):
         ("x", None), ("5 xb", None), ("-1", None), ("1.5g", None),
     ],
 )  # fmt: skip
-def test_memory_sizes(text, size):
+def test_parse_memory_size_accepts_only_valid_strings(text, size):
     if size is None:
         with pytest.raises(ValueError):
             parse_memory_size(text)
@@ -49,18 +49,18 @@ def test_memory_sizes(text, size):
     ("millis", "text"),
     [(0, "0 ms"), (90_000, "90 s"), (3_600_000, "1 h"), (60_000, "1 min"), (1_500, "1500 ms")],
 )
-def test_durations_print_in_their_largest_whole_unit(millis, text):
+def test_format_duration_uses_largest_whole_unit(millis, text):
     assert format_duration(Duration.of_millis(millis)) == text
 
 
 @pytest.mark.parametrize(
     ("size", "text"), [(0, "0 bytes"), (20, "20 bytes"), (1536 << 20, "1536 mb"), (1 << 30, "1 gb")]
 )
-def test_memory_prints_in_its_largest_whole_unit(size, text):
+def test_format_memory_size_uses_largest_whole_unit(size, text):
     assert format_memory_size(size) == text
 
 
 @given(st.integers(0, 10**18))
-def test_what_is_printed_is_read(number):
+def test_durations_and_memory_sizes_round_trip(number):
     assert parse_duration(format_duration(Duration.of_nanos(number))).to_nanos() == number
     assert parse_memory_size(format_memory_size(number)) == number

@@ -39,21 +39,21 @@ def run(strategy, timestamps):
     return output.said
 
 
-def test_bounded_out_of_orderness_trails_the_greatest():
+def test_bounded_out_of_orderness_trails_max_timestamp():
     strategy = WatermarkStrategy.for_bounded_out_of_orderness(Duration.of_millis(10))
     assert run(strategy, [100, 50, 200]) == [-(2**63), 89, 89, 189]
     assert strategy.max_out_of_orderness_ms == 10
 
 
-def test_monotonous():
+def test_monotonous_watermark_trails_timestamp_by_one_ms():
     assert run(WatermarkStrategy.for_monotonous_timestamps(), [5]) == [-(2**63), 4]
 
 
-def test_none():
+def test_no_watermarks_strategy_emits_nothing():
     assert run(WatermarkStrategy.no_watermarks(), [5]) == []
 
 
-def test_each_subtask_has_a_generator_of_its_own():
+def test_each_subtask_gets_separate_generator():
     strategy = WatermarkStrategy.for_monotonous_timestamps()
     assert strategy.create_watermark_generator() is not strategy.create_watermark_generator()
 
@@ -74,7 +74,7 @@ def test_strategies_are_immutable():
     assert again.idle_timeout_ms == 60_000 and run(again, [5])[-1] == 4
 
 
-def test_a_function_is_an_assigner():
+def test_callable_is_accepted_as_timestamp_assigner():
     strategy = WatermarkStrategy.no_watermarks().with_timestamp_assigner(lambda r, t: r + t)
     assert strategy.timestamp_assigner.extract_timestamp(1, 2) == 3
 
@@ -87,13 +87,13 @@ class Punctuated(WatermarkGenerator):
         pass
 
 
-def test_a_generator_of_ones_own():
+def test_custom_generator_emits_watermarks():
     strategy = WatermarkStrategy.for_generator(Punctuated)
     assert strategy.max_out_of_orderness_ms is None
     assert run(strategy, [5, 6]) == [5, 6]
 
 
-def test_an_assigner_of_the_old_kind():
+def test_legacy_periodic_assigner_is_supported():
     class Old:
         seen = None
 
@@ -117,11 +117,11 @@ def test_an_assigner_of_the_old_kind():
         lambda: WatermarkStrategy.no_watermarks().with_idleness(Duration.of_millis(0)),
     ],
 )
-def test_impossible_times_are_refused(wrong):
+def test_negative_out_of_orderness_and_zero_idleness_are_rejected(wrong):
     with pytest.raises(ValueError):
         wrong()
 
 
-def test_what_is_no_assigner_is_refused():
+def test_invalid_timestamp_assigner_is_rejected():
     with pytest.raises(TypeError):
         WatermarkStrategy.no_watermarks().with_timestamp_assigner(5)

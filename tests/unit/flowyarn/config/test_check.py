@@ -5,7 +5,7 @@ from flowyarn.config.options import GATEWAY_TOKEN, all_options
 from flowyarn.errors import ConfigurationError
 
 
-def test_right_values_pass_as_text():
+def test_valid_values_are_converted_to_strings():
     values = {"parallelism.default": 2, "heartbeat.timeout": "10 s", "pipeline.object-reuse": True}
     assert check(values) == (
         {"parallelism.default": "2", "heartbeat.timeout": "10 s", "pipeline.object-reuse": "true"},
@@ -13,17 +13,17 @@ def test_right_values_pass_as_text():
     )
 
 
-def test_an_enum_gets_its_one_spelling():
+def test_enum_values_are_normalized():
     values = {"execution.checkpointing.mode": "at-least-once", "scheduler-mode": "reactive"}
     known = {"execution.checkpointing.mode": "AT_LEAST_ONCE", "scheduler-mode": "REACTIVE"}
     assert check(values) == (known, [])
 
 
-def test_a_key_without_value_is_not_set():
+def test_key_with_none_value_is_dropped():
     assert check({"rest.address": None}) == ({}, [])
 
 
-def test_unknown_keys_are_warned_of_and_kept():
+def test_unknown_keys_are_retained_with_warning():
     values, warnings = check({"paralelism.default": "2", "my.own": "x"}, "conf")
     assert values == {"paralelism.default": "2", "my.own": "x"}
     assert warnings == [
@@ -33,13 +33,13 @@ def test_unknown_keys_are_warned_of_and_kept():
 
 
 @pytest.mark.parametrize("key", ["metrics.reporters", "metrics.reporter.prom.factory.class"])
-def test_who_wants_a_reporter_is_told_of_the_page(key):
+def test_metric_reporter_option_is_rejected_with_metrics_endpoint_hint(key):
     with pytest.raises(ConfigurationError, match="does not support") as caught:
         check({key: "prom"})
     assert "/metrics" in caught.value.hint
 
 
-def test_old_spellings_are_respelled():
+def test_deprecated_keys_are_mapped_to_current_keys():
     values, warnings = check({"execution.buffer-timeout": "5 ms"})
     assert values == {"execution.buffer-timeout.interval": "5 ms"}
     assert "execution.buffer-timeout.interval" in warnings[0]
@@ -52,12 +52,12 @@ def test_old_spellings_are_respelled():
     ["execution.checkpointing.write-buffer-size", "env.java.opts", "metrics.reporter.prom.port",
      "yarn.file-replication", "akka.framesize"],
 )  # fmt: skip
-def test_what_flink_has_and_flowyarn_not_is_refused(key):
+def test_unsupported_flink_option_is_rejected(key):
     with pytest.raises(ConfigurationError, match=key):
         check({key: "1"}, "-D")
 
 
-def test_a_feature_that_there_is_not_may_be_off():
+def test_unsupported_feature_is_accepted_if_disabled():
     off = {"python.profile.enabled": False, "execution.batch.speculative.enabled": " False "}
     assert check({**off, "jobmanager.scheduler": "default", "env.java.opts": None}) == ({}, [])
     for key in off:
@@ -73,26 +73,26 @@ def test_a_feature_that_there_is_not_may_be_off():
      ("execution.checkpointing.interval", "5ms"), ("execution.checkpointing.interval", "0"),
      ("execution.checkpointing.timeout", "1 ms")],
 )  # fmt: skip
-def test_wrong_values_name_origin_key_and_value(key, value):
+def test_invalid_value_error_includes_origin_key_and_value(key, value):
     with pytest.raises(ConfigurationError) as caught:
         check({key: value}, "conf/flow-conf.yaml")
     assert str(caught.value).startswith(f"conf/flow-conf.yaml: {key}: {value!r}")
 
 
-def test_the_least_duration_is_told():
+def test_too_short_duration_error_reports_minimum():
     with pytest.raises(ConfigurationError) as caught:
         check({"execution.checkpointing.interval": "9 ms"})
     assert caught.value.detail == "it must be at least 10 ms"
     assert check({"execution.checkpointing.interval": "10 ms"})[1] == []
 
 
-def test_keys_without_effect_are_warned_of():
+def test_key_without_effect_causes_warning():
     values, warnings = check({"python.fn-execution.bundle.size": "5"})
     assert values == {"python.fn-execution.bundle.size": "5"}
     assert "no effect" in warnings[0]
 
 
-def test_find():
+def test_find_resolves_current_and_deprecated_keys():
     assert find("parallelism.default").default == 1
     assert find("state.backend") is find("state.backend.type")
     assert find("no.such") is None
@@ -114,7 +114,7 @@ def test_find():
         "sql-gateway.endpoint.rest.token",
     ],
 )
-def test_a_key_tells_that_its_value_is_a_secret(key):
+def test_values_of_sensitive_keys_are_masked(key):
     assert hide_secrets({key: "abc"}) == {key: "******"}
 
 
@@ -127,7 +127,7 @@ def test_a_key_tells_that_its_value_is_a_secret(key):
         if option.section != "Security" and option is not GATEWAY_TOKEN
     ],
 )
-def test_other_values_are_shown(key):
+def test_values_of_non_sensitive_keys_are_not_masked(key):
     assert hide_secrets({key: "abc"}) == {key: "abc"}
 
 
@@ -149,5 +149,5 @@ def test_other_values_are_shown(key):
         ("-Dkey=value", "-Dkey=value"),
     ],
 )
-def test_a_secret_within_a_value_is_hidden(value, shown):
+def test_secret_embedded_in_value_is_masked(value, shown):
     assert hide_secrets({"x": value}) == {"x": shown}

@@ -32,7 +32,7 @@ def load(directory, properties=None):
     return loaded.to_dict(), warnings
 
 
-def test_flat_and_nested(write):
+def test_flat_and_nested_keys_are_loaded(write):
     directory = write(
         "rest.port: 1\nheartbeat:\n  timeout: 10 s\nweb: {cancel.enable: false}\n# c\n"
     )
@@ -42,7 +42,7 @@ def test_flat_and_nested(write):
     )
 
 
-def test_the_command_line_lies_over_the_file(write):
+def test_command_line_overrides_file(write):
     directory = write("rest.port: 1\nparallelism.default: 2\nstate.backend: hashmap\n")
     values, warnings = load(directory, {"rest.port": "5"})
     assert values == {
@@ -53,7 +53,7 @@ def test_the_command_line_lies_over_the_file(write):
     assert len(warnings) == 1 and "flow-conf.yaml: state.backend is deprecated" in warnings[0]
 
 
-def test_a_respelled_key_of_the_file_yields_to_the_command_line(write):
+def test_command_line_overrides_deprecated_key_in_file(write):
     directory = write("execution.buffer-timeout: 1 ms\n")
     assert load(directory, {"execution.buffer-timeout.interval": "2 ms"})[0] == {
         "execution.buffer-timeout.interval": "2 ms"
@@ -72,7 +72,7 @@ def test_a_respelled_key_of_the_file_yields_to_the_command_line(write):
         ("yarn.file-replication: 1\n", ["yarn.file-replication", "does not support"]),
     ],
 )
-def test_errors_name_file_and_line(write, text, words):
+def test_errors_include_file_and_line(write, text, words):
     directory = write(text)
     with pytest.raises(ConfigurationError) as caught:
         load(directory)
@@ -87,20 +87,20 @@ PIECES = ["a", "b.c", "x-y", ": ", ":", " ", "  ", "1", "10 s", "null", "~", "#"
 
 @settings(max_examples=300)
 @given(st.lists(st.sampled_from(PIECES), max_size=12).map("".join))
-def test_the_short_way_reads_as_yaml_does(text):
+def test_flat_parser_matches_yaml_parser(text):
     flat = read_flat(text)
     if flat is not None:
         assert flat == _read_yaml(text, Path("x"))
 
 
-def test_the_shipped_file_goes_the_short_way():
+def test_bundled_config_file_uses_flat_parser():
     text = (REPOSITORY / "conf" / "flow-conf.yaml").read_text(encoding="utf-8")
     assert read_flat(text) == _read_yaml(text, Path("x"))
     assert read_flat("a: 10 s # c\nb.c:  host:1\n") == {"a": "10 s", "b.c": "host:1"}
     assert read_flat("a:\n  b: 1\n") is None
 
 
-def test_an_unreadable_file_is_named(tmp_path):
+def test_unreadable_file_error_includes_file_name(tmp_path):
     (tmp_path / "x").write_bytes(b"\xff\xfe\xff")
     with pytest.raises(ConfigurationError, match="x"):
         read_file(tmp_path / "x")
@@ -108,18 +108,18 @@ def test_an_unreadable_file_is_named(tmp_path):
         read_file(tmp_path / "no-such")
 
 
-def test_a_named_directory_without_a_file_is_told(tmp_path):
+def test_explicit_directory_without_config_file_causes_warning(tmp_path):
     told = []
     assert not load_configuration(tmp_path, warn=told.append).to_dict()
     assert told == [f"there is no flow-conf.yaml in {tmp_path}: options have their defaults"]
 
 
-def test_an_empty_file_is_fine(write):
+def test_empty_file_is_accepted(write):
     assert load(write("")) == ({}, [])
     assert load(write("rest.address:\n")) == ({}, [])
 
 
-def test_lists_and_maps(write):
+def test_lists_and_maps_are_loaded_as_strings(write):
     directory = write(
         "pipeline.registered-kryo-types: [a, b]\npipeline.global-job-parameters: 'x:1,y:2'\n"
     )
@@ -129,7 +129,7 @@ def test_lists_and_maps(write):
     }
 
 
-def test_where_it_is_looked_for(tmp_path):
+def test_config_directory_lookup_follows_precedence(tmp_path):
     for name in ("named", "variable", "home/conf"):
         (tmp_path / name).mkdir(parents=True)
         (tmp_path / name / "flow-conf.yaml").touch()
@@ -145,7 +145,7 @@ def test_where_it_is_looked_for(tmp_path):
         find_config_dir(None, {"FLOW_CONF_DIR": str(tmp_path / "missing")})
 
 
-def test_the_shipped_file_gives_the_defaults():
+def test_bundled_config_file_matches_defaults():
     values, warnings = check(read_file(REPOSITORY / "conf" / "flow-conf.yaml"))
     assert warnings == []
     from flowyarn.config.check import find
@@ -156,7 +156,7 @@ def test_the_shipped_file_gives_the_defaults():
     assert different == {"jobmanager.rpc.address"}
 
 
-def test_every_commented_option_of_the_shipped_file_is_right():
+def test_commented_options_in_bundled_config_file_are_valid():
     text = (REPOSITORY / "conf" / "flow-conf.yaml").read_text(encoding="utf-8")
     lines = [line[2:] for line in text.splitlines() if line.startswith("# ") and ": " in line]
     examples = dict(
@@ -167,12 +167,12 @@ def test_every_commented_option_of_the_shipped_file_is_right():
     assert check(options_only)[1] == []
 
 
-def test_warnings_go_to_stderr(write, capsys):
+def test_warnings_are_written_to_stderr(write, capsys):
     load_configuration(write("my.own: 1\n"), environ={})
     assert "warning: " in capsys.readouterr().err
 
 
-def test_secrets_on_the_command_line_are_warned_of(write):
+def test_secret_on_command_line_causes_warning(write):
     directory = write("security.rest.token: a")
     assert load(directory, {"rest.port": "5"})[1] == []
     values, (warning,) = load(directory, {"security.rest.token": "hush"})

@@ -9,19 +9,19 @@ from flowyarn.config.check import check, flink_keys
 from flowyarn.errors import ConfigurationError
 
 
-def test_the_reference_page_is_current():
+def test_reference_page_is_up_to_date():
     written = options_reference._PAGE.read_text(encoding="utf-8")
     assert written == options_reference.page(), "run: python -m flowyarn.config.options"
 
 
-def test_write_page(tmp_path):
+def test_write_page_lists_all_options(tmp_path):
     options_reference.write_page(tmp_path / "new" / "page.md")
     text = (tmp_path / "new" / "page.md").read_text(encoding="utf-8")
     assert all(f"`{option.key}`" in text for option in options.all_options())
 
 
 @pytest.mark.parametrize("option", options.all_options(), ids=lambda option: option.key)
-def test_every_option_is_whole(option):
+def test_every_option_has_description_section_and_valid_default(option):
     assert option.description.endswith(".")
     assert option.section
     if option.default is not None:
@@ -29,7 +29,7 @@ def test_every_option_is_whole(option):
         assert option.parse(option.default_text()) == option.default
 
 
-def test_no_spelling_means_two_options():
+def test_option_keys_are_unique():
     spellings = [key for option in options.all_options() for key in (option.key, *option.old_keys)]
     assert len(spellings) == len(set(spellings))
     assert not set(spellings) & flink_keys().keys()
@@ -50,7 +50,7 @@ def read_options():
 
 
 @pytest.mark.parametrize("option", options.all_options(), ids=lambda option: option.key)
-def test_every_option_does_something_or_says_that_it_does_not(option, read_options):
+def test_every_option_is_used_or_marked_as_no_effect(option, read_options):
     if option.no_effect:
         value = "a:b" if option.default is None else option.format(option.default)
         _, warnings = check({option.key: value})
@@ -63,7 +63,7 @@ def test_every_option_does_something_or_says_that_it_does_not(option, read_optio
     assert read, f"{option.key}: nobody acts on it, so it must be refused"
 
 
-def test_what_flink_has_and_flowyarn_not_is_refused():
+def test_all_unsupported_flink_options_are_rejected():
     for key in flink_keys():
         with pytest.raises(ConfigurationError, match="does not support"):
             check({key.replace("<", "").replace(">", ""): "1"})

@@ -68,11 +68,11 @@ NUMBERS = ElasticsearchEmitter.static_index("numbers")
         (DeleteRequest("a", "7"), [{"delete": {"_index": "a", "_id": "7"}}]),
     ],
 )
-def test_requests_are_lines_of_the_bulk_api(request_: Request, lines: list[Any]) -> None:
+def test_requests_are_encoded_as_bulk_api_lines(request_: Request, lines: list[Any]) -> None:
     assert [json.loads(line) for line in encoded(request_, {}).splitlines()] == lines
 
 
-def test_values_that_json_does_not_know() -> None:
+def test_non_json_values_are_converted_or_rejected() -> None:
     document = {
         "at": datetime(2026, 12, 20, 17),
         "price": Decimal("1.50"),
@@ -93,7 +93,7 @@ def test_values_that_json_does_not_know() -> None:
 
 
 @pytest.mark.parametrize("record", [{"kind": "a", "n": 1}, Row(kind="a", n=1)])
-def test_records_are_documents(record: Any) -> None:
+def test_emitter_converts_dicts_and_rows_to_documents(record: Any) -> None:
     def emitted(emitter: ElasticsearchEmitter) -> list[Request]:
         return list(emitter.emit(record, WriteContext()))
 
@@ -105,7 +105,7 @@ def test_records_are_documents(record: Any) -> None:
         emitted(ElasticsearchEmitter.static_index("numbers", "id"))
 
 
-def test_what_is_no_document_is_said() -> None:
+def test_emitter_rejects_non_document_record() -> None:
     with pytest.raises(OutputError, match="a document is a dict or a Row with field names, not 5"):
         NUMBERS.emit(5, WriteContext())
 
@@ -113,7 +113,7 @@ def test_what_is_no_document_is_said() -> None:
 # ------------------------------------------------------------------------------------ configuration
 
 
-def test_mistakes_in_a_configuration_are_said() -> None:
+def test_builder_rejects_invalid_configuration() -> None:
     def message(configure: Callable[[Elasticsearch7SinkBuilder], Any]) -> str:
         with pytest.raises(ConfigurationError) as raised:
             configure(Elasticsearch7SinkBuilder())
@@ -129,7 +129,7 @@ def test_mistakes_in_a_configuration_are_said() -> None:
     assert "makes no sense" in message(lambda one: one.set_bulk_flush_max_actions(0))
 
 
-def test_secrets_are_not_shown() -> None:
+def test_sink_repr_hides_credentials() -> None:
     builder = Elasticsearch7SinkBuilder().set_emitter(NUMBERS).set_hosts("a:1")
     sink = builder.set_connection_username("me").set_connection_password("hush").build()
     assert "hush" not in repr(vars(sink))
@@ -252,7 +252,7 @@ def write(
         writer.close()
 
 
-def test_bulk_requests_have_limits(server: Server) -> None:
+def test_bulk_requests_respect_action_and_size_limits(server: Server) -> None:
     write(builder(server).set_bulk_flush_max_actions(2), range(5))
     assert server.numbers() == [[0, 1], [2, 3], [4]]
     server.bulks.clear()
@@ -267,21 +267,21 @@ def test_bulk_requests_have_limits(server: Server) -> None:
     assert server.numbers() == [[0, 1, 2], [3]]
 
 
-def test_only_what_the_server_had_no_room_for_is_sent_again(server: Server) -> None:
+def test_only_operations_rejected_by_overloaded_server_are_retried(server: Server) -> None:
     server.answers = [503, [200, 429, 200, 429], [429, 200], [200]]
     write(builder(server), range(4))
     assert server.numbers() == [[0, 1, 2, 3], [0, 1, 2, 3], [1, 3], [1]]
 
 
 @pytest.mark.parametrize("answer", [503, [429, 429]])
-def test_patience_has_an_end(server: Server, answer: Any) -> None:
+def test_write_fails_after_max_retries(server: Server, answer: Any) -> None:
     server.answers = [answer] * 3
     with pytest.raises(OutputError, match=f"{server.address} takes no documents now"):
         write(builder(server), range(2))
     assert len(server.bulks) == 3
 
 
-def test_a_refused_document_fails_the_job(server: Server) -> None:
+def test_rejected_document_fails_job(server: Server) -> None:
     server.answers = [[200, 400]]
     with pytest.raises(OutputError) as raised:
         write(builder(server), range(2))
@@ -289,7 +289,7 @@ def test_a_refused_document_fails_the_job(server: Server) -> None:
     assert 't: it failed; u: no number\ndocument: {"n": 1}' in str(raised.value)
 
 
-def test_the_failure_handler_decides(server: Server) -> None:
+def test_failure_handler_replaces_or_drops_failed_requests(server: Server) -> None:
     failures = []
 
     def handle(failed: FailedRequest) -> list[Request] | None:
@@ -306,7 +306,7 @@ def test_the_failure_handler_decides(server: Server) -> None:
     ]
 
 
-def test_another_host_is_asked_where_one_does_not_answer(server: Server) -> None:
+def test_writer_fails_over_to_next_host(server: Server) -> None:
     made = builder(server).set_hosts(["127.0.0.1:1", server.address, "127.0.0.1:2"])
     made.set_bulk_flush_backoff_strategy(FlushBackoffType.NONE, 0, 0)
     for subtask in range(3):
@@ -317,7 +317,7 @@ def test_another_host_is_asked_where_one_does_not_answer(server: Server) -> None
         write(made, range(1))
 
 
-def test_documents_do_not_wait_for_others_for_long(server: Server) -> None:
+def test_flush_interval_sends_buffered_documents(server: Server) -> None:
     context = Context()
     writer = builder(server).set_bulk_flush_interval(250).build().create_writer(context)
     writer.flush(False)  # Wait for the initial connection check.
@@ -332,7 +332,7 @@ def test_documents_do_not_wait_for_others_for_long(server: Server) -> None:
     writer.close()
 
 
-def test_an_error_is_seen_though_no_record_comes(server: Server) -> None:
+def test_async_error_is_raised_without_new_records(server: Server) -> None:
     context = Context()
     server.answers = [[400]]
     writer = builder(server).set_bulk_flush_max_actions(1).build().create_writer(context)
@@ -343,7 +343,7 @@ def test_an_error_is_seen_though_no_record_comes(server: Server) -> None:
     writer.close()
 
 
-def test_a_slow_server_holds_the_writer_up(server: Server) -> None:
+def test_slow_server_backpressures_writer(server: Server) -> None:
     writer = builder(server).set_bulk_flush_max_actions(10).build().create_writer(Context())
     server.may_answer.clear()
     written = []
@@ -366,7 +366,9 @@ def test_a_slow_server_holds_the_writer_up(server: Server) -> None:
 
 
 @pytest.mark.parametrize("checkpointed", [False, True])
-def test_what_a_cancelled_job_leaves(server: Server, checkpointed: bool) -> None:
+def test_close_sends_buffered_documents_only_without_checkpointing(
+    server: Server, checkpointed: bool
+) -> None:
     writer = builder(server).build().create_writer(Context(checkpointed=checkpointed))
     writer.flush(False)
     writer.write({"n": 1}, WriteContext())
@@ -374,7 +376,7 @@ def test_what_a_cancelled_job_leaves(server: Server, checkpointed: bool) -> None
     assert server.numbers() == ([] if checkpointed else [[1]])
 
 
-def test_checkpoints_wait_only_if_something_was_promised(server: Server) -> None:
+def test_checkpoint_does_not_flush_without_delivery_guarantee(server: Server) -> None:
     made = builder(server).set_delivery_guarantee(DeliveryGuarantee.NONE)
     writer = made.build().create_writer(Context())
     writer.write({"n": 1}, WriteContext())
@@ -385,7 +387,7 @@ def test_checkpoints_wait_only_if_something_was_promised(server: Server) -> None
     writer.close()
 
 
-def test_login_path_and_types(server: Server) -> None:
+def test_request_includes_credentials_headers_path_prefix_and_type(server: Server) -> None:
     made = builder(server, Elasticsearch6SinkBuilder).set_connection_path_prefix("search/")
     made.set_connection_username("me").set_connection_password("hush")
     write(made.set_headers({"X-One": "1"}), range(1))
@@ -399,7 +401,7 @@ def test_login_path_and_types(server: Server) -> None:
     ("status", "message"),
     [(401, "refuses the user me"), (403, "refuses the user me"), (413, "max_size_mb")],
 )
-def test_a_refused_request_is_explained(server: Server, status: int, message: str) -> None:
+def test_rejected_request_error_explains_cause(server: Server, status: int, message: str) -> None:
     server.answers = [status]
     made = builder(server, OpensearchSinkBuilder).set_connection_username("me")
     with pytest.raises(OutputError, match=message) as raised:
@@ -408,7 +410,7 @@ def test_a_refused_request_is_explained(server: Server, status: int, message: st
     assert "t: because" in str(raised.value)
 
 
-def test_rows_get_the_names_of_their_type(server: Server) -> None:
+def test_rows_use_field_names_from_input_type(server: Server) -> None:
     context = Context(input_type=Types.ROW_NAMED(["n"], [Types.INT()]))
     writer = builder(server).build().create_writer(context)
     writer.write(Row(1), WriteContext())
@@ -417,7 +419,7 @@ def test_rows_get_the_names_of_their_type(server: Server) -> None:
     assert server.numbers() == [[1]]
 
 
-def test_only_a_server_with_the_right_certificate_is_told_anything(
+def test_tls_certificate_is_verified_unless_insecure_is_allowed(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(certificates, "SERVER_NAME", "localhost")

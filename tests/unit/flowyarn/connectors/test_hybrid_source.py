@@ -134,7 +134,7 @@ class Job:
 
 
 @pytest.mark.parametrize("parallelism", [1, 2])
-def test_each_record_once_from_any_checkpoint(tmp_path, parallelism):
+def test_restore_from_any_checkpoint_emits_each_record_exactly_once(tmp_path, parallelism):
     expected = []
     for source in "abc":
         (tmp_path / source).mkdir()
@@ -164,7 +164,7 @@ def test_each_record_once_from_any_checkpoint(tmp_path, parallelism):
     assert steps > 30
 
 
-def test_what_cannot_be_is_refused(tmp_path):
+def test_builder_validates_sources_and_derives_boundedness_and_type(tmp_path):
     watched = text(tmp_path).monitor_continuously(Duration.of_seconds(1)).build()
     with pytest.raises(ConfigurationError, match="nothing can follow .*: it has no end"):
         HybridSource.builder(watched).add_source(text(tmp_path).build())

@@ -19,5 +19,7 @@ FAILED = 'connection failed: connection to server at "127.0.0.1", port 5432 fail
         ('FATAL:  database "shop" does not exist', False),
     ],
 )
-def test_only_what_the_user_has_to_mend_ends_the_waiting(reason: str, may_pass: bool) -> None:
+def test_connection_errors_are_transient_unless_user_must_fix_them(
+    reason: str, may_pass: bool
+) -> None:
     assert refusal_may_pass(FAILED + reason) is may_pass

@@ -25,12 +25,12 @@ from flowyarn.errors import ConfigurationError
         ((RedisCommand.ZADD, "name", 5), "ZADD takes no additional TTL"),
     ],
 )
-def test_a_command_has_what_it_needs(arguments: tuple[Any, ...], message: str) -> None:
+def test_command_description_validates_arguments(arguments: tuple[Any, ...], message: str) -> None:
     with pytest.raises(ConfigurationError, match=message):
         RedisCommandDescription(*arguments)
 
 
-def test_a_configuration_does_not_show_the_password() -> None:
+def test_pool_config_requires_host_and_hides_password() -> None:
     with pytest.raises(ConfigurationError, match="needs a host"):
         FlinkJedisPoolConfig.Builder().build()
     made = FlinkJedisPoolConfig.Builder().set_host("a").set_password("hush").build()
@@ -48,7 +48,9 @@ class Nothing(RedisMapper):
         return data
 
 
-def test_mistakes_are_said_when_the_sink_is_made(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_sink_constructor_reports_invalid_mapper_and_missing_dependency(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
     config = FlinkJedisPoolConfig.Builder().set_host("a").build()
     with pytest.raises(ConfigurationError, match="returns no RedisCommandDescription"):
         RedisSink(config, Nothing())

@@ -27,13 +27,13 @@ def step(data: DataSet):
     return data.stream._transformation
 
 
-def test_it_is_a_batch(env):
+def test_environment_uses_batch_mode(env):
     options = env.stream_environment.get_configuration().to_dict()
     assert options["execution.runtime-mode"] == "BATCH"
     assert env.set_parallelism(3).get_parallelism() == 3
 
 
-def test_groups(data):
+def test_group_by_creates_keyed_operators(data):
     made = step(data.group_by(0).sum(1))
     assert isinstance(made.spec, AggregateSpec)
     assert made.keys == (FieldKey((0,)),)
@@ -42,17 +42,17 @@ def test_groups(data):
     assert isinstance(step(data.group_by(len).reduce_group(list)).spec, KeyedProcessSpec)
 
 
-def test_without_group_there_is_one_instance(data):
+def test_ungrouped_operators_have_parallelism_one(data):
     assert step(data.sum(1)).parallelism == 1
     assert step(data.first(2)).parallelism == 1
 
 
-def test_distinct(data):
+def test_distinct_creates_keyed_reduce(data):
     assert isinstance(step(data.distinct()).spec, ReduceSpec)
     assert step(data.distinct(0)).keys == (FieldKey((0,)),)
 
 
-def test_csv(data):
+def test_write_as_csv_sets_delimiters(data):
     data.write_as_csv("/x", "\n", " ")
     (sink,) = data.stream._env._steps
     assert isinstance(sink.spec, SinkSpec)
@@ -68,6 +68,6 @@ def test_csv(data):
         lambda data: data.join(data).apply(),
     ],
 )
-def test_mistakes(data, make):
+def test_invalid_arguments_are_rejected(data, make):
     with pytest.raises((TypeError, ValueError)):
         make(data)

@@ -23,7 +23,7 @@ def spec_of(stream) -> AsyncWaitSpec:
     return stream._transformation.spec
 
 
-def test_the_four_ways(env) -> None:
+def test_wait_variants_create_async_wait_spec(env) -> None:
     numbers = env.from_collection([1])
     function = Twice()
     made = spec_of(AsyncDataStream.unordered_wait(numbers, function, Time.seconds(5)))
@@ -36,14 +36,14 @@ def test_the_four_ways(env) -> None:
     assert (made.ordered, made.retry_strategy, made.capacity) == (True, RETRY, 7)
 
 
-def test_the_type_is_declared_or_hinted(env) -> None:
+def test_output_type_is_declared_or_inferred_from_hint(env) -> None:
     numbers = env.from_collection([1])
     assert AsyncDataStream.ordered_wait(numbers, Twice(), 5).get_type() == Types.LONG()
     declared = AsyncDataStream.ordered_wait(numbers, Twice(), 5, 1, Types.INT())
     assert declared.get_type() == Types.INT()
 
 
-def test_a_coroutine_function_will_do(env) -> None:
+def test_coroutine_function_is_accepted(env) -> None:
     async def twice(value: int) -> list[int]:
         return [value, value]
 
@@ -51,7 +51,7 @@ def test_a_coroutine_function_will_do(env) -> None:
     assert spec_of(stream).function is twice
 
 
-def test_what_cannot_work_is_refused(env) -> None:
+def test_invalid_arguments_are_rejected(env) -> None:
     numbers = env.from_collection([1])
 
     class Plain(AsyncFunction):
@@ -72,12 +72,12 @@ def test_what_cannot_work_is_refused(env) -> None:
         AsyncDataStream.unordered_wait(numbers, Twice(), 5, 0)
 
 
-def test_without_retry_no_timeout_is_needed(env) -> None:
+def test_no_retry_strategy_allows_zero_timeout(env) -> None:
     never = AsyncRetryStrategy.no_retry()
     stream = AsyncDataStream.ordered_wait_with_retry(env.from_collection([1]), Twice(), 0, never)
     assert spec_of(stream).retry_strategy is None
 
 
-def test_a_timeout_fails_unless_it_is_overridden() -> None:
+def test_default_timeout_handler_raises_timeout_error() -> None:
     with pytest.raises(TimeoutError, match="for 5"):
         functools.partial(Twice().timeout, 5)()

@@ -11,7 +11,7 @@ from flowyarn.datastream.async_retry_predicates import (
 from flowyarn.datastream.utils import ArgumentValueError
 
 
-def test_no_retry() -> None:
+def test_no_retry_strategy_never_retries() -> None:
     never = AsyncRetryStrategy.no_retry()
     assert not never.can_retry(1)
     assert never.get_retry_predicate().result_predicate() is None
@@ -19,7 +19,7 @@ def test_no_retry() -> None:
     assert never.get_backoff_time_millis(1) == -1
 
 
-def test_fixed_delay() -> None:
+def test_fixed_delay_retries_with_constant_backoff() -> None:
     strategy = AsyncRetryStrategy.fixed_delay(2, 10, empty_result_predicate)
     assert [strategy.can_retry(n) for n in (1, 2, 3)] == [True, True, False]
     assert [strategy.get_backoff_time_millis(n) for n in (1, 2)] == [10, 10]
@@ -27,14 +27,14 @@ def test_fixed_delay() -> None:
     assert strategy.get_retry_predicate().exception_predicate() is None
 
 
-def test_exponential_backoff_depends_on_the_attempt_alone() -> None:
+def test_exponential_backoff_depends_only_on_attempt_number() -> None:
     strategy = AsyncRetryStrategy.exponential_backoff(9, 10, 50, 2.0)
     for _ in range(2):
         assert [strategy.get_backoff_time_millis(n) for n in range(1, 6)] == [10, 20, 40, 50, 50]
 
 
 @pytest.mark.parametrize("name", ["max_attempts", "initial_delay", "max_retry_delay", "multiplier"])
-def test_numbers_are_positive(name) -> None:
+def test_non_positive_arguments_are_rejected(name) -> None:
     good = {"max_attempts": 1, "initial_delay": 1, "max_retry_delay": 1, "multiplier": 1.0}
     with pytest.raises(ArgumentValueError, match=name):
         AsyncRetryStrategy.exponential_backoff(**{**good, name: 0})
@@ -42,7 +42,7 @@ def test_numbers_are_positive(name) -> None:
         AsyncRetryStrategy.fixed_delay(1, 0)
 
 
-def test_predicates() -> None:
+def test_retry_predicates_match_results_and_exceptions() -> None:
     assert empty_result_predicate([])
     assert not empty_result_predicate([0])
     assert has_exception_predicate(ValueError())

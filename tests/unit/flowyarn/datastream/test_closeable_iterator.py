@@ -31,13 +31,13 @@ def failing() -> Iterator[Any]:
     raise JobFailedError("it failed")
 
 
-def test_what_a_job_failed_of_is_not_hidden_by_its_cancellation() -> None:
+def test_cancellation_error_does_not_mask_job_failure() -> None:
     client: Any = Job(JobStatus.FAILED)
     with pytest.raises(JobFailedError), CloseableIterator(failing(), client) as records:
         list(records)
 
 
-def test_a_job_that_runs_on_is_told_of() -> None:
+def test_close_raises_if_running_job_cannot_be_canceled() -> None:
     client: Any = Job(JobStatus.RUNNING)
     with pytest.raises(ClusterError, match="cancellation failed"):
         CloseableIterator(failing(), client).close()

@@ -82,7 +82,7 @@ def spec(stream):
     return stream._transformation.spec
 
 
-def test_without_key(two):
+def test_non_keyed_streams_create_co_operators(two):
     function = Map()
     made = two.map(function, Types.INT())._transformation
     assert made.spec == specs.CoMapSpec(function=function)
@@ -95,7 +95,7 @@ def test_without_key(two):
         two.process(Keyed())
 
 
-def test_with_keys(two):
+def test_keyed_streams_create_keyed_co_operators(two):
     keyed = two.key_by(abs, len)
     process = Keyed()
     made = keyed.process(process)._transformation
@@ -104,7 +104,7 @@ def test_with_keys(two):
     assert isinstance(spec(keyed.map(Map())), specs.CoMapSpec)
 
 
-def test_with_keys_a_function_that_is_opened_can_use_state(two):
+def test_keyed_co_function_with_open_is_wrapped_in_process_function(two):
     keyed = two.key_by(abs, len)
     by_map = spec(keyed.map(Opened())).function
     assert (by_map.process_element1(3, None), by_map.process_element1(0, None)) == ((3,), None)
@@ -113,7 +113,7 @@ def test_with_keys_a_function_that_is_opened_can_use_state(two):
     assert by_flat_map.process_element2(3, None) is None
 
 
-def test_broadcast(env):
+def test_broadcast_process_requires_matching_function_type(env):
     stream, rules = env.from_collection([1]), env.from_collection([2]).broadcast(RULES)
     function = Broadcast()
     made = spec(stream.connect(rules).process(function))
@@ -128,11 +128,11 @@ def test_broadcast(env):
 
 
 @pytest.mark.parametrize("method", ["map", "flat_map", "process"])
-def test_plain_callables_are_refused(two, method):
+def test_plain_callables_are_rejected(two, method):
     with pytest.raises(TypeError, match="the input must be a"):
         getattr(two, method)(lambda value: value)
 
 
-def test_a_stream_is_connected_with_a_stream(env):
+def test_connect_rejects_non_stream(env):
     with pytest.raises(TypeError, match="connected with a stream"):
         env.from_collection([1]).connect([1])

@@ -13,14 +13,14 @@ def fresh(monkeypatch):
     monkeypatch.delenv(CONTEXT_VARIABLE, raising=False)
 
 
-def test_by_itself():
+def test_default_context_is_attached_and_cached():
     context = get_context()
     assert context.target is None
     assert context.attached
     assert get_context() is context
 
 
-def test_by_the_environment_variable(monkeypatch):
+def test_context_is_read_from_environment_variable(monkeypatch):
     given = ContextEnvironment(
         target="remote",
         parallelism=3,
@@ -34,7 +34,7 @@ def test_by_the_environment_variable(monkeypatch):
 
 
 @pytest.mark.parametrize("text", ["{", '{"no_such_field": 1}', "3"])
-def test_nonsense_is_named(monkeypatch, text):
+def test_invalid_context_error_names_environment_variable(monkeypatch, text):
     monkeypatch.setenv(CONTEXT_VARIABLE, text)
     with pytest.raises(ProgramError, match=CONTEXT_VARIABLE):
         get_context()

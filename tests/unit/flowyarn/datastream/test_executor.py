@@ -8,6 +8,6 @@ def test_executors_are_found_by_name():
     assert type(find_executor("local")).__name__ == "LocalExecutor"
 
 
-def test_an_unknown_target_names_those_that_are_there():
+def test_unknown_target_error_lists_available_targets():
     with pytest.raises(ConfigurationError, match="local, remote"):
         find_executor("nowhere")

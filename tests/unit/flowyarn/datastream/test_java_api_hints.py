@@ -40,7 +40,7 @@ def stream():
         (RichMapFunction, "getRuntimeContext", "its name is get_runtime_context()"),
     ],
 )
-def test_attributes_that_there_are_not(cls, name, words):
+def test_missing_java_attribute_error_suggests_python_equivalent(cls, name, words):
     known = type("Known", (cls,), {"__abstractmethods__": frozenset()})
     known.__abstractmethods__ = frozenset()
     with pytest.raises(AttributeError) as caught:
@@ -94,18 +94,18 @@ class Late(KeyedProcessFunction):
         ),
     ],
 )
-def test_there_is_no_collector(stream, use, words):
+def test_collector_parameter_is_rejected(stream, use, words):
     with pytest.raises(ArgumentTypeError, match="yield what is to be emitted") as caught:
         use(stream)
     assert words in str(caught.value)
 
 
-def test_the_fields_of_a_record_are_no_arguments(stream):
+def test_record_fields_as_separate_parameters_are_rejected(stream):
     with pytest.raises(ArgumentTypeError, match=r"its fields are value\[0\]"):
         stream.map(lambda word, count: word)
 
 
-def test_a_method_by_javas_name_would_never_be_called(stream):
+def test_method_with_java_name_is_rejected(stream):
     with pytest.raises(
         ArgumentTypeError, match=r"Late.onTimer\(\) would never be called"
     ) as caught:
@@ -113,7 +113,7 @@ def test_a_method_by_javas_name_would_never_be_called(stream):
     assert "its name is on_timer()" in str(caught.value)
 
 
-def test_what_can_be_called_is_left_alone(stream):
+def test_compatible_signatures_are_accepted(stream):
     class Any(ProcessFunction):
         def process_element(this, value, ctx, more=1, *others, **named):
             yield value

@@ -18,7 +18,7 @@ def stream(env):
     return env.from_collection([("a", 1)])
 
 
-def test_join(stream):
+def test_join_creates_window_join_spec(stream):
     join = stream.join(stream).where(0).equal_to(lambda value: value[1]).window(SECOND)
     made = join.allowed_lateness(Time.seconds(2)).apply(lambda a, b: a, Types.INT())._transformation
     assert isinstance(made.spec, WindowJoinSpec)
@@ -28,7 +28,7 @@ def test_join(stream):
     assert made.output_type == Types.INT()
 
 
-def test_co_group(stream):
+def test_co_group_requires_co_group_function(stream):
     class Both(CoGroupFunction):
         def co_group(self, first, second):
             return [len(list(first)), len(list(second))]
@@ -45,7 +45,7 @@ def test_co_group(stream):
         group.apply(Pair())
 
 
-def test_what_is_missing(stream):
+def test_incomplete_or_invalid_join_is_rejected(stream):
     with pytest.raises(ProgramError, match="where"):
         stream.join(stream).apply(max)
     with pytest.raises(ProgramError, match="equal_to"):

@@ -28,7 +28,7 @@ def step(stream):
     return stream._transformation
 
 
-def test_key_by_is_a_partitioning(keyed):
+def test_key_by_creates_hash_partitioning(keyed):
     partition = keyed._transformation
     assert partition.partitioner.kind is PartitionerKind.HASH
     assert partition.partitioner.key == FieldKey(("word",))
@@ -36,18 +36,18 @@ def test_key_by_is_a_partitioning(keyed):
 
 
 @pytest.mark.parametrize("kind", ["sum", "min", "max", "min_by", "max_by"])
-def test_built_in_aggregates(keyed, kind):
+def test_built_in_aggregates_preserve_key_and_type(keyed, kind):
     made = step(getattr(keyed, kind)("count"))
     assert made.spec.aggregates == (specs.FieldAggregate(kind=kind, field="count"),)
     assert made.keys == (FieldKey(("word",)),)
     assert made.output_type == NAMED
 
 
-def test_the_last_among_equals(keyed):
+def test_max_by_can_select_last_record_on_tie(keyed):
     assert step(keyed.max_by(1, first=False)).spec.aggregates[0].first is False
 
 
-def test_a_basic_type_is_its_own_field(env):
+def test_sum_of_basic_type_aggregates_whole_value(env):
     keyed = env.from_collection([1], Types.INT()).key_by(abs)
     assert step(keyed.sum()).spec.aggregates[0].field is None
     with pytest.raises(TypeError, match="basic type"):
@@ -55,18 +55,18 @@ def test_a_basic_type_is_its_own_field(env):
 
 
 @pytest.mark.parametrize("field", [2, -1, "nothing"])
-def test_a_field_that_is_not_there(keyed, field):
+def test_sum_rejects_unknown_field(keyed, field):
     with pytest.raises(ValueError, match="no field"):
         keyed.sum(field)
 
 
 @pytest.mark.parametrize("field", [1.0, None, True, lambda value: value])
-def test_a_field_is_a_position_or_a_name(keyed, field):
+def test_sum_requires_field_position_or_name(keyed, field):
     with pytest.raises(TypeError, match="int or str"):
         keyed.sum(field)
 
 
-def test_several_aggregates(keyed):
+def test_aggregate_accepts_multiple_aggregates(keyed):
     made = step(keyed.aggregate([("sum", 1), "count"]))
     assert [(one.kind, one.field) for one in made.spec.aggregates] == [("sum", 1), ("count", None)]
     with pytest.raises(ValueError, match="no aggregate"):
@@ -75,14 +75,14 @@ def test_several_aggregates(keyed):
         keyed.aggregate([])
 
 
-def test_reduce(keyed):
+def test_reduce_preserves_input_type(keyed):
     made = step(keyed.reduce(max))
     assert made.spec == specs.ReduceSpec(function=max)
     assert (made.name, made.output_type) == ("Reduce", NAMED)
 
 
 class TestProcess:
-    def test_functions(self, keyed):
+    def test_process_accepts_only_process_functions(self, keyed):
         class Keyed(KeyedProcessFunction):
             def process_element(self, value, ctx):
                 yield value
@@ -96,7 +96,7 @@ class TestProcess:
         with pytest.raises(TypeError, match="KeyedProcessFunction"):
             keyed.process(lambda value, ctx: value)
 
-    def test_a_function_that_is_opened_can_use_state(self, keyed):
+    def test_map_is_keyed_with_or_without_open_method(self, keyed):
         class Opened(MapFunction):
             def open(self, runtime_context):
                 self.context = runtime_context
@@ -110,13 +110,13 @@ class TestProcess:
             assert made.spec == specs.MapSpec(function=function)
             assert made.keys == (FieldKey(("word",)),)
 
-    def test_plain_steps_know_the_key(self, keyed):
+    def test_map_flat_map_and_filter_are_keyed(self, keyed):
         for made in (keyed.map(abs), keyed.flat_map(iter), keyed.filter(lambda value: True)):
             assert step(made).keys == (FieldKey(("word",)),)
         assert step(keyed.print()).keys == ()
 
 
-def test_a_rich_function_keeps_its_context():
+def test_rich_function_stores_runtime_context_on_open():
     class Mine(RichMapFunction):
         def map(self, value):
             return self.get_runtime_context()
@@ -132,7 +132,7 @@ def test_a_rich_function_keeps_its_context():
 @pytest.mark.parametrize(
     "method", ["shuffle", "rebalance", "rescale", "forward", "broadcast", "global_"]
 )
-def test_the_partitioning_cannot_be_overridden(keyed, method):
+def test_partitioning_cannot_be_overridden(keyed, method):
     with pytest.raises(ProgramError, match="cannot override partitioning"):
         getattr(keyed, method)()
 
@@ -153,17 +153,17 @@ def test_the_partitioning_cannot_be_overridden(keyed, method):
         ("cache", ()),
     ],
 )
-def test_a_keyed_stream_has_no_settings(keyed, method, arguments):
+def test_keyed_stream_rejects_operator_settings(keyed, method, arguments):
     with pytest.raises(ProgramError, match="not supported"):
         getattr(keyed, method)(*arguments)
 
 
-def test_another_key_is_of_the_stream_before(keyed):
+def test_second_key_by_repartitions_original_stream(keyed):
     again = keyed.key_by(1)
     assert again._transformation.inputs == keyed._transformation.inputs
 
 
-def test_collecting_gives_keys_too(keyed, executor):
+def test_execute_and_collect_returns_keys_with_records(keyed, executor):
     executor.records = [Row("a", Row("a", 1))]
     assert keyed.execute_and_collect(limit=1) == executor.records
     (sink,) = executor.pipelines[0].sinks
@@ -172,7 +172,7 @@ def test_collecting_gives_keys_too(keyed, executor):
 
 
 class TestIntervalJoin:
-    def test_bounds(self, keyed):
+    def test_interval_join_stores_bounds_and_late_data_tag(self, keyed):
         join = keyed.interval_join(keyed).between(Time.seconds(-1), 500).upper_bound_exclusive()
         join.side_output_left_late_data(OutputTag("late"))
         made = step(join.process(lambda left, right: left, Types.INT()))
@@ -181,7 +181,7 @@ class TestIntervalJoin:
         assert (made.spec.left_late_tag, made.spec.right_late_tag) == ("late", None)
         assert len(made.keys) == len(made.inputs) == 2
 
-    def test_mistakes(self, keyed):
+    def test_interval_join_rejects_invalid_arguments(self, keyed):
         join = keyed.interval_join(keyed)
         with pytest.raises(ProgramError, match="no bounds"):
             join.process(max)

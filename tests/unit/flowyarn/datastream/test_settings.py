@@ -58,12 +58,12 @@ class TestCheckpointConfig:
             ),
         ],
     )
-    def test_set_and_get(self, config, name, default, value):
+    def test_getter_returns_default_then_set_value(self, config, name, default, value):
         assert getattr(config, f"get_{name}")() == default
         assert getattr(config, f"set_{name}")(value) is config
         assert getattr(config, f"get_{name}")() == value
 
-    def test_flags(self, config):
+    def test_flags_can_be_toggled(self, config):
         assert not config.is_unaligned_checkpoints_enabled()
         assert config.enable_unaligned_checkpoints().is_unaligned_checkpoints_enabled()
         assert not config.disable_unaligned_checkpoints().is_unaligned_checkpoints_enabled()
@@ -75,13 +75,13 @@ class TestCheckpointConfig:
         assert config.is_externalized_checkpoints_enabled()
         assert config.get_externalized_checkpoint_cleanup() is cleanup
 
-    def test_storage(self, config):
+    def test_storage_dir_selects_file_system_storage(self, config):
         assert config.get_checkpoint_storage() is None
         config.set_checkpoint_storage_dir("file:///tmp/c")
         assert isinstance(config.get_checkpoint_storage(), FileSystemCheckpointStorage)
         assert config._configuration.get_string("execution.checkpointing.dir", "") == "file:/tmp/c"
 
-    def test_mistakes(self, config):
+    def test_invalid_values_are_rejected(self, config):
         with pytest.raises(ValueError, match="larger than or equal to 10"):
             config.set_checkpoint_interval(5)
         with pytest.raises(TypeError, match="whole number"):
@@ -91,7 +91,7 @@ class TestCheckpointConfig:
 
 
 class TestBackends:
-    def test_rocksdb(self):
+    def test_rocksdb_backend_validates_and_applies_settings(self):
         backend = EmbeddedRocksDBStateBackend(True)
         backend.set_db_storage_paths("/a", "file:///b/")
         assert backend.get_db_storage_paths() == ["/a", "/b"]
@@ -109,7 +109,7 @@ class TestBackends:
         with pytest.raises(ProgramError, match="Java class"):
             backend._configure(configuration)
 
-    def test_old_names(self):
+    def test_legacy_backends_validate_and_store_arguments(self):
         assert FsStateBackend("file:///a/").get_checkpoint_path() == "file:/a"
         assert MemoryStateBackend(max_state_size=5).get_max_state_size() == 5
         inner = RocksDBStateBackend("file:///a").get_checkpoint_backend()
@@ -120,7 +120,7 @@ class TestBackends:
         with pytest.raises(ProgramError, match="no JVM"):
             CustomStateBackend()
 
-    def test_storage(self):
+    def test_checkpoint_storage_validates_and_applies_settings(self):
         storage = FileSystemCheckpointStorage("file:///a", 0, -1)
         assert (storage.get_min_file_size_threshold(), storage.get_write_buffer_size()) == (0, 4096)
         with pytest.raises(ValueError, match="threshold"):
@@ -134,7 +134,7 @@ class TestBackends:
 
 
 class TestSlotSharingGroup:
-    def test_resources(self):
+    def test_builder_stores_resources(self):
         group = (
             SlotSharingGroup.builder("g")
             .set_cpu_cores(2)
@@ -147,13 +147,13 @@ class TestSlotSharingGroup:
         assert group.get_managed_memory() == MemorySize(0)
         assert group.get_external_resources() == {"gpu": 1.0}
 
-    def test_mistakes(self):
+    def test_builder_rejects_invalid_resources(self):
         with pytest.raises(ValueError, match="together"):
             SlotSharingGroup.builder("g").set_cpu_cores(2).build()
         with pytest.raises(ValueError, match="positive"):
             SlotSharingGroup.builder("g").set_cpu_cores(0)
 
-    def test_memory_units(self):
+    def test_memory_size_converts_units(self):
         size = MemorySize(bytes_size=3 << 30)
         assert (size.get_gibi_bytes(), size.get_mebi_bytes(), size.get_tebi_bytes()) == (3, 3072, 0)
         assert MemorySize(1) < MemorySize(2)
@@ -162,13 +162,13 @@ class TestSlotSharingGroup:
 
 
 class TestDescriptors:
-    def test_types(self):
+    def test_descriptors_derive_type_info(self):
         assert ValueStateDescriptor("v", [Types.INT()]).type_info == Types.ROW([Types.INT()])
         assert ListStateDescriptor("l", Types.INT()).type_info == Types.LIST(Types.INT())
         types = (Types.STRING(), Types.INT())
         assert MapStateDescriptor("m", *types).type_info == Types.MAP(*types)
 
-    def test_functions(self):
+    def test_descriptors_validate_function_and_name(self):
         reducing = ReducingStateDescriptor("r", lambda a, b: a + b, Types.INT())
         assert isinstance(reducing.get_reduce_function(), ReduceFunctionWrapper)
         assert reducing.get_reduce_function().reduce(1, 2) == 3
@@ -179,7 +179,7 @@ class TestDescriptors:
         with pytest.raises(TypeError, match="not empty"):
             ValueStateDescriptor("", Types.INT())
 
-    def test_ttl(self):
+    def test_ttl_builder_stores_settings(self):
         config = (
             StateTtlConfig.new_builder(Time.seconds(5))
             .update_ttl_on_read_and_write()
@@ -201,16 +201,16 @@ class TestDescriptors:
 
 
 class TestOutputTag:
-    def test_equal_by_id(self):
+    def test_tags_with_same_id_are_equal(self):
         assert OutputTag("a", Types.INT()) == OutputTag("a")
         assert OutputTag("a", [Types.INT()]).type_info == Types.ROW([Types.INT()])
 
     @pytest.mark.parametrize("wrong", ["", None, 3])
-    def test_an_id_is_a_text(self, wrong):
+    def test_tag_id_must_be_non_empty_string(self, wrong):
         with pytest.raises(TypeError, match="tag_id"):
             OutputTag(wrong)
 
-    def test_a_type_is_a_type(self):
+    def test_invalid_type_info_is_rejected(self):
         with pytest.raises(TypeError, match="type_info"):
             OutputTag("a", "INT")
 
@@ -223,7 +223,7 @@ class TestOutputTag:
         (DeltaEvictor.of(4, lambda value, last: abs(value - last)), [25]),
     ],
 )
-def test_evictors(evictor, left):
+def test_evictors_evict_before_window_function_by_default(evictor, left):
     elements = [TimestampedValue(n, n) for n in (5, 30, 25)]
     evictor.evict_after(elements, 3, None, None)
     assert len(elements) == 3

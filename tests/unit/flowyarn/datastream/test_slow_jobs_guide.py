@@ -27,7 +27,7 @@ NAMES += [TumblingEventTimeWindows, TimeOfClick]
 NAMES += [KeyedProcessFunction, StateTtlConfig, ValueStateDescriptor]
 
 
-def test_the_lines_of_the_guide() -> None:
+def test_guide_examples_produce_documented_results() -> None:
     env = StreamExecutionEnvironment.get_execution_environment()
     env.set_parallelism(1)
     clicks = [("/home", 1000 * second) for second in range(90)] + [("/cart", 95_000)]

@@ -48,7 +48,7 @@ def serve(server, *connections):
     return thread
 
 
-def test_lines_in_pieces(server):
+def test_source_reassembles_fragmented_lines(server):
     text = "eins\r\nzwei ü\n\nlast".encode()
     thread = serve(server, [text[i : i + 1] for i in range(len(text))])
     function = SocketTextStreamFunction("127.0.0.1", server.getsockname()[1])
@@ -57,14 +57,14 @@ def test_lines_in_pieces(server):
     thread.join()
 
 
-def test_other_delimiters(server):
+def test_source_splits_on_custom_delimiter(server):
     thread = serve(server, [b"a||b|", b"|c"])
     function = SocketTextStreamFunction("127.0.0.1", server.getsockname()[1], "||")
     assert run(function, Context()) == ["a", "b", "c"]
     thread.join()
 
 
-def test_connects_again(server, monkeypatch):
+def test_source_reconnects_after_server_closes_connection(server, monkeypatch):
     monkeypatch.setattr(socket_source, "RETRY_S", 0.001)
     thread = serve(server, [b"a\n"], [b"b\n"])
     function = SocketTextStreamFunction("127.0.0.1", server.getsockname()[1], "\n", -1)
@@ -80,7 +80,7 @@ def test_connects_again(server, monkeypatch):
     assert ctx.rows == ["a", "b"]
 
 
-def test_a_connection_that_breaks_is_no_end(server):
+def test_connection_reset_raises_input_error(server):
     ctx = Context(wanted=1)
 
     def serve():
@@ -100,7 +100,7 @@ def test_a_connection_that_breaks_is_no_end(server):
     thread.join()
 
 
-def test_nobody_listens(server, monkeypatch):
+def test_refused_connection_raises_input_error(server, monkeypatch):
     monkeypatch.setattr(socket_source, "RETRY_S", 0.001)
     port = server.getsockname()[1]
     server.close()
@@ -109,6 +109,6 @@ def test_nobody_listens(server, monkeypatch):
 
 
 @pytest.mark.parametrize("arguments", [("h", 0), ("h", 1, ""), ("h", 1, "\n", -2)])
-def test_wrong_arguments(arguments):
+def test_invalid_arguments_are_rejected(arguments):
     with pytest.raises(ValueError):
         SocketTextStreamFunction(*arguments)

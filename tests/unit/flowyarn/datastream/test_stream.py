@@ -64,7 +64,7 @@ def step(stream) -> OperatorTransformation:
         ("map_batches", iter, specs.MapBatchesSpec, "Map Batches"),
     ],
 )
-def test_a_method_records_its_step(stream, method, function, spec, name):
+def test_method_creates_operator_transformation(stream, method, function, spec, name):
     made = step(getattr(stream, method)(function))
     assert isinstance(made.spec, spec)
     assert made.spec.function is function
@@ -72,7 +72,7 @@ def test_a_method_records_its_step(stream, method, function, spec, name):
     assert made.inputs == (stream._transformation,)
 
 
-def test_functions_of_the_wrong_kind_are_refused(stream):
+def test_wrong_function_type_is_rejected(stream):
     for wrong in (3, None, Double, Pass()):
         with pytest.raises(TypeError):
             stream.map(wrong)
@@ -87,7 +87,7 @@ def test_functions_of_the_wrong_kind_are_refused(stream):
         stream.process(Keyed())
 
 
-def test_functions_that_give_one_result_do_not_yield(stream):
+def test_map_and_filter_reject_generators_and_coroutines(stream):
     def several(value):
         yield value
 
@@ -108,7 +108,7 @@ def test_functions_that_give_one_result_do_not_yield(stream):
     stream.flat_map(several)
 
 
-def test_a_forgotten_return_is_noticed(stream):
+def test_function_without_return_is_rejected(stream):
     def adds(a, b):
         a + b
 
@@ -125,7 +125,7 @@ def test_a_forgotten_return_is_noticed(stream):
     stream.filter(lambda value: None if value else True)
 
 
-def test_an_object_with_the_method_will_do(stream):
+def test_duck_typed_function_object_is_accepted(stream):
     class Splitter:
         def flat_map(self, value):
             return [value]
@@ -134,30 +134,30 @@ def test_an_object_with_the_method_will_do(stream):
 
 
 class TestTypes:
-    def test_a_declared_type_is_declared(self, stream):
+    def test_explicit_output_type_is_marked_as_declared(self, stream):
         made = step(stream.map(len, Types.INT()))
         assert (made.output_type, made.declared) == (Types.INT(), True)
 
-    def test_a_list_is_a_row(self, stream):
+    def test_list_of_types_becomes_row_type(self, stream):
         made = step(stream.map(len, [Types.INT(), Types.STRING()]))
         assert made.output_type == Types.ROW([Types.INT(), Types.STRING()])
 
-    def test_a_hint_is_derived(self, stream):
+    def test_output_type_is_inferred_from_type_hint(self, stream):
         made = step(stream.map(Double()))
         assert (made.output_type, made.declared) == (Types.LONG(), False)
 
-    def test_nothing_known_is_any_object(self, stream):
+    def test_unknown_output_type_defaults_to_pickle(self, stream):
         made = stream.map(lambda value: value)
         assert step(made).output_type is None
         assert made.get_type() == Types.PICKLED_BYTE_ARRAY()
 
-    def test_what_passes_keeps_its_type(self, stream):
+    def test_pass_through_operations_preserve_type(self, stream):
         assert stream.filter(lambda value: True).get_type() == PAIR
         assert stream.rebalance().get_type() == PAIR
         assert stream.union(stream.shuffle()).get_type() == PAIR
         assert step(stream.filter(lambda value: True)).declared is False
 
-    def test_something_else_is_refused(self, stream):
+    def test_invalid_output_type_is_rejected(self, stream):
         with pytest.raises(TypeError, match="output_type must be"):
             stream.map(len, "int")
 
@@ -174,12 +174,12 @@ class TestPartitioning:
             ("global_", PartitionerKind.GLOBAL),
         ],
     )
-    def test_kinds(self, stream, method, kind):
+    def test_method_sets_partitioner_kind(self, stream, method, kind):
         made = getattr(stream, method)()._transformation
         assert isinstance(made, PartitionTransformation)
         assert made.partitioner.kind is kind
 
-    def test_custom(self, stream):
+    def test_partition_custom_uses_partitioner_and_key(self, stream):
         class Mine(Partitioner):
             def partition(self, key, num_partitions):
                 return key % num_partitions
@@ -192,7 +192,7 @@ class TestPartitioning:
         with pytest.raises(TypeError, match="partitioner"):
             stream.partition_custom("mine", 1)
 
-    def test_a_partitioning_has_no_settings(self, stream):
+    def test_partitioning_rejects_operator_settings(self, stream):
         for setting in ("name", "uid"):
             with pytest.raises(ProgramError, match="not supported"):
                 getattr(stream.rebalance(), setting)("x")
@@ -203,10 +203,10 @@ class TestKeys:
         ("arguments", "fields"),
         [((0,), (0,)), (("f0",), ("f0",)), ((["a", 1],), ("a", 1)), (("a", "b", 2), ("a", "b", 2))],
     )
-    def test_fields(self, stream, arguments, fields):
+    def test_key_by_accepts_field_positions_and_names(self, stream, arguments, fields):
         assert stream.key_by(*arguments)._key == FieldKey(fields)
 
-    def test_functions(self, stream):
+    def test_key_by_accepts_selectors_and_callables(self, stream):
         class First(KeySelector):
             def get_key(self, value):
                 return value[0]
@@ -229,13 +229,13 @@ class TestKeys:
             (Types.PICKLED_BYTE_ARRAY(), lambda one: one[0], 0, False),
         ],
     )
-    def test_a_function_that_takes_a_known_field_is_that_field(
+    def test_selector_of_known_field_becomes_field_key(
         self, stream, records, function, field, known
     ):
         key = stream.map(lambda one: one, output_type=records).key_by(function)._key
         assert key == (FieldKey((field,)) if known else FieldSelector(function, field))
 
-    def test_a_selector_with_open_is_refused(self, stream):
+    def test_key_selector_with_open_is_rejected(self, stream):
         class Opened(KeySelector):
             def open(self, runtime_context):
                 self.x = 1
@@ -247,13 +247,13 @@ class TestKeys:
             stream.key_by(Opened())
 
     @pytest.mark.parametrize("wrong", [None, 1.5, KeySelector, [], [1.5], True])
-    def test_anything_else_is_refused(self, stream, wrong):
+    def test_invalid_key_selector_is_rejected(self, stream, wrong):
         with pytest.raises(TypeError, match="key_selector"):
             stream.key_by(wrong)
 
 
 class TestSettings:
-    def test_all(self, stream):
+    def test_setters_configure_transformation(self, stream):
         made = stream.map(len).name("n").uid("u").set_parallelism(3).set_max_parallelism(8)
         made.set_description("d").slot_sharing_group("g").set_buffer_timeout(5)
         one = step(made)
@@ -261,68 +261,68 @@ class TestSettings:
         assert (one.description, one.slot_sharing_group, one.buffer_timeout_ms) == ("d", "g", 5)
         assert made.get_name() == "n"
 
-    def test_chaining(self, stream):
+    def test_chaining_methods_set_chaining_strategy(self, stream):
         assert step(stream.map(len)).chaining is ChainingStrategy.ALWAYS
         assert step(stream.map(len).start_new_chain()).chaining is ChainingStrategy.HEAD
         assert step(stream.map(len).disable_chaining()).chaining is ChainingStrategy.NEVER
 
-    def test_a_slot_sharing_group_object_gives_its_name(self, stream):
+    def test_slot_sharing_group_accepts_group_object(self, stream):
         made = stream.map(len).slot_sharing_group(SlotSharingGroup.builder("mine").build())
         assert step(made).slot_sharing_group == "mine"
 
     @pytest.mark.parametrize("wrong", [0, -1])
-    def test_parallelism_is_at_least_one(self, stream, wrong):
+    def test_parallelism_below_one_is_rejected(self, stream, wrong):
         with pytest.raises(ValueError, match="at least one"):
             stream.map(len).set_parallelism(wrong)
 
     @pytest.mark.parametrize("wrong", [0, -3, 32769])
-    def test_max_parallelism_has_bounds(self, stream, wrong):
+    def test_max_parallelism_out_of_range_is_rejected(self, stream, wrong):
         with pytest.raises(ValueError, match="between 1 and 32768"):
             stream.map(len).set_max_parallelism(wrong)
 
     @pytest.mark.parametrize("wrong", ["2", 1.0, True, None])
-    def test_parallelism_is_a_number(self, stream, wrong):
+    def test_non_integer_parallelism_is_rejected(self, stream, wrong):
         with pytest.raises(TypeError):
             stream.map(len).set_parallelism(wrong)
 
-    def test_a_source_that_is_not_parallel_stays_so(self, stream):
+    def test_non_parallel_source_rejects_higher_parallelism(self, stream):
         assert step(stream.set_parallelism(1)).parallelism == 1
         with pytest.raises(ValueError, match="non-parallel"):
             stream.set_parallelism(2)
 
-    def test_force_non_parallel(self, stream):
+    def test_force_non_parallel_fixes_parallelism_at_one(self, stream):
         made = stream.map(len).force_non_parallel()
         assert (step(made).parallelism, step(made).max_parallelism) == (1, 1)
         with pytest.raises(ValueError, match="non-parallel"):
             made.set_max_parallelism(4)
 
-    def test_uid_hash(self, stream):
+    def test_uid_hash_is_validated_and_lowercased(self, stream):
         made = stream.map(len).set_uid_hash("AB" * 16)
         assert step(made).uid_hash == "ab" * 16
         with pytest.raises(ValueError, match="32 hex digits"):
             stream.set_uid_hash("xyz")
 
-    def test_buffer_timeout_has_a_bound(self, stream):
+    def test_buffer_timeout_below_minus_one_is_rejected(self, stream):
         with pytest.raises(ValueError, match="at least -1"):
             stream.set_buffer_timeout(-2)
 
 
 class TestSeveralStreams:
-    def test_union(self, env, stream):
+    def test_union_combines_all_inputs(self, env, stream):
         other = env.from_collection([1])
         made = stream.union(other, other)._transformation
         assert isinstance(made, UnionTransformation)
         assert len(made.inputs) == 3
         assert made.output_type is None
 
-    def test_streams_of_two_environments_do_not_unite(self, stream, context):
+    def test_union_rejects_stream_of_other_environment(self, stream, context):
         from flowyarn.datastream import StreamExecutionEnvironment
 
         other = StreamExecutionEnvironment.get_execution_environment().from_collection([1])
         with pytest.raises(ProgramError, match="two environments"):
             stream.union(other)
 
-    def test_a_side_output_has_the_tags_type(self, stream):
+    def test_side_output_has_type_of_tag(self, stream):
         side = stream.process(Pass()).get_side_output(OutputTag("late", Types.INT()))
         made = side._transformation
         assert isinstance(made, SideOutputTransformation)
@@ -330,7 +330,7 @@ class TestSeveralStreams:
         with pytest.raises(TypeError, match="OutputTag"):
             stream.get_side_output("late")
 
-    def test_split_and_select(self, stream):
+    def test_select_returns_named_outputs_of_split(self, stream):
         split = stream.split(lambda value: ["high"] if value[1] > 1 else "low")
         high = split.select("high")._transformation
         assert (high.tag, high.inputs[0]) == ("high", split._transformation)
@@ -340,7 +340,7 @@ class TestSeveralStreams:
         one = step(split.select("high", "other"))
         assert [one.spec.function(("a", n)) for n in (1, 2)] == [False, True]
 
-    def test_broadcast_with_descriptors(self, stream):
+    def test_broadcast_accepts_only_map_state_descriptors(self, stream):
         rules = MapStateDescriptor("rules", Types.STRING(), Types.INT())
         broadcast = stream.broadcast(rules)
         assert broadcast.broadcast_state_descriptors == [rules]
@@ -349,12 +349,12 @@ class TestSeveralStreams:
 
 
 class TestProject:
-    def test_fields(self, stream):
+    def test_project_selects_fields(self, stream):
         made = stream.project(1)
         assert step(made).spec == specs.ProjectSpec(fields=(1,))
         assert made.get_type() == Types.TUPLE([Types.INT()])
 
-    def test_only_tuples(self, env, stream):
+    def test_project_requires_tuple_type_and_valid_positions(self, env, stream):
         with pytest.raises(ProgramError, match="only Tuple"):
             env.from_collection([1]).project(0)
         with pytest.raises(ValueError, match="positions"):
@@ -362,7 +362,7 @@ class TestProject:
 
 
 class TestSinks:
-    def test_print(self, env, stream):
+    def test_print_creates_print_sink(self, env, stream):
         stream.print("id")
         stream.print_to_err()
         out, err = env._steps
@@ -371,7 +371,7 @@ class TestSinks:
         assert out.is_sink
         assert out.name == "Print to Std. Out"
 
-    def test_add_sink(self, env, stream):
+    def test_add_sink_requires_sink_function(self, env, stream):
         class Mine(SinkFunction):
             def invoke(self, value, context):
                 pass
@@ -384,20 +384,20 @@ class TestSinks:
         with pytest.raises(TypeError, match="add_sink"):
             stream.sink_to(mine)
 
-    def test_files(self, env, stream, tmp_path):
+    def test_write_as_text_and_csv_create_file_sinks(self, env, stream, tmp_path):
         stream.write_as_text(str(tmp_path / "t"))
         stream.write_as_csv(str(tmp_path / "c"), field_delimiter=";")
         text, csv = (one.spec.sink for one in env._steps)
         assert text.path == str(tmp_path / "t")
         assert csv.field_delimiter == ";"
 
-    def test_cache_is_refused(self, stream):
+    def test_cache_is_not_supported(self, stream):
         with pytest.raises(ProgramError, match="cache"):
             stream.cache()
 
 
 class TestCollect:
-    def test_all_records_and_one_instance(self, stream, executor):
+    def test_collect_returns_all_records_from_single_subtask(self, stream, executor):
         executor.records = [1, 2]
         with stream.execute_and_collect("mine") as records:
             assert list(records) == [1, 2]
@@ -408,7 +408,7 @@ class TestCollect:
         assert (sink.parallelism, len(sink.uid_hash)) == (1, 32)
         assert executor.clients[0].cancelled is False
 
-    def test_a_limit_gives_a_list_and_cancels(self, stream, executor):
+    def test_collect_with_limit_returns_list_and_cancels_job(self, stream, executor):
         executor.records = [1, 2, 3]
         assert stream.execute_and_collect(limit=2) == [1, 2]
         assert executor.clients[0].cancelled is True
@@ -416,7 +416,7 @@ class TestCollect:
             stream.execute_and_collect(limit=0)
 
 
-def test_filter_functions_by_class(stream):
+def test_filter_accepts_filter_function(stream):
     class Big(FilterFunction):
         def filter(self, value):
             return value[1] > 1

@@ -35,30 +35,30 @@ class TestParallelism:
             setattr(context, name, value)
         return StreamExecutionEnvironment.get_execution_environment()
 
-    def test_default(self, env):
+    def test_default_parallelism_is_one(self, env):
         assert env.get_parallelism() == 1
         assert env.get_max_parallelism() == -1
 
-    def test_configuration(self, context):
+    def test_configuration_overrides_default(self, context):
         env = self.make(context, configuration={"parallelism.default": "3"})
         assert env.get_parallelism() == 3
 
-    def test_client_over_configuration(self, context):
+    def test_client_overrides_configuration(self, context):
         env = self.make(context, configuration={"parallelism.default": "3"}, parallelism=4)
         assert env.get_parallelism() == 4
 
-    def test_program_over_client(self, context, executor):
+    def test_program_overrides_client(self, context, executor):
         env = self.make(context, parallelism=4)
         env.set_parallelism(5)
         env.from_collection([1]).map(abs).print()
         env.execute()
         assert executor.pipelines[0].configuration["parallelism.default"] == "5"
 
-    def test_operator_over_program(self, env):
+    def test_operator_overrides_program(self, env):
         env.set_parallelism(5)
         assert env.from_collection([1]).map(abs).set_parallelism(2)._transformation.parallelism == 2
 
-    def test_steps_keep_what_held_when_they_were_made(self, env):
+    def test_operators_keep_parallelism_from_creation_time(self, env):
         env.set_parallelism(2)
         before = env.from_collection([1]).map(abs)
         sink = before.print()
@@ -69,13 +69,15 @@ class TestParallelism:
         assert after._transformation.parallelism is None
 
     @pytest.mark.parametrize("wrong", [0, -2])
-    def test_out_of_range(self, env, wrong):
+    def test_out_of_range_parallelism_is_rejected(self, env, wrong):
         with pytest.raises(ValueError, match="at least one"):
             env.set_parallelism(wrong)
         with pytest.raises(ValueError, match="between 1 and"):
             env.set_max_parallelism(wrong)
 
-    def test_local(self, context, monkeypatch):
+    def test_local_environment_uses_explicit_or_default_local_parallelism(
+        self, context, monkeypatch
+    ):
         monkeypatch.setenv("FLOW_CONF_DIR", "/tmp")
         make = StreamExecutionEnvironment.create_local_environment
         assert make().get_parallelism() == 1
@@ -89,7 +91,7 @@ class TestParallelism:
 
 
 class TestMaking:
-    def test_remote(self, monkeypatch, executor):
+    def test_create_remote_environment_sets_options(self, monkeypatch, executor):
         monkeypatch.setenv("FLOW_CONF_DIR", "/tmp")
         env = StreamExecutionEnvironment.create_remote_environment(
             "h", 6123, "a.py", "b.jar", parallelism=2
@@ -101,7 +103,7 @@ class TestMaking:
         assert options["pipeline.jars"] == "b.jar"
         assert env.get_parallelism() == 2
 
-    def test_the_programs_configuration_is_above_the_clients(self, context):
+    def test_program_configuration_overrides_client_configuration(self, context):
         context.configuration = {"pipeline.name": "client", "pipeline.max-parallelism": "9"}
         mine = Configuration().set_string("pipeline.name", "program")
         env = StreamExecutionEnvironment.get_execution_environment(mine)
@@ -110,7 +112,7 @@ class TestMaking:
 
 
 class TestExecute:
-    def test_a_job(self, env, executor):
+    def test_execute_submits_pipeline_and_returns_result(self, env, executor):
         sink = env.from_collection([1]).print()
         result = env.execute("mine")
         assert result.get_net_runtime() == 7
@@ -119,7 +121,7 @@ class TestExecute:
         assert pipeline.sinks == [sink._transformation]
         assert executor.attached == [True]
 
-    def test_names(self, env, executor):
+    def test_job_name_is_default_explicit_or_configured(self, env, executor):
         for name in (None, "given"):
             env.from_collection([1]).print()
             env.execute(name)
@@ -129,49 +131,49 @@ class TestExecute:
         names = [one.name for one in executor.pipelines]
         assert names == ["Flink Streaming Job", "given", "configured"]
 
-    def test_steps_are_forgotten(self, env, executor):
+    def test_execute_clears_transformations(self, env, executor):
         env.from_collection([1]).print()
         env.execute()
         with pytest.raises(ProgramError, match="no operators defined"):
             env.execute()
 
-    def test_a_source_alone_is_nothing(self, env):
+    def test_job_with_only_source_is_rejected(self, env):
         env.from_collection([1])
         with pytest.raises(ProgramError, match="no operators defined"):
             env.execute()
 
-    def test_a_step_without_sink_runs(self, env, executor):
+    def test_operator_without_sink_is_executed(self, env, executor):
         made = env.from_collection([1]).map(abs)
         env.execute()
         assert executor.pipelines[0].sinks == [made._transformation]
 
-    def test_only_the_ends_are_sinks(self, env, executor):
+    def test_only_terminal_operators_are_pipeline_sinks(self, env, executor):
         made = env.from_collection([1]).map(abs)
         first = made.print()
         second = made.key_by(abs).reduce(max)
         env.execute()
         assert executor.pipelines[0].sinks == [first._transformation, second._transformation]
 
-    def test_a_plan_forgets_nothing(self, env, executor):
+    def test_get_execution_plan_preserves_transformations(self, env, executor):
         env.from_collection([1]).print()
         assert env.get_execution_plan() == "{}"
         env.execute()
         assert len(executor.pipelines) == 2
 
-    def test_async_is_not_attached(self, env, executor):
+    def test_execute_async_submits_detached(self, env, executor):
         env.from_collection([1]).print()
         client = env.execute_async("mine")
         assert executor.attached == [False]
         assert client is executor.clients[0]
 
-    def test_detached_returns_at_once(self, env, context, executor):
+    def test_detached_execute_returns_immediately(self, env, context, executor):
         context.attached = False
         env.from_collection([1]).print()
         result = env.execute()
         assert executor.attached == [False]
         assert result.get_job_id() == executor.clients[0].job_id
 
-    def test_a_program_can_ask_not_to_wait_for_a_job_on_a_cluster(self, env, executor):
+    def test_attached_option_detaches_remote_but_not_local_jobs(self, env, executor):
         env.get_configuration().set_string("execution.attached", "false")
         for target in ("local", "remote"):
             env.get_configuration().set_string("execution.target", target)
@@ -179,7 +181,7 @@ class TestExecute:
             env.execute()
         assert executor.attached == [True, False]
 
-    def test_one_job_where_the_cluster_is_for_one(self, env, context):
+    def test_single_job_cluster_rejects_second_execute(self, env, context):
         context.single_job = True
         env.from_collection([1]).print()
         env.execute()
@@ -188,7 +190,7 @@ class TestExecute:
         with pytest.raises(ProgramError, match="more than once"):
             env.execute()
 
-    def test_close_forgets(self, env):
+    def test_close_clears_transformations(self, env):
         env.from_collection([1]).print()
         env.close()
         with pytest.raises(ProgramError, match="no operators defined"):
@@ -201,7 +203,7 @@ class TestOptions:
         env.execute()
         return executor.pipelines[-1].configuration
 
-    def test_setters_are_options(self, env, executor):
+    def test_setters_write_job_options(self, env, executor):
         env.set_runtime_mode(RuntimeExecutionMode.BATCH)
         env.set_buffer_timeout(20).disable_operator_chaining().set_max_parallelism(7)
         options = self.options(env, executor)
@@ -214,13 +216,13 @@ class TestOptions:
         assert env.set_buffer_timeout(-1).get_buffer_timeout() == -1
 
     @pytest.mark.parametrize(("bounded", "mode"), [(True, "BATCH"), (False, "STREAMING")])
-    def test_automatic_goes_by_the_sources(self, env, executor, bounded, mode):
+    def test_automatic_mode_depends_on_source_boundedness(self, env, executor, bounded, mode):
         env.set_runtime_mode(RuntimeExecutionMode.AUTOMATIC)
         if not bounded:
             env.add_source(Counter()).print()
         assert self.options(env, executor)["execution.runtime-mode"] == mode
 
-    def test_checkpoints_are_options_of_the_job(self, env, executor):
+    def test_enable_checkpointing_writes_job_options(self, env, executor):
         env.enable_checkpointing(1000, CheckpointingMode.AT_LEAST_ONCE)
         assert env.get_checkpoint_interval() == 1000
         assert env.get_checkpointing_mode() is CheckpointingMode.AT_LEAST_ONCE
@@ -229,7 +231,7 @@ class TestOptions:
         assert options["execution.checkpointing.mode"] == "AT_LEAST_ONCE"
 
     @pytest.mark.parametrize("text", ["AT_LEAST_ONCE", "at-least-once", "at_least_once"])
-    def test_enums_are_read_in_each_of_flinks_spellings(self, env, executor, caplog, text):
+    def test_enum_options_accept_all_flink_spellings(self, env, executor, caplog, text):
         retention = "execution.checkpointing.externalized-checkpoint-retention"
         conf = Configuration().set_string("execution.checkpointing.mode", text)
         env.configure(conf.set_string(retention, "retain-on-cancellation"))
@@ -241,7 +243,7 @@ class TestOptions:
         assert options[retention] == "RETAIN_ON_CANCELLATION"
         assert caplog.text == ""
 
-    def test_a_job_without_a_sink_is_told_so(self, env, executor, caplog):
+    def test_job_without_sink_logs_warning(self, env, executor, caplog):
         stream = env.from_collection([1, 2]).map(lambda number: number + 1)
         env.execute()
         assert "no stream of this job ends in a sink" in caplog.text
@@ -250,7 +252,7 @@ class TestOptions:
         env.execute()
         assert caplog.text == ""
 
-    def test_what_is_not_there_yet_is_said_and_left_out(self, env, executor, caplog):
+    def test_unsupported_option_is_dropped_and_logged_once(self, env, executor, caplog):
         env.configure(Configuration().set_string("execution.checkpointing.max-async", "1"))
         options = self.options(env, executor)
         assert "execution.checkpointing.max-async" not in options
@@ -266,13 +268,15 @@ class TestOptions:
             ("state.backend.changelog.enabled", "true", "state backends have no such options"),
         ],
     )
-    def test_why_an_option_of_state_is_left_out(self, env, executor, caplog, key, value, reason):
+    def test_unsupported_state_option_is_dropped_with_reason(
+        self, env, executor, caplog, key, value, reason
+    ):
         env.configure(Configuration().set_string("state.backend.type", "rocksdb"))
         env.configure(Configuration().set_string(key, value))
         assert key not in self.options(env, executor)
         assert caplog.text.count(reason) == 1
 
-    def test_incremental_checkpoints_are_those_of_rocksdb(self, env, executor, caplog):
+    def test_incremental_checkpoints_log_warning_without_rocksdb(self, env, executor, caplog):
         env.configure(Configuration().set_string("state.backend.incremental", "true"))
         assert self.options(env, executor)["execution.checkpointing.incremental"] == "true"
         assert "hashmap writes all state" in caplog.text
@@ -281,7 +285,7 @@ class TestOptions:
         self.options(env, executor)
         assert "all state" not in caplog.text
 
-    def test_a_wrong_option_is_an_error(self, env, executor):
+    def test_invalid_option_value_is_rejected(self, env, executor):
         env.configure(Configuration().set_string("pipeline.max-parallelism", "many"))
         with pytest.raises(ConfigurationError, match="max-parallelism"):
             self.options(env, executor)
@@ -291,11 +295,11 @@ class TestOptions:
         ["configure", "register_slot_sharing_group", "set_buffer_timeout", "set_restart_strategy",
          "set_runtime_mode", "set_state_backend", "set_stream_time_characteristic"],
     )  # fmt: skip
-    def test_arguments_of_another_kind_are_refused(self, env, setter):
+    def test_setters_reject_wrong_argument_type(self, env, setter):
         with pytest.raises(ArgumentTypeError, match="not an? .*: 'fixed'"):
             getattr(env, setter)("fixed")
 
-    def test_old_names_are_read(self, env):
+    def test_deprecated_option_keys_are_accepted(self, env):
         conf = Configuration().set_string("pipeline.operator-chaining", "false")
         conf.set_string("execution.buffer-timeout", "1 min")
         conf.set_string("pipeline.time-characteristic", "IngestionTime")
@@ -304,13 +308,13 @@ class TestOptions:
         assert env.get_buffer_timeout() == 60_000
         assert env.get_stream_time_characteristic() is TimeCharacteristic.IngestionTime
 
-    def test_state_backend(self, env, executor):
+    def test_set_state_backend_writes_backend_option(self, env, executor):
         assert env.get_state_backend() is None
         backend = HashMapStateBackend()
         assert env.set_state_backend(backend).get_state_backend() is backend
         assert self.options(env, executor)["state.backend.type"] == "hashmap"
 
-    def test_what_tasks_need(self, env, executor, tmp_path):
+    def test_dependencies_and_cached_files_are_added_to_pipeline(self, env, executor, tmp_path):
         (tmp_path / "f").write_text("x")
         env.add_python_file("a.py")
         env.add_python_file("b.py")
@@ -331,7 +335,7 @@ class TestOptions:
         with pytest.raises(ProgramError, match="does not exist"):
             env.register_cached_file(str(tmp_path / "g"), "g")
 
-    def test_jars_are_not_needed(self, env, executor, caplog):
+    def test_jars_and_classpaths_log_no_effect_warning(self, env, executor, caplog):
         env.add_jars("file:///kafka.jar")
         env.add_jars("file:///jdbc.jar", "file:///json.jar")
         env.add_classpaths("file:///kafka.jar")
@@ -340,7 +344,7 @@ class TestOptions:
         assert "pipeline.jars has no effect: there is no JVM" in caplog.text
         assert "pipeline.classpaths has no effect" in caplog.text
 
-    def test_serializers_of_java_are_noted(self, env):
+    def test_java_type_registrations_are_stored_in_config(self, env):
         env.register_type("a.B")
         env.add_default_kryo_serializer("a.B", "s.B")
         env.register_type_with_kryo_serializer("x", "y")
@@ -349,36 +353,36 @@ class TestOptions:
         assert config.get_default_kryo_serializer_classes() == {"a.B": "s.B"}
         assert config.get_registered_types_with_kryo_serializer_classes() == {"x": "y"}
 
-    def test_resources_of_a_group_are_said_not_to_be_enforced(self, env, caplog):
+    def test_slot_sharing_group_resources_log_not_enforced_warning(self, env, caplog):
         group = SlotSharingGroup.builder("g").set_cpu_cores(1).set_task_heap_memory_mb(9).build()
         env.register_slot_sharing_group(group)
         assert "not enforced" in caplog.text
 
 
 class TestSources:
-    def test_collection(self, env):
+    def test_from_collection_creates_non_parallel_source(self, env):
         stream = env.from_collection(iter(["a", "b"]))
         step = stream._transformation
         assert isinstance(step.spec, SourceSpec)
         assert list(step.spec.source.elements) == ["a", "b"]
         assert (stream.get_name(), step.parallelism) == ("Collection Source", 1)
 
-    def test_a_collection_is_converted_here(self, env):
+    def test_from_collection_converts_elements_eagerly(self, env):
         stream = env.from_collection([1, 2.5], Types.DOUBLE())
         assert repr(list(stream._transformation.spec.source.elements)) == "[1.0, 2.5]"
 
-    def test_a_wrong_element_is_named(self, env):
+    def test_from_collection_reports_element_of_wrong_type(self, env):
         with pytest.raises(TypeMismatchError) as caught:
             env.from_collection([("a", 1), ("b", "x")], Types.TUPLE([Types.STRING(), Types.INT()]))
         assert "element 1 of the collection" in caught.value.message
         assert "('b', 'x')" in str(caught.value)
 
-    def test_sequence(self, env):
+    def test_generate_sequence_creates_parallel_long_source(self, env):
         stream = env.generate_sequence(1, 3)
         assert stream.get_type() == Types.LONG()
         assert stream._transformation.fixed_parallelism is False
 
-    def test_functions(self, env):
+    def test_add_source_accepts_source_functions(self, env):
         one = env.add_source(Counter(), "c", Types.INT())._transformation
         assert isinstance(one.spec, LegacySourceSpec)
         assert (one.name, one.parallelism, one.fixed_parallelism) == ("c", 1, True)
@@ -389,7 +393,7 @@ class TestSources:
         with pytest.raises(TypeError, match="add_source"):
             env.from_source(Counter(), None, "c")
 
-    def test_elements(self, env):
+    def test_from_elements_requires_at_least_one_element(self, env):
         assert list(env.from_elements(1, 2)._transformation.spec.source.elements) == [1, 2]
         with pytest.raises(ValueError, match="at least one"):
             env.from_elements()

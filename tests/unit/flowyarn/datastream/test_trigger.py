@@ -93,7 +93,7 @@ def ctx():
     return Context()
 
 
-def test_event_time(ctx):
+def test_event_time_trigger_fires_at_window_end(ctx):
     trigger = EventTimeTrigger.create()
     assert trigger.on_element("a", 5, WINDOW, ctx) is CONTINUE
     assert ctx.event == {99}
@@ -108,7 +108,7 @@ def test_event_time(ctx):
     assert ctx.event == {199}
 
 
-def test_processing_time(ctx):
+def test_processing_time_trigger_fires_at_window_end(ctx):
     trigger = ProcessingTimeTrigger.create()
     assert trigger.on_element("a", 5, WINDOW, ctx) is CONTINUE
     assert ctx.processing == {99}
@@ -119,7 +119,7 @@ def test_processing_time(ctx):
     assert ctx.processing == {199}
 
 
-def test_count(ctx):
+def test_count_trigger_fires_every_n_records(ctx):
     trigger = CountTrigger.of(2)
     assert [trigger.on_element(n, 0, WINDOW, ctx) for n in range(4)] == [CONTINUE, FIRE] * 2
     trigger.on_element(5, 0, WINDOW, ctx)
@@ -129,14 +129,14 @@ def test_count(ctx):
     assert ctx.merged == "count"
 
 
-def test_purging(ctx):
+def test_purging_trigger_turns_fire_into_fire_and_purge(ctx):
     trigger = PurgingTrigger.of(CountTrigger.of(1))
     assert trigger.on_element("a", 0, WINDOW, ctx) is TriggerResult.FIRE_AND_PURGE
     assert trigger.on_event_time(1, WINDOW, ctx) is CONTINUE
     assert trigger.can_merge()
 
 
-def test_delta(ctx):
+def test_delta_trigger_fires_above_threshold(ctx):
     trigger = DeltaTrigger.of(3, lambda last, now: now - last)
     fired = [n for n in (1, 2, 4, 5, 8, 9, 20) if trigger.on_element(n, 0, WINDOW, ctx) is FIRE]
     assert fired == [5, 9, 20]
@@ -144,7 +144,7 @@ def test_delta(ctx):
     assert trigger.on_element(99, 0, WINDOW, ctx) is CONTINUE
 
 
-def test_a_timeout_counts_from_the_first_record(ctx):
+def test_timeout_trigger_starts_timer_at_first_record(ctx):
     trigger = ProcessingTimeoutTrigger.of(CountTrigger.of(3), Duration.of_millis(10))
     assert trigger.on_element("a", 0, WINDOW, ctx) is CONTINUE
     ctx.now = 5
@@ -157,7 +157,7 @@ def test_a_timeout_counts_from_the_first_record(ctx):
     assert ctx.processing == set()
 
 
-def test_a_timeout_may_count_from_the_last_record(ctx):
+def test_timeout_trigger_can_reset_timer_on_each_record(ctx):
     nested = PurgingTrigger.of(CountTrigger.of(3))
     trigger = ProcessingTimeoutTrigger.of(nested, Time.milliseconds(10), True, False)
     trigger.on_element("a", 0, WINDOW, ctx)
@@ -168,14 +168,14 @@ def test_a_timeout_may_count_from_the_last_record(ctx):
     assert trigger.on_element("c", 0, WINDOW, ctx) is TriggerResult.FIRE_AND_PURGE
 
 
-def test_never(ctx):
+def test_never_trigger_does_not_fire(ctx):
     trigger = NeverTrigger()
     assert trigger.on_element("a", 0, WINDOW, ctx) is CONTINUE
     assert trigger.on_processing_time(0, WINDOW, ctx) is CONTINUE
     assert trigger.can_merge() is False
 
 
-def test_continuous_event_time(ctx):
+def test_continuous_event_time_trigger_fires_at_interval(ctx):
     trigger = ContinuousEventTimeTrigger.of(Time.milliseconds(30))
     assert trigger.on_element("a", 40, WINDOW, ctx) is CONTINUE
     assert ctx.event == {60, 99}
@@ -188,7 +188,7 @@ def test_continuous_event_time(ctx):
     assert 90 not in ctx.event
 
 
-def test_continuous_processing_time(ctx):
+def test_continuous_processing_time_trigger_fires_at_interval(ctx):
     trigger = ContinuousProcessingTimeTrigger.of(Time.milliseconds(30))
     ctx.now = 40
     assert trigger.on_element("a", 0, WINDOW, ctx) is CONTINUE
@@ -200,7 +200,7 @@ def test_continuous_processing_time(ctx):
     assert 90 not in ctx.processing
 
 
-def test_a_window_that_processing_time_has_left_behind_fires_once():
+def test_continuous_processing_time_trigger_fires_once_for_past_window():
     ctx, trigger = Context(), ContinuousProcessingTimeTrigger.of(Time.milliseconds(30))
     ctx.now = 5000
     trigger.on_element("a", 0, WINDOW, ctx)
@@ -210,7 +210,7 @@ def test_a_window_that_processing_time_has_left_behind_fires_once():
     assert ctx.processing == set(), "it would fire forever"
 
 
-def test_results():
+def test_trigger_result_reports_fire_and_purge():
     assert (FIRE.is_fire(), FIRE.is_purge()) == (True, False)
     assert TriggerResult.FIRE_AND_PURGE.is_purge()
     assert TriggerResult.PURGE.is_fire() is False

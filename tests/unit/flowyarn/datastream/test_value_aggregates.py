@@ -23,17 +23,17 @@ from flowyarn.datastream.value_aggregates import FirstFieldOrValue
         ("sum", [Row(n=1, w="a"), Row(n=2, w="b")], Row(n=3, w="a")),
     ],
 )
-def test_values_and_first_fields(kind, values, result):
+def test_reduce_aggregates_value_or_first_field_without_mutating_input(kind, values, result):
     before = repr(values)
     assert reduce(FirstFieldOrValue(kind).reduce, values) == result
     assert repr(values) == before
 
 
-def test_the_last_among_equals():
+def test_max_by_can_select_last_record_on_tie():
     assert FirstFieldOrValue("max_by", first=False).reduce((2, "a"), (2, "b")) == (2, "b")
 
 
-def test_only_where_nothing_is_known(env):
+def test_untyped_stream_uses_reduce_only_for_default_field(env):
     unknown = env.from_collection([1]).key_by(abs)
     assert isinstance(unknown.sum()._transformation.spec, ReduceSpec)
     assert isinstance(unknown.sum(1)._transformation.spec, AggregateSpec)

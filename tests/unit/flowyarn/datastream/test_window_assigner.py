@@ -40,7 +40,7 @@ TIMES = st.integers(-(10**12), 10**12)
 
 
 @given(TIMES, st.integers(1, 10**6), st.integers(-(10**6), 10**6))
-def test_tumbling(timestamp, size, offset):
+def test_tumbling_assigner_returns_aligned_window_containing_timestamp(timestamp, size, offset):
     assigner = w.TumblingEventTimeWindows(size, offset % size)
     (window,) = assigner.assign_windows(None, timestamp, Context())
     assert window.start <= timestamp < window.end == window.start + size
@@ -48,7 +48,7 @@ def test_tumbling(timestamp, size, offset):
 
 
 @given(TIMES, st.integers(1, 500), st.integers(1, 500))
-def test_sliding(timestamp, size, slide):
+def test_sliding_assigner_returns_all_windows_containing_timestamp(timestamp, size, slide):
     assigner = w.SlidingEventTimeWindows(size, slide, 0)
     windows = list(assigner.assign_windows(None, timestamp, Context()))
     everyone = [
@@ -59,7 +59,7 @@ def test_sliding(timestamp, size, slide):
     assert all(one.start <= timestamp < one.end for one in windows)
 
 
-def test_staggered_windows_begin_when_the_first_record_came():
+def test_natural_stagger_aligns_windows_to_first_record_arrival():
     assigner = w.TumblingEventTimeWindows.of(
         Time.seconds(10), Time.seconds(1), w.WindowStagger.NATURAL
     )
@@ -68,7 +68,7 @@ def test_staggered_windows_begin_when_the_first_record_came():
     assert assigner.assign_windows(None, 14456, Context(now=200_000)) == [TimeWindow(14456, 24456)]
 
 
-def test_random_staggers_differ_and_stay():
+def test_random_stagger_varies_between_assigners_and_is_stable():
     offsets = set()
     for _ in range(30):
         kind = w.TumblingProcessingTimeWindows
@@ -80,7 +80,7 @@ def test_random_staggers_differ_and_stay():
     assert len(offsets) > 10
 
 
-def test_processing_time_goes_by_the_clock():
+def test_processing_time_assigners_use_clock():
     assigner = w.TumblingProcessingTimeWindows.of(Time.seconds(1))
     assert assigner.assign_windows(None, 7, Context(2500)) == [TimeWindow(2000, 3000)]
     sliding = w.SlidingProcessingTimeWindows.of(Time.seconds(1), Time.milliseconds(500))
@@ -97,13 +97,13 @@ def test_processing_time_goes_by_the_clock():
         w.EventTimeSessionWindows.with_gap(Time.seconds(1)),
     ],
 )
-def test_event_time_wants_timestamps(assigner):
+def test_event_time_assigners_require_timestamps(assigner):
     assert assigner.is_event_time()
     with pytest.raises(ProgramError, match="without timestamp"):
         assigner.assign_windows(None, NO_TIMESTAMP, Context())
 
 
-def test_sessions():
+def test_session_assigners_apply_fixed_and_dynamic_gaps():
     fixed = w.EventTimeSessionWindows.with_gap(Time.milliseconds(5))
     assert fixed.assign_windows(None, 10, Context()) == [TimeWindow(10, 15)]
 
@@ -121,14 +121,14 @@ def test_sessions():
     assert clock.assign_windows(7, 10, Context(100)) == [TimeWindow(100, 107)]
 
 
-def test_counts():
+def test_count_tumbling_assigner_groups_records_by_count():
     context, tumbling = Context(), w.CountTumblingWindowAssigner.of(2)
     windows = [tumbling.assign_windows(None, 0, context)[0] for _ in range(5)]
     assert windows == [CountWindow(n) for n in (0, 0, 1, 1, 2)]
 
 
 @given(st.integers(1, 9), st.integers(1, 9), st.integers(1, 40))
-def test_sliding_counts(size, slide, records):
+def test_count_sliding_assigner_returns_all_windows_containing_record(size, slide, records):
     context, assigner = Context(), w.CountSlidingWindowAssigner.of(size, slide)
     for number in range(records):
         windows = assigner.assign_windows(None, 0, context)
@@ -136,7 +136,7 @@ def test_sliding_counts(size, slide, records):
         assert sorted(one.id for one in windows) == expected
 
 
-def test_global():
+def test_global_assigner_returns_global_window():
     assigner = w.GlobalWindows.create()
     assert assigner.assign_windows(None, 0, Context()) == [GlobalWindow.get()]
     assert isinstance(assigner.get_default_trigger(None), w.NeverTrigger)
@@ -154,6 +154,6 @@ def test_global():
         lambda: w.CountSlidingWindowAssigner(1, 0),
     ],
 )
-def test_sizes_that_cannot_be(make):
+def test_invalid_window_parameters_are_rejected(make):
     with pytest.raises(ValueError, match="must"):
         make()

@@ -70,7 +70,7 @@ def spec(stream) -> WindowSpec:
     return stream._transformation.spec
 
 
-def test_defaults(stream):
+def test_window_uses_default_trigger_name_and_description(stream):
     made = stream.key_by(0).window(SECOND).apply(Apply(), Types.STRING())
     assert spec(made).assigner is SECOND
     assert isinstance(spec(made).trigger, EventTimeTrigger)
@@ -80,7 +80,7 @@ def test_defaults(stream):
     assert text == "Window(TumblingEventTimeWindows(1000, 0), EventTimeTrigger, Apply)"
 
 
-def test_all_settings(stream):
+def test_window_stores_trigger_evictor_and_lateness_settings(stream):
     windowed = (
         stream.key_by(0)
         .window(SECOND)
@@ -94,7 +94,7 @@ def test_all_settings(stream):
     assert made.evictor is not None
 
 
-def test_reduce_and_aggregate(stream):
+def test_reduce_and_aggregate_infer_type_and_validate_functions(stream):
     windowed = stream.key_by(0).window(SECOND)
     assert windowed.reduce(max).get_type() == PAIR
     assert spec(windowed.reduce(max, Apply())).function is not None
@@ -107,14 +107,14 @@ def test_reduce_and_aggregate(stream):
         windowed.reduce(max, ApplyAll())
 
 
-def test_built_in_aggregates(stream):
+def test_built_in_aggregates_create_field_aggregates(stream):
     windowed = stream.key_by(0).window(SECOND)
     assert spec(windowed.sum(1)).aggregation == (FieldAggregate(kind="sum", field=1),)
     several = spec(windowed.aggregate([("min", 1), ("count", None)])).aggregation
     assert [one.kind for one in several] == ["min", "count"]
 
 
-def test_the_whole_stream_in_one_instance(stream):
+def test_window_all_has_parallelism_one(stream):
     made = stream.window_all(SECOND).apply(ApplyAll())
     assert spec(made).all_windows is True
     assert made._transformation.parallelism == 1
@@ -122,7 +122,7 @@ def test_the_whole_stream_in_one_instance(stream):
         stream.window_all(SECOND).apply(Apply())
 
 
-def test_short_words(env, stream):
+def test_time_and_count_window_shortcuts_select_assigners(env, stream):
     keyed = stream.key_by(0)
     assert isinstance(keyed.time_window(1000)._window_assigner, TumblingEventTimeWindows)
     sliding = keyed.time_window(Time.seconds(2), Duration.of_seconds(1))._window_assigner
@@ -141,11 +141,11 @@ def test_short_words(env, stream):
 @pytest.mark.parametrize(
     "time", [1500, Time.milliseconds(1500), Duration.of_millis(1500), datetime.timedelta(0, 1.5)]
 )
-def test_amounts_of_time(time):
+def test_milliseconds_accepts_all_duration_types(time):
     assert milliseconds(time) == 1500
 
 
-def test_mistakes(stream):
+def test_invalid_arguments_are_rejected(stream):
     keyed = stream.key_by(0)
     with pytest.raises(TypeError, match="WindowAssigner"):
         keyed.window("1 s")
@@ -158,7 +158,7 @@ def test_mistakes(stream):
 
 
 @pytest.mark.parametrize("size", [Time.seconds(2), Duration.of_seconds(2), 2000])
-def test_windows_take_amounts_of_time(size):
+def test_window_size_accepts_all_duration_types(size):
     assert repr(TumblingEventTimeWindows.of(size)) == repr(
         TumblingEventTimeWindows.of(datetime.timedelta(seconds=2))
     )

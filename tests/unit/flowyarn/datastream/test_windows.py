@@ -24,7 +24,7 @@ class Merged:
         self.calls.append((set(to_be_merged), merge_result))
 
 
-def test_windows_that_touch_become_one():
+def test_adjacent_and_overlapping_windows_are_merged():
     merged = Merged()
     a, b, c, d = TimeWindow(0, 5), TimeWindow(5, 9), TimeWindow(8, 12), TimeWindow(20, 22)
     TimeWindow.merge_windows([d, c, a, b], merged)
@@ -32,7 +32,7 @@ def test_windows_that_touch_become_one():
 
 
 @given(st.lists(st.tuples(st.integers(0, 50), st.integers(1, 9))))
-def test_merging_leaves_windows_apart(pairs):
+def test_windows_are_disjoint_after_merge(pairs):
     windows = {TimeWindow(start, start + size) for start, size in pairs}
     merged = Merged()
     TimeWindow.merge_windows(windows, merged)
@@ -42,7 +42,7 @@ def test_merging_leaves_windows_apart(pairs):
     assert all(one.end < two.start for one, two in zip(left, left[1:], strict=False))
 
 
-def test_order_and_equality():
+def test_windows_support_ordering_equality_and_hashing():
     assert TimeWindow(1, 2) < TimeWindow(1, 3) < TimeWindow(2, 3)
     assert TimeWindow(1, 2) == TimeWindow(1, 2)
     assert len({TimeWindow(1, 2), TimeWindow(1, 2), CountWindow(1), GlobalWindow.get()}) == 3
@@ -50,7 +50,7 @@ def test_order_and_equality():
     assert CountWindow(3) == CountWindow(3) != CountWindow(4)
 
 
-def test_the_window_of_a_time():
+def test_window_start_is_computed_from_timestamp_and_offset():
     assert TimeWindow.get_window_start_with_offset(7, 0, 5) == 5
     assert TimeWindow.get_window_start_with_offset(7, 3, 5) == 3
     assert TimeWindow.get_window_start_with_offset(-1, 0, 5) == -5
@@ -64,7 +64,7 @@ def test_the_window_of_a_time():
         (GlobalWindowSerializer(), GlobalWindow.get()),
     ],
 )
-def test_serializers(serializer, window):
+def test_window_serializers_round_trip(serializer, window):
     stream = io.BytesIO()
     serializer.serialize(window, stream)
     stream.seek(0)

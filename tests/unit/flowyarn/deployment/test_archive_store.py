@@ -15,7 +15,7 @@ def listed(directory: Path) -> list[str]:
     return sorted(one.name for one in (directory / "envs").iterdir())
 
 
-def test_a_file_is_uploaded_once(tmp_path: Path) -> None:
+def test_archive_is_uploaded_only_once(tmp_path: Path) -> None:
     said: list[str] = []
     archives = ArchiveStore(fsspec.filesystem("file"), f"file://{tmp_path}", said.append)
     (tmp_path / "a").write_bytes(b"contents")
@@ -32,7 +32,9 @@ def test_a_file_is_uploaded_once(tmp_path: Path) -> None:
     assert said == []
 
 
-def test_two_clients_at_once(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_concurrent_upload_keeps_archive_that_finished_first(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     archives = ArchiveStore(fsspec.filesystem("file"), f"file://{tmp_path}", lambda _: None)
     (tmp_path / "a").write_bytes(b"mine")
     copy = archives._copy
@@ -47,7 +49,7 @@ def test_two_clients_at_once(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) ->
     assert listed(tmp_path) == ["abc.tar.gz"]
 
 
-def test_a_failed_upload_leaves_nothing(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_failed_upload_leaves_no_files(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     archives = ArchiveStore(fsspec.filesystem("file"), f"file://{tmp_path}", lambda _: None)
 
     def fail(path: Path, target: str, what: str) -> None:
@@ -61,7 +63,7 @@ def test_a_failed_upload_leaves_nothing(tmp_path: Path, monkeypatch: pytest.Monk
     assert listed(tmp_path) == []
 
 
-def test_progress_is_reported(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_upload_reports_progress(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(store, "_REPORT_S", -1.0)
     said: list[str] = []
     archives = ArchiveStore(fsspec.filesystem("file"), f"file://{tmp_path}", said.append)
@@ -70,7 +72,7 @@ def test_progress_is_reported(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -
     assert said == ["uploading the environment: 4 of 6 MB", "uploading the environment: 6 of 6 MB"]
 
 
-def test_reuse_keeps_an_archive_from_expiring(tmp_path: Path) -> None:
+def test_reuse_prevents_archive_expiration(tmp_path: Path) -> None:
     archives = ArchiveStore(fsspec.filesystem("file"), str(tmp_path), lambda _: None)
     archives.make_directory()
     used, unused = "a" * 64, "b" * 64

@@ -54,7 +54,7 @@ def listener():
     set_listener(None)
 
 
-def test_a_job_is_built_submitted_and_its_listener_told(server, listener):
+def test_submit_uploads_job_graph_and_notifies_listener(server, listener):
     address = {"rest.address": server.address}
     client = RemoteExecutor().submit(pipeline(**address), attached=True)
     assert str(client.get_job_id()) == JOB
@@ -74,7 +74,7 @@ def test_a_job_is_built_submitted_and_its_listener_told(server, listener):
         assert f'name="blob-{digest}"'.encode() in body
 
 
-def test_nobody_hears_unless_asked(server):
+def test_default_listener_passes_client_through_and_unreachable_cluster_raises(server):
     assert job_listener().follow("client", attached=True, embedded=False) == "client"
     with pytest.raises(ClusterUnreachableError):
         RemoteExecutor().submit(
@@ -83,7 +83,7 @@ def test_nobody_hears_unless_asked(server):
 
 
 @pytest.mark.parametrize(("target", "kind"), [("local", LocalExecutor), ("remote", RemoteExecutor)])
-def test_executors_are_found_and_plan(target, kind):
+def test_executors_are_found_by_target_and_return_plan(target, kind):
     executor = find_executor(target)
     assert isinstance(executor, kind)
     nodes = json.loads(executor.plan(pipeline()))["nodes"]

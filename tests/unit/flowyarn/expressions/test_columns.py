@@ -61,7 +61,9 @@ COLUMNS = {
     ("left", "right"),
     [*itertools.product(("int", "float"), repeat=2), ("str", "str"), ("bool", "bool")],
 )
-def test_every_form_on_every_pair(functions: dict[str, Any], left: str, right: str) -> None:
+def test_vectorized_operators_match_python_on_all_value_pairs(
+    functions: dict[str, Any], left: str, right: str
+) -> None:
     seen: Counter[str] = Counter()
     pairs = list(itertools.product(COLUMNS[left][0], COLUMNS[right][0]))
     for form, function in functions.items():
@@ -86,7 +88,9 @@ def test_every_form_on_every_pair(functions: dict[str, Any], left: str, right: s
 
 
 @pytest.mark.parametrize("kinds", [("int", "int"), ("float", "int"), ("str", "str")])
-def test_many_records_at_once(functions: dict[str, Any], kinds: tuple[str, str]) -> None:
+def test_vectorized_operators_match_python_on_batches(
+    functions: dict[str, Any], kinds: tuple[str, str]
+) -> None:
     """Results of records that take different branches are merged in their original order."""
     small = {"int": [0, 1, -2, 3, 5], "float": [0.0, -0.0, 1.5, -2.5, 3.0], "str": TEXTS[:5]}
     pairs = list(itertools.product(small[kinds[0]], small[kinds[1]]))

@@ -17,19 +17,19 @@ def doubled(record):
     return record[0] * 2
 
 
-def test_a_function_that_only_returns_something() -> None:
+def test_single_return_function_is_converted_to_expression() -> None:
     expected = Expression(1, Binary("*", Field(Argument(0), 0), Constant(2)))
     assert expression_of(doubled) == expected
     assert expression_of(lambda record: record[0] * 2) == expected
 
 
-def test_of_two_functions_in_a_line_each_has_its_own() -> None:
+def test_lambdas_on_same_line_are_distinguished() -> None:
     first, second = (lambda a: a[0]), (lambda a: a[1])
     assert expression_of(first).result == Field(Argument(0), 0)
     assert expression_of(second).result == Field(Argument(0), 1)
 
 
-def test_a_file_that_was_edited_since_says_nothing(tmp_path: Path) -> None:
+def test_function_with_modified_source_file_is_rejected(tmp_path: Path) -> None:
     import linecache
 
     path = tmp_path / "job.py"
@@ -98,6 +98,6 @@ def may_return_nothing(line):
         (eval("lambda a: a"), "source"),
     ],
 )
-def test_why_a_function_is_none(function, reason: str) -> None:
+def test_unsupported_function_error_includes_reason(function, reason: str) -> None:
     with pytest.raises(UnsupportedFunction, match=reason):
         expression_of(function)

@@ -75,7 +75,7 @@ class Keeps(Mean):
 
 
 @pytest.mark.parametrize("kind", [Mean, Unpacking, Greatest])
-def test_what_can_be_merged_for_sure(kind) -> None:
+def test_provably_correct_merge_is_accepted(kind) -> None:
     assert merges(kind(), key_field=0)
 
 
@@ -84,9 +84,9 @@ def test_what_can_be_merged_for_sure(kind) -> None:
     [ForgetsHowMany, CannotMerge, BeginsWithOne, Grows, Last, Keeps],
     ids=lambda k: k.__name__,
 )
-def test_a_merge_that_may_be_wrong_is_not_believed(kind) -> None:
+def test_possibly_incorrect_merge_is_rejected(kind) -> None:
     assert not merges(kind(), key_field=0)
 
 
-def test_a_field_is_the_same_in_all_parts_only_if_it_is_the_key() -> None:
+def test_merge_of_copied_field_is_rejected_unless_field_is_key() -> None:
     assert not merges(Mean(), key_field=1) and not merges(Mean(), key_field=None)

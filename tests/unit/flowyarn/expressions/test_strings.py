@@ -34,7 +34,7 @@ a.split('')[0] | len(a.split()) | len(a.split(',')) | len(a.split(' ', 1)) | len
 """.replace("\n", " | ").split(" | ")
 
 
-def test_texts(tmp_path: Path) -> None:
+def test_vectorized_string_operations_match_python(tmp_path: Path) -> None:
     forms = [form.strip() for form in TEXT_FORMS if form.strip()]
     given: Counter[str] = Counter()
     for form, function in functions_of(tmp_path / "texts.py", forms).items():
@@ -125,7 +125,7 @@ def plain(line):
 LINES = ["a,1,2.5", " b ,-3,4", "", ",", "a b a", "A c", "x,y", "1,2,3", "5", "a b,c d,,e", " "]
 
 
-def test_functions_of_several_statements(tmp_path: Path) -> None:
+def test_vectorized_multi_statement_functions_match_python(tmp_path: Path) -> None:
     """Results match Python both for a batch of lines and for each line alone."""
     path = tmp_path / "functions.py"
     path.write_text(FUNCTIONS)

@@ -37,7 +37,7 @@ def written(*rows):
     return pyarrow.orc.ORCFile(io.BytesIO(stream.getvalue())).read()
 
 
-def test_rows_are_written():
+def test_writer_writes_rows():
     at = datetime.datetime(1970, 1, 2, 3, 4, 5, 600000)
     table = written(Row(text="a", decimal=Decimal("1.5"), at=at, ints=[1, 2]))
     row = table.to_pylist()[0]
@@ -45,11 +45,11 @@ def test_rows_are_written():
     assert row["at"].replace(tzinfo=None) == at
 
 
-def test_a_file_without_rows_has_columns():
+def test_empty_file_retains_columns():
     assert written().column_names == ["text", "decimal", "at", "ints"]
 
 
-def test_properties_of_the_writer():
+def test_writer_properties_are_applied_and_validated():
     for name, kind in [(None, "ZLIB"), ("snappy", "SNAPPY"), ("NONE", "UNCOMPRESSED")]:
         properties = None if name is None else {"orc.compress": name, "orc.stripe.size": 1 << 20}
         stream = io.BytesIO()
@@ -83,11 +83,11 @@ def readings(tmp_path):
 
 
 @pytest.mark.parametrize("restore", [None, 1, 3])
-def test_columns_are_read(readings, read_all, restore):
+def test_reader_reads_columns_by_name_across_restore(readings, read_all, restore):
     assert read_all(source(readings), max_rows=300, restore_after=restore) == EXPECTED
 
 
-def test_stripes_are_shared_by_readers(readings, drive, monkeypatch):
+def test_stripes_are_distributed_across_splits(readings, drive, monkeypatch):
     monkeypatch.setattr(file_splits, "SPLIT_BYTES_MIN", 1000)
     driver = drive(source(readings), parallelism=2, batch=True)
     splits = driver.splits()
@@ -95,7 +95,7 @@ def test_stripes_are_shared_by_readers(readings, drive, monkeypatch):
     assert [row for split in splits for row in driver.read([split])] == EXPECTED
 
 
-def test_files_that_cannot_be_read(readings, read_all):
+def test_reader_rejects_missing_column_wrong_type_and_truncated_file(readings, read_all):
     with pytest.raises(InputError, match="a.orc has no column ID"):
         read_all(source(readings, Types.ROW_NAMED(["ID"], [Types.STRING()])))
     with pytest.raises(InputError, match="column temperature of .*a.orc does not hold"):

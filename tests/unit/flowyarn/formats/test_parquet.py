@@ -48,7 +48,7 @@ def readings(tmp_path):
 EXPECTED = [Row(id=f"s{i}", temperature=float(i)) for i in range(1000)]
 
 
-def test_columns_are_chosen_and_stay_columns(readings, read_all):
+def test_reader_projects_columns_and_emits_columnar_batches(readings, read_all):
     batches = []
     assert read_all(source(readings), columns=True, batches=batches) == EXPECTED
     assert all(batch.has_columns for batch in batches)
@@ -56,13 +56,13 @@ def test_columns_are_chosen_and_stay_columns(readings, read_all):
 
 
 @pytest.mark.parametrize("restore", [1, 2, 5])
-def test_restored_between_batches(readings, read_all, monkeypatch, restore):
+def test_reader_restores_between_batches(readings, read_all, monkeypatch, restore):
     monkeypatch.setattr(column_files, "BLOCK_ROWS_MIN", 30)
     rows = read_all(source(readings, batch_size=30), max_rows=17, restore_after=restore)
     assert rows == EXPECTED
 
 
-def test_row_groups_are_shared_by_readers(readings, drive, monkeypatch):
+def test_row_groups_are_distributed_across_splits(readings, drive, monkeypatch):
     monkeypatch.setattr(file_splits, "SPLIT_BYTES_MIN", 1000)
     driver = drive(source(readings), parallelism=2, batch=True)
     splits = driver.splits()
@@ -70,14 +70,14 @@ def test_row_groups_are_shared_by_readers(readings, drive, monkeypatch):
     assert [row for split in splits for row in driver.read([split])] == EXPECTED
 
 
-def test_names_without_case(readings, read_all):
+def test_column_names_can_match_case_insensitively(readings, read_all):
     upper = Types.ROW_NAMED(["ID"], [Types.STRING()])
     assert read_all(source(readings, upper, is_case_sensitive=False))[0] == Row(ID="s0")
     with pytest.raises(InputError, match="has no column ID"):
         read_all(source(readings, upper))
 
 
-def test_not_a_parquet_file(tmp_path, read_all):
+def test_reader_rejects_non_parquet_file(tmp_path, read_all):
     path = tmp_path / "a.parquet"
     path.write_text("no")
     with pytest.raises(InputError, match="a.parquet cannot be read as Parquet"):
@@ -85,21 +85,21 @@ def test_not_a_parquet_file(tmp_path, read_all):
 
 
 @pytest.mark.parametrize("left", [0.1, 0.5, 0.999])
-def test_a_file_that_was_not_written_to_its_end(readings, read_all, left):
+def test_reader_rejects_truncated_file(readings, read_all, left):
     data = readings.read_bytes()
     readings.write_bytes(data[: int(len(data) * left)])
     with pytest.raises(InputError, match="a.parquet cannot be read as Parquet"):
         read_all(source(readings))
 
 
-def test_damage_in_the_middle_is_found(readings, read_all):
+def test_reader_detects_corruption_in_middle_of_file(readings, read_all):
     data = readings.read_bytes()
     readings.write_bytes(data[:100] + b"?" * 4000 + data[4100:])
     with pytest.raises(InputError, match="a.parquet"):
         read_all(source(readings))
 
 
-def test_remote_files(readings, read_all):
+def test_reader_reads_remote_files(readings, read_all):
     import fsspec
 
     memory = fsspec.filesystem("memory")
@@ -110,7 +110,7 @@ def test_remote_files(readings, read_all):
         memory.rm("/a.parquet")
 
 
-def test_what_is_written_is_read(tmp_path, read_all):
+def test_written_rows_round_trip(tmp_path, read_all):
     row_type = DataTypes.ROW(
         [
             DataTypes.FIELD("text", DataTypes.STRING()),
@@ -152,15 +152,13 @@ def test_what_is_written_is_read(tmp_path, read_all):
         (pa.array([2**62], pa.timestamp("ms")), Types.SQL_TIMESTAMP()),
     ],
 )
-def test_a_column_that_does_not_fit_its_declared_type_is_not_read(
-    tmp_path, read_all, column, declared
-):
+def test_reader_rejects_values_out_of_range_for_declared_type(tmp_path, read_all, column, declared):
     pq.write_table(pa.table({"a": column}), tmp_path / "a.parquet")
     with pytest.raises(InputError, match="column a of"):
         read_all(source(tmp_path / "a.parquet", Types.ROW_NAMED(["a"], [declared])))
 
 
-def test_a_decimal_too_large_for_its_column_is_not_written():
+def test_writer_rejects_decimal_exceeding_column_precision():
     row_type = DataTypes.ROW([DataTypes.FIELD("price", DataTypes.DECIMAL(5, 2))])
     factory = ParquetBulkWriters.for_row_type(row_type)
     writer = factory.create(io.BytesIO(), None)
@@ -171,7 +169,7 @@ def test_a_decimal_too_large_for_its_column_is_not_written():
 
 
 @pytest.mark.parametrize("codec", ["UNCOMPRESSED", "SNAPPY", "GZIP"])
-def test_columns_are_compressed_as_is_said(codec):
+def test_writer_uses_configured_compression(codec):
     kind, file = Types.ROW_NAMED(["a"], [Types.LONG()]), io.BytesIO()
     factory = ParquetBulkWriters.for_row_type(kind, {"parquet.compression": codec.lower()})
     writer = factory.create(file, None)
@@ -182,7 +180,7 @@ def test_columns_are_compressed_as_is_said(codec):
         ParquetBulkWriters.for_row_type(kind, {"parquet.compression": "zip"})
 
 
-def test_columns_at_which_nobody_looks_are_not_read(tmp_path, monkeypatch):
+def test_reader_skips_unused_columns(tmp_path, monkeypatch):
     """Skipped columns are filled with None, and a wrongly declared type still raises an error."""
     path = tmp_path / "a.parquet"
     pq.write_table(pa.table({"id": ["a", "b"], "temp": [1.0, 2.0], "more": [3, 2**40]}), path)

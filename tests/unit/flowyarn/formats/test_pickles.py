@@ -53,7 +53,7 @@ def source(form, path):
 
 
 @pytest.mark.parametrize("form", [csv, parquet, orc])
-def test_an_interval_is_a_number_of_milliseconds(form, tmp_path, read_all):
+def test_interval_is_read_as_milliseconds_and_never_unpickled(form, tmp_path, read_all):
     path, evil = tmp_path / "a", pa.table({"a": pa.array([pickle.dumps(Evil())], pa.binary())})
     for milliseconds in (True, False):
         table = pa.table({"a": pa.array([1500, None], pa.int64())}) if milliseconds else evil
@@ -73,7 +73,7 @@ def test_an_interval_is_a_number_of_milliseconds(form, tmp_path, read_all):
     assert ran == []
 
 
-def test_intervals_are_written_as_they_are_read():
+def test_interval_round_trips_through_json():
     row = Types.ROW_NAMED(["a"], [INTERVAL.to_type_info()])
     value = Row(a=datetime.timedelta(days=1, milliseconds=7))
     written = JsonRowSerializationSchema.builder().with_type_info(row).build().serialize(value)
@@ -91,7 +91,7 @@ def test_intervals_are_written_as_they_are_read():
         Types.ROW([Types.PICKLED_BYTE_ARRAY()]),
     ],
 )
-def test_columns_of_objects_are_not_read_from_files(kind):
+def test_file_readers_reject_pickled_columns(kind):
     row = Types.ROW_NAMED(["a"], [kind])
     for make in (
         lambda: ParquetColumnarRowInputFormat(row),

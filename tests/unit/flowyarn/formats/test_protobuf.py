@@ -17,7 +17,7 @@ from flowyarn.formats.protobuf import (
 READINGS = [Reading(id=f"sensor_{i}", at=i, temperature=i / 2) for i in range(3)]
 
 
-def test_messages_of_a_generated_class():
+def test_generated_class_messages_round_trip():
     messages = ProtobufSerializationSchema().serialize_all(READINGS)
     schema = ProtobufDeserializationSchema(Reading)
     assert schema.deserialize_all(messages) == READINGS
@@ -34,13 +34,13 @@ def test_messages_of_a_generated_class():
         b"\x04\x02\x80\x01",  # A message type nested in the second.
     ],
 )
-def test_the_head_of_a_registry(indexes):
+def test_registry_header_with_message_indexes_is_skipped(indexes):
     schema = ConfluentRegistryProtobufDeserializationSchema(Reading)
     message = b"\0\0\0\0\x07" + indexes + READINGS[1].SerializeToString()
     assert schema.deserialize(message) == READINGS[1]
 
 
-def test_a_message_without_its_head_is_named():
+def test_missing_or_truncated_registry_header_is_rejected():
     schema = ConfluentRegistryProtobufDeserializationSchema(Reading)
     for message in (READINGS[1].SerializeToString(), b"", b"\0\0\0"):
         with pytest.raises(InputError, match="does not say which schema"):
@@ -49,7 +49,7 @@ def test_a_message_without_its_head_is_named():
         schema.deserialize(b"\0\0\0\0\x07\x02\x80")
 
 
-def test_a_schema_needs_a_generated_class():
+def test_schema_requires_generated_class():
     for wrong in ("Reading", Sensor(id="a").id, int):
         with pytest.raises(ConfigurationError, match="no class of Protocol Buffers"):
             ProtobufDeserializationSchema(wrong)

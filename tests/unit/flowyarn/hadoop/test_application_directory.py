@@ -34,7 +34,7 @@ def test_base_url() -> None:
     assert base_url("hdfs://ns", "me", "hdfs://other/x") == "hdfs://other/x/.flowyarn"
 
 
-def test_address_is_written_and_read_with_the_agreed_names(tmp_path: Path) -> None:
+def test_address_round_trips_with_expected_json_keys(tmp_path: Path) -> None:
     directory = _directory(tmp_path)
     assert directory.read_address() is None
     directory.create()
@@ -45,7 +45,7 @@ def test_address_is_written_and_read_with_the_agreed_names(tmp_path: Path) -> No
         assert f'"{name}"' in text
 
 
-def test_all_of_it_is_for_its_owner_only(tmp_path: Path) -> None:
+def test_directory_and_credentials_have_owner_only_permissions(tmp_path: Path) -> None:
     directory = _directory(tmp_path)
     directory.create()
     assert directory.read_credentials() is None
@@ -86,7 +86,7 @@ def test_failed_calls_outlive_the_application(tmp_path: Path) -> None:
     assert stat.S_IMODE((tmp_path / ".flowyarn" / "results").stat().st_mode) == 0o700
 
 
-def test_applications_that_have_a_directory(tmp_path: Path) -> None:
+def test_application_directories_lists_sorted_application_ids(tmp_path: Path) -> None:
     base = f"{tmp_path}/.flowyarn"
     assert application_directories(LocalFileSystem(), base) == []
     for name in ("application_1_0002", "application_1_0001"):
@@ -99,7 +99,7 @@ def test_applications_that_have_a_directory(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize("text", ["", "[]", "{}", '{"application-id": "a"}'])
-def test_a_file_of_somebody_else_is_named(tmp_path: Path, text: str) -> None:
+def test_invalid_address_file_error_names_application(tmp_path: Path, text: str) -> None:
     directory = _directory(tmp_path)
     directory.create()
     directory.write(text.encode(), "jobmanager.json")

@@ -49,7 +49,7 @@ from flowyarn.hadoop.security.tokens import FILE_VARIABLE, RENEWED_VARIABLE
         (RuntimeError('InvalidArgument("No NameNode hosts found")'), ConfigurationError, "known"),
     ],
 )
-def test_what_hdfs_says_becomes_ours(error: Exception, kind: type, words: str) -> None:
+def test_hdfs_errors_are_translated(error: Exception, kind: type, words: str) -> None:
     ours = translated(error, "hdfs://h/x")
     assert type(ours) is kind
     assert words in ours.message
@@ -57,7 +57,7 @@ def test_what_hdfs_says_becomes_ours(error: Exception, kind: type, words: str) -
     assert "RPCError" not in str(ours) and '\\"' not in str(ours)
 
 
-def test_who_has_no_home_directory_is_told_so() -> None:
+def test_permission_error_hints_at_missing_home_directory() -> None:
     said = (
         'RPCError("org.apache.hadoop.security.AccessControlException", "Permission denied: '
         'user=a, access=WRITE, inode=\\"{}\\":root:supergroup:drwxr-xr-x\\n\\tat org.x")'
@@ -70,29 +70,31 @@ def test_who_has_no_home_directory_is_told_so() -> None:
     assert "no home directory" not in (other.hint or "")
 
 
-def test_not_found_is_also_what_fsspec_expects() -> None:
+def test_not_found_error_is_a_file_not_found_error() -> None:
     assert isinstance(translated(FileNotFoundError("/x"), "x"), FileNotFoundError)
 
 
-def test_hdfs_is_reached_without_a_jvm() -> None:
+def test_hdfs_client_needs_no_jvm() -> None:
     assert type(filesystem("hdfs://127.0.0.1:1")).__module__ != "pyarrow"
     with pytest.raises(ConfigurationError, match="nameservice"):
         filesystem("hdfs://nameservice")
 
 
-def test_without_hadoop_a_url_must_name_the_name_node(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_url_requires_namenode_without_hadoop_configuration(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
     for name in ("HADOOP_CONF_DIR", "HADOOP_HOME"):
         monkeypatch.delenv(name, raising=False)
     with pytest.raises(ConfigurationError, match="which HDFS is meant by hdfs:///"):
         filesystem("hdfs:///x")
 
 
-def test_an_unknown_scheme_is_refused() -> None:
+def test_unknown_scheme_is_rejected() -> None:
     with pytest.raises(ConfigurationError, match="nonsense"):
         filesystem("nonsense://x")
 
 
-def test_a_file_is_whole_or_not_there(tmp_path: Path) -> None:
+def test_write_atomically_replaces_file_without_leftovers(tmp_path: Path) -> None:
     local = filesystem(f"file://{tmp_path}")
     write_atomically(local, str(tmp_path / "f"), b"one")
     write_atomically(local, str(tmp_path / "f"), b"two")
@@ -109,7 +111,7 @@ def test_a_file_is_whole_or_not_there(tmp_path: Path) -> None:
         'expired")',
     ],
 )
-def test_who_is_not_believed_hears_what_is_missing(
+def test_authentication_error_names_missing_credential(
     said: str, monkeypatch: pytest.MonkeyPatch, tmp_path: Path
 ) -> None:
     monkeypatch.setenv("KRB5CCNAME", f"FILE:{tmp_path}/none")
@@ -126,7 +128,7 @@ def test_who_is_not_believed_hears_what_is_missing(
     assert not renewed.suppresses_restarts and "login.keytab" not in (renewed.hint or "")
 
 
-def test_safe_mode_is_waited_for(
+def test_operation_waits_for_safe_mode_until_timeout(
     monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
     said = 'RPCError("org.apache.hadoop.hdfs.server.namenode.SafeModeException", "Cannot")'
@@ -153,7 +155,7 @@ def test_safe_mode_is_waited_for(
     assert sum(pauses) == 2 + hdfs.SAFE_MODE_TIMEOUT_S
 
 
-def test_a_name_node_that_dies_over_its_answer_is_not_the_end() -> None:
+def test_request_is_retried_once_after_connection_reset() -> None:
     answers: list[Any] = [OSError("connection reset"), 1, FileNotFoundError(), 2]
 
     def ask() -> int:

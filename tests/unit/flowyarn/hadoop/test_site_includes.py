@@ -37,7 +37,7 @@ def test_includes_nest_and_later_values_win(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize("href", ["missing.xml", "core-site.xml", "http://example.com/a.xml"])
-def test_unusable_include_is_named(href: str, tmp_path: Path) -> None:
+def test_invalid_include_error_names_href(href: str, tmp_path: Path) -> None:
     site = write(tmp_path / "core-site.xml", f'<xi:include href="{href}"/>')
     with pytest.raises(ConfigurationError, match=href):
         site_files.read(site)

@@ -26,7 +26,9 @@ def test_splits_cover_the_file(size):
     assert len({split.split_id for split in splits}) == len(splits)
 
 
-def test_relative_paths_are_the_tasks_then_the_programs(tmp_path, monkeypatch, drive):
+def test_relative_path_resolves_in_task_directory_then_program_directory(
+    tmp_path, monkeypatch, drive
+):
     for name in ("program/both", "program/programs", "task/both"):
         (tmp_path / name).parent.mkdir(exist_ok=True)
         (tmp_path / name).write_text(name)
@@ -57,7 +59,7 @@ def test_split_sizes():
     assert split_bytes(1 << 10, 2) == 4 << 20
 
 
-def test_new_files_are_found(tmp_path, drive):
+def test_continuous_monitoring_discovers_new_files(tmp_path, drive):
     source = builder(tmp_path).monitor_continuously(Duration.of_millis(10)).build()
     assert source.boundedness is Boundedness.CONTINUOUS_UNBOUNDED
     (tmp_path / "a").write_text("1")
@@ -83,7 +85,7 @@ def test_new_files_are_found(tmp_path, drive):
     assert [split.path for _, split in context.assigned] == [str(tmp_path / "b")]
 
 
-def test_a_static_set_is_complete(tmp_path, drive):
+def test_static_file_set_signals_no_more_splits(tmp_path, drive):
     (tmp_path / "a").write_text("1")
     driver = drive(builder(tmp_path).build(), parallelism=2)
     context, enumerator = driver.context, driver.enumerator
@@ -117,7 +119,9 @@ def test_listing_errors_fail_the_job(tmp_path, drive):
         (FileEnumeratorProvider.block_splitting_file_enumerator(), 2, 2),
     ],
 )
-def test_who_shares_a_file(tmp_path, drive, enumerator, streaming, batch):
+def test_split_count_depends_on_enumerator_and_runtime_mode(
+    tmp_path, drive, enumerator, streaming, batch
+):
     (tmp_path / "a").write_text("1\n" * 50_000)
     source = builder(tmp_path).set_file_enumerator(enumerator).build()
     assert len(drive(source, parallelism=2).splits()) == streaming

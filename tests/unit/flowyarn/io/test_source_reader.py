@@ -97,26 +97,26 @@ def rows(polled):
     return None if polled.batch is None else polled.batch.rows()
 
 
-def test_one_split_after_the_other():
+def test_splits_are_read_sequentially():
     reader = reader_of([[1, 2], [3]], [[4]])
     assert [rows(reader.take()) for _ in range(3)] == [[1, 2], [3], [4]]
     assert reader.take() is None
     assert all(one.closed.is_set() for one in reader.made.values())
 
 
-def test_all_splits_in_turn():
+def test_concurrent_splits_are_read_round_robin():
     reader = reader_of([[1], [2], [3]], [[4], [5]], concurrent=True)
     assert [rows(reader.take()) for _ in range(5)] == [[1], [4], [2], [5], [3]]
 
 
-def test_the_end_of_a_split_is_said_with_its_last_records():
+def test_last_batch_marks_split_finished():
     reader = reader_of([[1], []])
     first, last = reader.take(), reader.take()
     assert (first.split_id, rows(first), first.finished) == ("0", [1], False)
     assert (last.split_id, rows(last), last.finished) == ("0", None, True)
 
 
-def test_a_split_is_asked_for_when_there_is_none_and_when_one_is_finished():
+def test_reader_requests_split_at_start_and_after_finishing_split():
     reader = Reader(Context(), {"0": [[1]]})
     reader.start()
     assert reader.context.asked == 1
@@ -126,7 +126,7 @@ def test_a_split_is_asked_for_when_there_is_none_and_when_one_is_finished():
     assert reader.context.asked == 2
 
 
-def test_restored_splits_are_read_before_others_are_asked_for():
+def test_restored_splits_are_read_before_requesting_more():
     reader = Reader(Context(), {"0": [[1]], "1": [[2]]})
     reader.add_splits([PositionedSplit("0"), PositionedSplit("1")])
     reader.start()
@@ -134,7 +134,7 @@ def test_restored_splits_are_read_before_others_are_asked_for():
     assert rows(reader.take()) == [2] and reader.context.asked == 1
 
 
-def test_state_is_what_was_given_out():
+def test_snapshot_reflects_emitted_records():
     reader = reader_of([[1, 2, 3, 4], [5]], [[6]])
     assert reader.snapshot_state(1) == [PositionedSplit("0"), PositionedSplit("1")]
     reader.take(max_rows=3)
@@ -145,7 +145,7 @@ def test_state_is_what_was_given_out():
     assert reader.snapshot_state(1) == [PositionedSplit("1")]
 
 
-def test_paused_splits_are_left_out():
+def test_paused_splits_are_skipped():
     reader = reader_of([[1], [2]], [[3], [4]], concurrent=True)
     assert rows(reader.take()) == [1]
     reader.pause_or_resume_splits(["0"], [])
@@ -155,7 +155,7 @@ def test_paused_splits_are_left_out():
     assert rows(reader.take()) == [2]
 
 
-def test_a_reader_that_blocks_runs_ahead_a_little():
+def test_blocking_reader_prefetch_is_limited():
     gate = threading.Semaphore(100)
     reader = reader_of([[i] for i in range(50)], gate=gate)
     assert rows(reader.take()) == [0]
@@ -167,7 +167,7 @@ def test_a_reader_that_blocks_runs_ahead_a_little():
     assert split.closed.wait(DEADLINE_S)
 
 
-def test_a_reader_that_waits_is_closed():
+def test_close_stops_blocked_split_reader():
     gate = threading.Semaphore(0)
     reader = reader_of([[1]], gate=gate)
     assert reader.poll_next(10) is InputStatus.NOTHING_AVAILABLE
@@ -176,7 +176,7 @@ def test_a_reader_that_waits_is_closed():
 
 
 @pytest.mark.parametrize("gate", [None, threading.Semaphore(100)])
-def test_what_a_split_reader_raises_comes_out_of_poll(gate):
+def test_split_reader_error_propagates_from_poll_next(gate):
     reader = reader_of([[1], ValueError("mine")], gate=gate)
     assert rows(reader.take()) == [1]
     with pytest.raises(ValueError, match="mine"):

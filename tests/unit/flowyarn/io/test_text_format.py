@@ -42,7 +42,7 @@ def split_at(path, *cuts):
 
 @pytest.mark.parametrize("ending", ["\n", "\r\n", "\r"])
 @pytest.mark.parametrize("last", ["", "ending"])
-def test_lines(tmp_path, read_all, ending, last):
+def test_lines_are_read_with_any_line_ending(tmp_path, read_all, ending, last):
     path = tmp_path / "a.txt"
     path.write_bytes((TEXT + ("\n" if last else "")).replace("\n", ending).encode())
     assert read_all(source(path)) == TEXT.split("\n")
@@ -51,7 +51,7 @@ def test_lines(tmp_path, read_all, ending, last):
     assert columns[0].has_columns
 
 
-def test_two_splits_cut_at_every_byte(tmp_path, drive):
+def test_split_boundary_at_any_byte_preserves_lines(tmp_path, drive):
     path = tmp_path / "a.txt"
     path.write_bytes(TEXT.encode())
     driver = drive(source(path))
@@ -69,7 +69,7 @@ def test_two_splits_cut_at_every_byte(tmp_path, drive):
     cuts=st.lists(st.integers(0, 60), max_size=4),
     block=st.integers(1, 40),
 )
-def test_any_cuts_and_blocks_give_each_line_once(
+def test_each_line_is_read_once_for_any_splits_and_block_size(
     tmp_path_factory, drive, lines, trailing, cuts, block
 ):
     data = ("\n".join(lines) + ("\n" if trailing and lines else "")).encode()
@@ -91,7 +91,9 @@ def test_any_cuts_and_blocks_give_each_line_once(
 
 @pytest.mark.parametrize("polls", [1, 2, 3, 7])
 @pytest.mark.parametrize("max_rows", [1, 3, 100])
-def test_restored_between_any_two_batches(tmp_path, read_all, small_blocks, polls, max_rows):
+def test_reader_resumes_after_restore_between_batches(
+    tmp_path, read_all, small_blocks, polls, max_rows
+):
     small_blocks(64)
     path = tmp_path / "a.txt"
     lines = [f"line {i}" for i in range(100)]
@@ -99,7 +101,7 @@ def test_restored_between_any_two_batches(tmp_path, read_all, small_blocks, poll
     assert read_all(source(path), max_rows=max_rows, restore_after=polls) == lines
 
 
-def test_a_restored_reader_may_read_other_blocks(tmp_path, drive, small_blocks):
+def test_restore_is_independent_of_block_size(tmp_path, drive, small_blocks):
     path = tmp_path / "a.txt"
     lines = [f"line {i}" for i in range(50)]
     path.write_text("\n".join(lines))
@@ -150,7 +152,7 @@ def test_concatenated_gzip_members(tmp_path, read_all):
     assert read_all(source(path)) == ["a", "b", "c"]
 
 
-def test_a_broken_compressed_file_names_itself(tmp_path, read_all):
+def test_corrupt_compressed_file_error_names_file(tmp_path, read_all):
     path = tmp_path / "a.gz"
     path.write_bytes(gzip.compress(b"a\n" * 1000)[:-10])
     with pytest.raises(InputError, match="a.gz"):
@@ -158,7 +160,7 @@ def test_a_broken_compressed_file_names_itself(tmp_path, read_all):
 
 
 @pytest.mark.parametrize("charset", ["UTF-16", "utf-16-le", "utf-32", "utf-8-sig", "cp500"])
-def test_character_sets_without_a_newline_byte(tmp_path, read_all, charset):
+def test_charsets_without_ascii_newline_are_decoded(tmp_path, read_all, charset):
     path = tmp_path / "a.txt"
     content = "Ċ first ਊ\nzwei\r\ndrei" if charset != "cp500" else "first\nzwei\r\ndrei"
     path.write_bytes(content.encode(charset))
@@ -167,7 +169,7 @@ def test_character_sets_without_a_newline_byte(tmp_path, read_all, charset):
     assert read_all(source(path, charset=charset), max_rows=1, restore_after=1) == expected
 
 
-def test_other_character_sets(tmp_path, read_all):
+def test_latin_1_is_decoded_and_invalid_utf_8_is_replaced(tmp_path, read_all):
     path = tmp_path / "a.txt"
     path.write_bytes("grün\nß".encode("latin-1"))
     assert read_all(source(path, charset="ISO-8859-1")) == ["grün", "ß"]
@@ -176,12 +178,12 @@ def test_other_character_sets(tmp_path, read_all):
     assert read_all(source(path), columns=True) == ["gr\ufffdn", "\ufffd"]
 
 
-def test_unknown_character_set():
+def test_unknown_charset_is_rejected():
     with pytest.raises(ConfigurationError, match="klingon"):
         StreamFormat.text_line_format("klingon")
 
 
-def test_directories_in_order_without_hidden_and_empty_files(tmp_path, read_all):
+def test_directory_is_read_in_order_without_hidden_and_empty_files(tmp_path, read_all):
     (tmp_path / "b").mkdir()
     (tmp_path / ".git").mkdir()
     for name, content in {
@@ -197,7 +199,7 @@ def test_directories_in_order_without_hidden_and_empty_files(tmp_path, read_all)
     assert read_all(source(tmp_path)) == ["1", "2", "3"]
 
 
-def test_large_files_are_cut_for_several_readers(tmp_path, drive, monkeypatch):
+def test_large_files_are_split_for_parallel_readers(tmp_path, drive, monkeypatch):
     monkeypatch.setattr(file_splits, "SPLIT_BYTES_MIN", 100)
     path = tmp_path / "a.txt"
     lines = [f"line {i}" for i in range(500)]

@@ -41,9 +41,7 @@ def test_one_subtask_writes_the_file(tmp_path, writer_context):
     assert hidden(tmp_path) == []
 
 
-def test_tasks_in_another_directory_write_where_the_program_said(
-    tmp_path, writer_context, monkeypatch
-):
+def test_relative_path_resolves_in_program_directory(tmp_path, writer_context, monkeypatch):
     (tmp_path / "task").mkdir()
     monkeypatch.chdir(tmp_path)
     sink = TextFileSink("out")
@@ -52,14 +50,14 @@ def test_tasks_in_another_directory_write_where_the_program_said(
     assert visible(tmp_path) == ["out", "task"] and not visible(tmp_path / "task")
 
 
-def test_several_write_into_a_directory(tmp_path, writer_context):
+def test_parallel_subtasks_write_into_directory(tmp_path, writer_context):
     for index in range(2):
         write(TextFileSink(tmp_path / "out"), writer_context(index, 2), f"from {index}")
     assert visible(tmp_path / "out") == ["1", "2"]
     assert (tmp_path / "out" / "2").read_text() == "from 1\n"
 
 
-def test_nothing_is_visible_before_the_end(tmp_path, writer_context):
+def test_bounded_output_is_hidden_until_end_of_input(tmp_path, writer_context):
     sink = TextFileSink(tmp_path / "out")
     writer = sink.create_writer(writer_context())
     writer.write_batch(RecordBatch.from_rows(["a"]), 0)
@@ -70,7 +68,7 @@ def test_nothing_is_visible_before_the_end(tmp_path, writer_context):
     assert hidden(tmp_path) == []
 
 
-def test_a_stream_without_an_end_can_be_read_as_it_grows(tmp_path, writer_context):
+def test_unbounded_output_is_readable_while_written(tmp_path, writer_context):
     writer = TextFileSink(tmp_path / "out").create_writer(writer_context(bounded=False))
     for number in range(3):
         writer.write_batch(RecordBatch.from_rows([number]), 0)
@@ -81,7 +79,7 @@ def test_a_stream_without_an_end_can_be_read_as_it_grows(tmp_path, writer_contex
     assert visible(tmp_path) == ["out"] and hidden(tmp_path) == []
 
 
-def test_a_restarted_stream_without_an_end_keeps_what_it_wrote(tmp_path, writer_context):
+def test_unbounded_output_is_appended_to_after_restart(tmp_path, writer_context):
     for attempt_number in range(3):
         context = writer_context(bounded=False)
         context.attempt_number, context.has_run = attempt_number, attempt_number > 0
@@ -92,7 +90,9 @@ def test_a_restarted_stream_without_an_end_keeps_what_it_wrote(tmp_path, writer_
 
 
 @pytest.mark.parametrize("checkpointed", [False, True])
-def test_what_no_earlier_attempt_has_written_is_not_touched(tmp_path, writer_context, checkpointed):
+def test_restart_preserves_file_not_written_by_earlier_attempt(
+    tmp_path, writer_context, checkpointed
+):
     (tmp_path / "out").write_text("old")
     context = writer_context(bounded=False, checkpointed=checkpointed)
     context.attempt_number = 1  # attempt 0 failed before processing records
@@ -101,13 +101,13 @@ def test_what_no_earlier_attempt_has_written_is_not_touched(tmp_path, writer_con
     assert (tmp_path / "out").read_text() == "old"
 
 
-def test_an_attempt_that_never_runs_makes_no_file(tmp_path, writer_context):
+def test_attempt_that_never_runs_creates_no_file(tmp_path, writer_context):
     for _ in range(2):
         TextFileSink(tmp_path / "out").create_writer(writer_context(bounded=False)).close()
     assert visible(tmp_path) == hidden(tmp_path) == []
 
 
-def test_where_files_cannot_be_gone_on_with_a_restarted_stream_begins_others(writer_context):
+def test_restart_creates_new_file_if_file_system_cannot_append(writer_context):
     directory = f"memory://{uuid.uuid4()}"
     for attempt_number in range(2):
         context = writer_context(bounded=False)
@@ -124,7 +124,7 @@ def test_an_empty_stream_writes_an_empty_file(tmp_path, writer_context):
     assert (tmp_path / "deep" / "out").read_text() == ""
 
 
-def test_existing_files(tmp_path, writer_context):
+def test_existing_file_requires_overwrite(tmp_path, writer_context):
     (tmp_path / "out").write_text("old")
     with pytest.raises(OutputError, match="out exists already") as raised:
         write(TextFileSink(tmp_path / "out"), writer_context(), "a")
@@ -142,7 +142,7 @@ def test_existing_files(tmp_path, writer_context):
 
 @pytest.mark.parametrize("bounded", [True, False])
 @pytest.mark.parametrize("parallelism", [1, 2])
-def test_a_pipe_is_written_to_and_stays_one(tmp_path, writer_context, bounded, parallelism):
+def test_named_pipe_is_written_in_place(tmp_path, writer_context, bounded, parallelism):
     path = tmp_path / "pipe"
     os.mkfifo(path)
     reader = os.open(path, os.O_RDONLY | os.O_NONBLOCK)
@@ -157,7 +157,9 @@ def test_a_pipe_is_written_to_and_stays_one(tmp_path, writer_context, bounded, p
 
 @pytest.mark.parametrize("directory", ["", "memory://"])
 @pytest.mark.parametrize("checkpoints", [0, 2])
-def test_a_file_that_came_while_the_job_ran_stays(tmp_path, writer_context, directory, checkpoints):
+def test_commit_preserves_file_created_concurrently(
+    tmp_path, writer_context, directory, checkpoints
+):
     path = f"{directory or tmp_path}/{uuid.uuid4()}/out"
     sink = TextFileSink(path)
     writer = sink.create_writer(writer_context(checkpointed=checkpoints > 0))
@@ -178,7 +180,7 @@ def test_a_file_that_came_while_the_job_ran_stays(tmp_path, writer_context, dire
     assert contents == [b"theirs", b"ours\n" * (1 + checkpoints)]
 
 
-def test_a_file_that_came_before_the_first_record_stays(tmp_path, writer_context):
+def test_writer_preserves_file_created_before_first_record(tmp_path, writer_context):
     writer = TextFileSink(tmp_path / "out").create_writer(writer_context(bounded=False))
     (tmp_path / "out").write_text("theirs")
     with pytest.raises(OutputError, match="exists already"):
@@ -187,7 +189,7 @@ def test_a_file_that_came_before_the_first_record_stays(tmp_path, writer_context
     assert (tmp_path / "out").read_text() == "theirs"
 
 
-def test_an_earlier_try_is_replaced(tmp_path, writer_context):
+def test_output_of_earlier_attempt_is_replaced(tmp_path, writer_context):
     """A bounded part of an unbounded job commits, then restarts without a checkpoint."""
     for number in range(2):
         context = writer_context()
@@ -196,7 +198,7 @@ def test_an_earlier_try_is_replaced(tmp_path, writer_context):
     assert (tmp_path / "out").read_text() == "1\n"
 
 
-def test_files_of_more_subtasks_are_not_left_behind(tmp_path, writer_context):
+def test_overwrite_removes_files_from_higher_parallelism(tmp_path, writer_context):
     for index in range(3):
         write(TextFileSink(tmp_path / "out"), writer_context(index, 3), "old")
     sink = TextFileSink(tmp_path / "out", overwrite=True)
@@ -268,7 +270,9 @@ def text_below(path):
         ((2, 1, 2), {"1": ["a0", "a1", "b0", "c0"], "2": ["c1"]}),
     ],
 )
-def test_what_attempts_wrote_is_joined(tmp_path, writer_context, parallelism, expected):
+def test_checkpointed_output_of_attempts_is_concatenated(
+    tmp_path, writer_context, parallelism, expected
+):
     job = Job(TextFileSink(tmp_path / "out"), context=writer_context)
     job.start(parallelism[0])
     job.write("lost, before any checkpoint")
@@ -293,7 +297,7 @@ def start_from(state, path, writer_context):
     return TextFileSink(path).create_writer(context, state)
 
 
-def test_jobs_start_from_one_checkpoint_as_often_as_they_like(tmp_path, writer_context):
+def test_multiple_jobs_can_restore_from_same_checkpoint(tmp_path, writer_context):
     first = Job(TextFileSink(tmp_path / "first"), context=writer_context)
     first.start(1)
     first.write("a")
@@ -311,7 +315,7 @@ def test_jobs_start_from_one_checkpoint_as_often_as_they_like(tmp_path, writer_c
         assert hidden(tmp_path) == left
 
 
-def test_a_checkpoint_whose_results_are_gone_ends_the_job(tmp_path, writer_context):
+def test_restore_fails_job_if_in_progress_file_is_missing(tmp_path, writer_context):
     first = Job(TextFileSink(tmp_path / "first"), context=writer_context)
     first.start(1)
     first.write("a")
@@ -335,7 +339,9 @@ def test_a_checkpoint_whose_results_are_gone_ends_the_job(tmp_path, writer_conte
         ((2, 1), {"out": {"1": ["a0"], "2": ["a1"]}, "out.1-job": {"out.1-job": ["b0"]}}),
     ],
 )
-def test_a_stream_without_an_end_is_cut_back(tmp_path, writer_context, parallelism, expected):
+def test_unbounded_output_is_truncated_to_checkpoint_on_restore(
+    tmp_path, writer_context, parallelism, expected
+):
     job = Job(TextFileSink(tmp_path / "out"), context=writer_context, bounded=False)
     for _ in range(2):
         job.start(parallelism[0])
@@ -354,7 +360,7 @@ def test_a_stream_without_an_end_is_cut_back(tmp_path, writer_context, paralleli
     assert not hidden(tmp_path)
 
 
-def test_other_jobs_go_on_in_files_of_their_own(tmp_path, writer_context):
+def test_jobs_restored_from_savepoint_write_separate_files(tmp_path, writer_context):
     first = Job(TextFileSink(tmp_path / "out"), context=writer_context, bounded=False)
     first.start(1)
     first.write("a")
@@ -379,7 +385,7 @@ def test_other_jobs_go_on_in_files_of_their_own(tmp_path, writer_context):
     assert found == expected
 
 
-def test_a_stream_without_an_end_needs_files_that_last(writer_context):
+def test_checkpointed_unbounded_output_requires_durable_files(writer_context):
     context = writer_context(bounded=False, checkpointed=True)
     writer = TextFileSink(f"memory://{uuid.uuid4()}/out").create_writer(context)
     with pytest.raises(OutputError, match="a stream without an end cannot be written to memory:"):
@@ -387,7 +393,7 @@ def test_a_stream_without_an_end_needs_files_that_last(writer_context):
     writer.close()
 
 
-def test_where_open_files_can_be_lost_checkpoints_close_them(writer_context):
+def test_checkpoint_closes_files_if_open_files_are_not_durable(writer_context):
     directory = f"memory://{uuid.uuid4()}"
     job = Job(TextFileSink(f"{directory}/out"), context=writer_context)
     job.start(1)
@@ -404,12 +410,12 @@ def test_where_open_files_can_be_lost_checkpoints_close_them(writer_context):
     assert fs.names(directory) == ["out"]
 
 
-def test_typed_text_looks_as_in_java(tmp_path, writer_context):
+def test_typed_records_are_formatted_as_in_java(tmp_path, writer_context):
     write(TextFileSink(tmp_path / "out"), writer_context(input_type=PAIR), ("a", 1))
     assert (tmp_path / "out").read_text() == "(a,1)\n"
 
 
-def test_csv_of_rows(tmp_path, writer_context):
+def test_csv_sink_writes_rows(tmp_path, writer_context):
     rows = [("a", 1), Row("b c", None), [1.5, True], "x"]
     write(CsvFileSink(tmp_path / "out"), writer_context(), *rows)
     assert (tmp_path / "out").read_text() == "a,1\nb c,\n1.5,True\nx\n"
@@ -419,7 +425,7 @@ def test_csv_of_rows(tmp_path, writer_context):
     assert (tmp_path / "typed").read_text() == "1.0E10;true|;false|"
 
 
-def test_csv_of_columns(tmp_path, writer_context):
+def test_csv_sink_writes_columnar_batches(tmp_path, writer_context):
     columns = pa.record_batch([pa.array(["a", None, 'q"']), pa.array([1, 2, None])], ["f0", "f1"])
     for part, expected in ((columns.slice(0, 2), "a,1\n,2\n"), (columns, 'a,1\n,2\nq",\n')):
         batch = RecordBatch.from_columns(part, PAIR)
@@ -432,7 +438,7 @@ def test_csv_of_columns(tmp_path, writer_context):
         assert (tmp_path / "out").read_text() == expected
 
 
-def test_other_file_systems(writer_context):
+def test_text_sink_writes_to_fsspec_file_system(writer_context):
     import fsspec
 
     memory = fsspec.filesystem("memory")

@@ -79,7 +79,7 @@ TYPED = st.recursive(st.sampled_from(BASIC), nested, max_leaves=3)
 
 
 @pytest.mark.parametrize(("type_info", "values"), BASIC, ids=lambda v: str(v)[:40])
-def test_basic_values_survive(type_info, values):
+def test_basic_values_round_trip(type_info, values):
     @settings(max_examples=30)
     @given(st.lists(values | st.none(), max_size=10))
     def survive(records):
@@ -92,7 +92,7 @@ def test_basic_values_survive(type_info, values):
 
 @settings(max_examples=60)
 @given(st.data())
-def test_nested_values_survive(data):
+def test_nested_values_round_trip(data):
     type_info, values = data.draw(TYPED)
     while isinstance(type_info, ExternalTypeInfo):
         type_info = type_info._type_info
@@ -104,12 +104,12 @@ def test_nested_values_survive(data):
     assert rows_from_columns(sliced, type_info) == records[1:]
 
 
-def test_an_external_type_within_another_is_that_type():
+def test_nested_external_type_behaves_as_wrapped_type():
     type_info = Types.LIST(ExternalTypeInfo(Types.BIG_INT()))
     assert rows_from_columns(columns_from_rows([[2**70]], type_info), type_info) == [[2**70]]
 
 
-def test_shapes():
+def test_row_tuple_and_scalar_types_map_to_arrow_schemas():
     row = Types.ROW_NAMED(["w", "n"], [Types.STRING(), Types.LONG()])
     assert arrow_schema(row) == pa.schema([("w", pa.string()), ("n", pa.int64())])
     assert arrow_schema(Types.TUPLE([Types.INT()])) == pa.schema([("f0", pa.int32())])
@@ -118,7 +118,7 @@ def test_shapes():
     assert rows_from_columns(batch, row) == [Row(w="a", n=1), Row(w=None, n=None)]
 
 
-def test_types_with_other_names_are_told_apart():
+def test_equal_row_types_keep_distinct_field_names():
     ab = Types.ROW_NAMED(["a"], [Types.INT()])
     cd = Types.ROW_NAMED(["c"], [Types.INT()])
     assert ab == cd
@@ -129,7 +129,7 @@ def test_types_with_other_names_are_told_apart():
     )
 
 
-def test_records_that_only_nearly_fit_are_converted():
+def test_compatible_records_are_converted():
     pair = Types.TUPLE([Types.STRING(), Types.INT()])
     columns = columns_from_rows([["a", 5]], pair)
     assert rows_from_columns(columns, pair) == [("a", 5)]
@@ -157,12 +157,12 @@ def test_records_that_only_nearly_fit_are_converted():
         (Types.ROW([Types.MAP(Types.STRING(), Types.FLOAT())]), [Row({"a": -1e300})], "-1e"),
     ],
 )
-def test_wrong_records_are_refused(type_info, records, word):
+def test_mismatched_records_are_rejected(type_info, records, word):
     with pytest.raises(TypeMismatchError, match=word):
         columns_from_rows(records, type_info)
 
 
-def test_infinity_is_a_float():
+def test_infinity_round_trips_as_float():
     values = [float("inf"), 1.5, None]
     assert rows_from_columns(columns_from_rows(values, Types.FLOAT()), Types.FLOAT()) == values
 
@@ -177,12 +177,12 @@ def test_infinity_is_a_float():
         (pa.array([2**50], pa.timestamp("s")), pa.timestamp("us")),
     ],
 )
-def test_a_column_is_not_cast_to_other_values(column, wanted):
+def test_cast_column_rejects_overflow_and_truncation(column, wanted):
     with pytest.raises(pa.ArrowInvalid):
         cast_column(column, wanted)
 
 
-def test_a_column_is_cast_where_its_values_fit():
+def test_cast_column_accepts_values_in_range():
     assert cast_column(pa.array([2**53 + 1]), pa.float64()).to_pylist() == [2.0**53]
     nanos = pa.array([1_234], pa.timestamp("ns"))
     assert cast_column(nanos, pa.timestamp("us")).cast(pa.int64()).to_pylist() == [1]
@@ -190,7 +190,7 @@ def test_a_column_is_cast_where_its_values_fit():
     assert cast_column(endless, pa.float32()).to_pylist() == [float("inf")]
 
 
-def test_foreign_columns_are_read_as_what_they_are():
+def test_columns_with_other_arrow_types_are_read_correctly():
     batch = pa.RecordBatch.from_pydict({"f0": pa.array([Decimal("1.50")], pa.decimal128(10, 2))})
     assert rows_from_columns(batch, Types.BIG_DEC()) == [Decimal("1.50")]
     moment = datetime.datetime(2020, 1, 1, tzinfo=datetime.UTC)
@@ -219,17 +219,17 @@ def test_foreign_columns_are_read_as_what_they_are():
     ],
     ids=lambda column: f"{column.type}-{len(column)}",
 )
-def test_values_of_is_to_pylist(column):
+def test_values_of_matches_to_pylist(column):
     assert repr(values_of(column)) == repr(column.to_pylist())
 
 
-def test_nan_is_no_null():
+def test_nan_is_not_null():
     columns = columns_from_rows([math.nan, None], Types.DOUBLE())
     assert columns.column(0).null_count == 1
     assert math.isnan(rows_from_columns(columns, Types.DOUBLE())[0])
 
 
-def test_a_record_batch_has_both_faces():
+def test_record_batch_converts_between_rows_and_columns():
     pair = Types.TUPLE([Types.STRING(), Types.INT()])
     batch = RecordBatch.from_rows([("a", 1), ("b", 2)], type_info=pair)
     again = RecordBatch.from_columns(batch.columns(), pair)

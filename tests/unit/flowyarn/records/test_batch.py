@@ -23,7 +23,7 @@ def columns_batch():
 
 
 @pytest.mark.parametrize("make", [rows_batch, columns_batch])
-def test_both_faces_say_the_same(make):
+def test_row_and_column_representations_match(make):
     batch = make()
     assert len(batch) == 3
     assert (batch.has_rows, batch.has_columns) == (make is rows_batch, make is columns_batch)
@@ -34,7 +34,7 @@ def test_both_faces_say_the_same(make):
 
 
 @pytest.mark.parametrize("make", [rows_batch, columns_batch])
-def test_a_part_has_what_belongs_to_it(make):
+def test_slice_and_take_preserve_timestamps_and_keys(make):
     part = make().slice(1, 1)
     assert (part.rows(), part.timestamps.tolist(), part.keys) == ([("b", 2)], [20], ["b"])
     taken = make().take([2, 0])
@@ -44,7 +44,7 @@ def test_a_part_has_what_belongs_to_it(make):
     assert whole.slice(0, 3) is whole
 
 
-def test_what_is_beside_the_records_can_be_replaced():
+def test_timestamps_watermarks_and_keys_can_be_replaced():
     batch = rows_batch()
     other = batch.with_timestamps(array("q", [1, 2, 3]), ((1, 5),))
     assert (other.timestamps.tolist(), other.watermarks) == ([1, 2, 3], ((1, 5),))
@@ -64,7 +64,7 @@ def beside(batch):
 
 
 @pytest.mark.parametrize("make", [rows_batch, columns_batch])
-def test_all_that_travels_with_records_is_cut_with_them(make):
+def test_metadata_follows_records_in_slice_join_take_and_filter(make):
     numbers = KeyIds(object(), np.array([7, 8, 9], np.int32))
     batch = make().with_watermarks(((0, 5), (2, 25), (3, 35)))
     batch = batch.with_keys(["a", "b", "c"], numbers)
@@ -83,7 +83,7 @@ def test_all_that_travels_with_records_is_cut_with_them(make):
     assert pieces == [5, ROWS[:2], 25, ROWS[2:], 35]
 
 
-def test_new_records_take_the_place_of_old_ones():
+def test_with_records_carries_over_metadata():
     batch = rows_batch().with_watermarks(((1, 15), (3, 35)))
     assert beside(batch.with_records([1, 2, 3]))[1:] == beside(batch)[1:]
     more = batch.with_records(list("xyz"), counts=np.array([2, 0, 1]))

@@ -33,17 +33,17 @@ TEXTS = Types.MAP(TEXT, TEXT)
         (3, TEXTS, 3),
     ],
 )
-def test_texts_and_maps(value, type_info, expected):
+def test_values_are_coerced_to_strings_and_maps(value, type_info, expected):
     assert coerced(value, type_info) == expected
 
 
-def test_the_kind_of_a_row_stays():
+def test_coercion_preserves_row_kind():
     deleted = Row(1)
     deleted.set_row_kind(RowKind.DELETE)
     assert coerced(deleted, Types.ROW([TEXT])).get_row_kind() is RowKind.DELETE
 
 
-def test_what_is_wrong_all_the_same_is_named():
+def test_coercion_error_names_element():
     env = StreamExecutionEnvironment.get_execution_environment()
     pair = Types.TUPLE([TEXT, Types.INT()])
     assert env.from_collection([(1, 2)], pair).get_type() == pair

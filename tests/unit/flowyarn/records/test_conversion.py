@@ -57,7 +57,7 @@ PAIR = Types.TUPLE([Types.STRING(), Types.INT()])
         (LOCAL_TIME, datetime.time(1), datetime.time(1)),
     ],
 )  # fmt: skip
-def test_values_become_what_was_declared(type_info, given_value, expected):
+def test_values_are_converted_to_declared_type(type_info, given_value, expected):
     convert = converter(type_info)
     for records, wanted in (
         ([given_value], [expected]),
@@ -92,7 +92,7 @@ def test_objects_become_rows():
         (Types.TUPLE([]), [(), ()]),
     ],
 )
-def test_right_records_cost_no_new_list(type_info, records):
+def test_conforming_records_are_returned_without_copy(type_info, records):
     assert converter(type_info)(records) is records
 
 
@@ -128,19 +128,19 @@ def test_unknown_types_need_no_conversion():
         (Types.PRIMITIVE_ARRAY(Types.BYTE()), ["ab"], ["byte[]"]),
     ],
 )
-def test_a_mismatch_names_value_place_and_type(type_info, records, words):
+def test_mismatch_error_names_value_position_and_type(type_info, records, words):
     with pytest.raises(TypeMismatchError) as caught:
         converter(type_info)(records)
     for word in words:
         assert word in str(caught.value)
 
 
-def test_rows_keep_their_kind():
+def test_conversion_preserves_row_kind():
     rows = converter(NAMED)([Row.of_kind(RowKind.DELETE, "a", 1), Row("b", 2)])
     assert [row.get_row_kind() for row in rows] == [RowKind.DELETE, RowKind.INSERT]
 
 
-def test_records_of_the_user_are_not_changed():
+def test_conversion_does_not_mutate_input():
     given_row = Row("a", 2)
     given_list = [2]
     converter(NAMED)([given_row])
@@ -167,7 +167,7 @@ def test_records_of_the_user_are_not_changed():
         (Types.ROW_NAMED(["of"], [NAMED]), Row(Row("a", 2**31)), ["in of.age"]),
     ],
 )
-def test_a_number_for_which_a_type_has_no_room_does_not_become_another(type_info, record, words):
+def test_out_of_range_number_is_rejected(type_info, record, words):
     for records in ([record], [None, record]):
         with pytest.raises(TypeMismatchError) as caught:
             converter(type_info)(records)
@@ -175,7 +175,7 @@ def test_a_number_for_which_a_type_has_no_room_does_not_become_another(type_info
 
 
 @given(st.lists(st.integers() | st.none()))
-def test_whole_numbers_are_kept_or_refused(values):
+def test_integers_are_preserved_or_rejected(values):
     if all(one is None or -(2**31) <= one < 2**31 for one in values):
         assert converter(Types.INT())(values) == values
     else:
@@ -184,12 +184,12 @@ def test_whole_numbers_are_kept_or_refused(values):
 
 
 @given(st.lists(st.floats(allow_nan=False, width=32) | st.floats(-1e38, 1e38)))
-def test_float_is_numpys_float32(values):
+def test_float_conversion_matches_numpy_float32(values):
     assert converter(Types.FLOAT())(values) == [float(np.float32(v)) for v in values]
 
 
 @given(st.lists(st.tuples(st.text(), st.integers(-(2**31), 2**31 - 1)) | st.none()))
-def test_converting_twice_changes_nothing(records):
+def test_conversion_is_idempotent(records):
     convert = converter(PAIR)
     once = convert(records)
     assert convert(once) == once == records

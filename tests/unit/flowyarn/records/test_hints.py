@@ -39,7 +39,7 @@ class Named(typing.NamedTuple):
         (object, None),
     ],
 )
-def test_hints(hint, expected):
+def test_type_hints_map_to_type_information(hint, expected):
     assert type_from_hint(hint) == expected
 
 
@@ -63,7 +63,7 @@ def pairs(line: str) -> Iterable[tuple[str, int]]:
     return []
 
 
-def test_where_hints_are_found():
+def test_type_is_inferred_from_parameter_and_return_hints():
     pair = Types.TUPLE([Types.STRING(), Types.LONG()])
     assert type_from_hints(Mapper().map) == pair
     assert type_from_hints(Mapper().map, 0) == Types.LONG()
@@ -76,5 +76,5 @@ def test_where_hints_are_found():
 
 
 @pytest.mark.parametrize("function", [lambda x: x, len, str.upper, int, later, print])
-def test_no_hints_no_type(function):
+def test_function_without_usable_hints_has_no_type(function):
     assert type_from_hints(function) is None

@@ -73,14 +73,14 @@ def there_and_back(value: Any) -> Any:
 
 
 @pytest.mark.parametrize("value", VALUES, ids=repr)
-def test_a_value_comes_back(value: Any) -> None:
+def test_value_round_trips(value: Any) -> None:
     came = there_and_back(value)
     assert came == value and type(came) is type(value)
     assert getattr(came, "name", None) == getattr(value, "name", None)
 
 
 @pytest.mark.parametrize("seed", range(50))
-def test_values_within_others_come_back(seed: int) -> None:
+def test_nested_values_round_trip(seed: int) -> None:
     rng = random.Random(seed)
     hashable = [value for value in VALUES if is_hashable(value)]
 
@@ -105,7 +105,7 @@ def is_hashable(value: Any) -> bool:
     return True
 
 
-def test_columns_come_back() -> None:
+def test_pandas_arrow_and_numpy_values_round_trip() -> None:
     frame = pd.DataFrame({"a": [1, 2], "b": ["x", None]})
     assert there_and_back(frame).equals(frame)
     assert there_and_back(frame["a"]).tolist() == [1, 2]
@@ -114,7 +114,7 @@ def test_columns_come_back() -> None:
     assert there_and_back(np.array([[1, 2]])).tolist() == [[1, 2]]
 
 
-def test_what_is_no_data_is_described() -> None:
+def test_non_data_objects_become_opaque_values() -> None:
     came = there_and_back([print, iter([]), 1])
     assert [type(one) for one in came] == [OpaqueValue, OpaqueValue, int]
     loop: list[Any] = []
@@ -122,7 +122,7 @@ def test_what_is_no_data_is_described() -> None:
     assert "..." in repr(there_and_back(loop))
 
 
-def test_of_many_values_the_last_are_described() -> None:
+def test_values_beyond_limit_become_opaque_values() -> None:
     came = restored(plain([[n] for n in range(100)], values_max=10))
     assert came[:5] == [[n] for n in range(5)] and type(came[-1]) is OpaqueValue
 
@@ -135,20 +135,20 @@ class Bomb:
         self.set = True
 
 
-def test_reading_runs_nothing() -> None:
+def test_reading_literals_executes_no_code() -> None:
     assert there_and_back(Bomb()).set
     for text in ("__import__('os')", "print()", pickle.dumps(1).decode("latin1"), "(" * 500):
         with pytest.raises(ValueError):
             read_literals(text)
 
 
-def test_who_only_reads_looks_for_no_class() -> None:
+def test_classes_are_not_looked_up_without_find_class() -> None:
     with pytest.raises(LookupError):
         restored(plain(Color.RED))
     assert restored(plain(Row(a=Decimal(1)))) == Row(a=Decimal(1))
 
 
-def test_a_mask_keeps_what_is_equal() -> None:
+def test_mask_preserves_equality() -> None:
     mask = Mask(["card", "limit", "owner"])
     record = {"card": "4929-1", "of": {"card": "4929-2", "limit": 200.0}, "owner": Point(1, 2)}
     state = {"4929-1": [Row(card="4929-2", n=1)], "card": 7}

@@ -32,7 +32,7 @@ def test_is_immutable_accepts_first_value_of_a_new_enum(check: Any) -> None:
     assert check(Enum("Kind", "REFUND").REFUND)
 
 
-def test_what_never_changes() -> None:
+def test_immutable_values_are_detected() -> None:
     assert all_immutable([1, "a", None, (1, ("x", 2.5)), b"", True, Colour.RED, len, Colour])
     assert all_immutable([np.float64(1.5), (np.int64(2), frozenset((1, 2)))])
     assert not all_immutable([1, []]) and not all_immutable([(1, frozenset((threading.Lock(),)))])
@@ -48,7 +48,7 @@ def test_what_never_changes() -> None:
 
 
 @pytest.mark.parametrize("value", [1, "a", (1, ("a", None)), Colour.RED, len, np.float64(1)])
-def test_what_never_changes_is_not_copied(value: Any) -> None:
+def test_immutable_values_are_not_copied(value: Any) -> None:
     assert own(value) is value
     assert own_all(values := [value, value]) is values
 
@@ -69,7 +69,7 @@ def test_what_never_changes_is_not_copied(value: Any) -> None:
     ],
     ids=lambda value: re.sub(" at 0x[0-9a-f]+", "", repr(value)),
 )
-def test_others_are_copied_as_deep_as_they_can_change(value: Any) -> None:
+def test_mutable_values_are_deep_copied(value: Any) -> None:
     def parts(one: Any) -> list[Any]:
         """Return every mutable object in a value, including the value itself."""
         if is_immutable(one):
@@ -114,7 +114,7 @@ def test_objects_are_copied_with_their_attributes(kind: type) -> None:
     assert own(Counted("a", 1)) == Counted("a", 2)
 
 
-def test_a_copy_refers_to_itself_as_the_original_does() -> None:
+def test_copy_preserves_shared_references_and_cycles() -> None:
     shared: list[int] = [1]
     first, second = own([shared, shared])
     assert first is second is not shared
@@ -123,13 +123,13 @@ def test_a_copy_refers_to_itself_as_the_original_does() -> None:
     assert (copied := own(circle))[0] is copied is not circle
 
 
-def test_each_of_many_is_copied_by_itself() -> None:
+def test_own_all_copies_each_value_separately() -> None:
     one = [1]
     first, second = own_all([one, one])
     assert first is not second
 
 
-def test_what_cannot_be_copied_is_shared() -> None:
+def test_uncopyable_value_is_shared() -> None:
     lock = threading.Lock()
     assert own(lock) is lock
 

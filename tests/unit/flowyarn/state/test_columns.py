@@ -67,41 +67,41 @@ def column(*batches: list[Any]) -> pa.ChunkedArray:
     ],
     ids=str,
 )
-def test_values(values: list[Any], kind: str, read: Any) -> None:
+def test_arrow_type_is_inferred_from_values(values: list[Any], kind: str, read: Any) -> None:
     made = column(values)
     assert str(made.type) == kind
     assert made.to_pylist() == (values if read is None else read)
     parquet.write_table(pa.table({"value": made}), io.BytesIO())
 
 
-def test_all_batches_are_of_one_type() -> None:
+def test_batches_share_one_inferred_type() -> None:
     assert column([1], [2.5], [None]).to_pylist() == [1.0, 2.5, None]
     assert column([("a", 1)], [("b", None)]).to_pylist()[1] == {"f0": "b", "f1": None}
     words = column([{"a": 1}], [{"b": 1}])
     assert str(words.type) == "map<string, int64>"
 
 
-def test_maps_stay_maps() -> None:
+def test_maps_option_prevents_struct_inference() -> None:
     looked = Column(maps=True)
     looked.look([{"a": 1}])
     assert str(looked.make()[0]) == "map<string, int64>"
 
 
-def test_json() -> None:
+def test_values_are_converted_to_json_types() -> None:
     value = Fields(at=datetime(2026, 1, 2), by={1: (b"\x01", Decimal(2))}, none=None)
     read = {"at": "2026-01-02T00:00:00", "by": {"1": {"f0": "01", "f1": "2"}}, "none": None}
     assert plain(value) == read
     assert plain([float("nan"), 0.5]) == ["nan", 0.5]
 
 
-def test_what_is_nested_deeply_is_looked_at_once() -> None:
+def test_deeply_nested_values_are_inspected_once() -> None:
     value: Any = 1
     for _ in range(40):
         value = {"a": [value]}
     assert str(column([value]).type).count("struct") == 40
 
 
-def test_maps_that_look_like_records_at_first() -> None:
+def test_dicts_with_many_distinct_keys_are_inferred_as_map() -> None:
     words = [{f"word {index}": index} for index in range(300)]
     made = column(words[:1], words[1:])
     assert str(made.type) == "map<string, int64>"

@@ -9,7 +9,7 @@ from typing import Any
 GUIDE = Path(__file__).parents[4] / "docs" / "guides" / "savepoints.md"
 
 
-def test_the_programs_of_the_guide(tmp_path: Path) -> None:
+def test_savepoint_guide_examples_run(tmp_path: Path) -> None:
     programs = re.findall(r"```python\n(.*?)```", GUIDE.read_text(), re.S)
     [read] = [one for one in programs if "SavepointReader" in one]
     [write] = [one for one in programs if "SavepointWriter" in one]

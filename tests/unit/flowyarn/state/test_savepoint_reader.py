@@ -69,7 +69,7 @@ def rows(state: SavepointState) -> list[dict[str, Any]]:
     return read
 
 
-def test_state_by_key(tmp_path: Path, backend: KeyedStateBackend) -> None:
+def test_reader_reads_keyed_state(tmp_path: Path, backend: KeyedStateBackend) -> None:
     count: Any = backend.get_state(ValueStateDescriptor("count", LONG))
     seen: Any = backend.get_state(ListStateDescriptor("seen", LONG))
     totals: Any = backend.get_state(MapStateDescriptor("totals", Types.STRING(), LONG))
@@ -89,7 +89,7 @@ def test_state_by_key(tmp_path: Path, backend: KeyedStateBackend) -> None:
     assert timer == {"timestamp": 5, "key": "a", "window": None}
 
 
-def test_state_of_windows(tmp_path: Path, backend: KeyedStateBackend) -> None:
+def test_reader_reads_window_state(tmp_path: Path, backend: KeyedStateBackend) -> None:
     cursor = Cursor()
     count: Any = backend.get_state(ValueStateDescriptor("count", LONG), cursor)
     cursor.key = ("a", TimeWindow(0, 10))
@@ -104,7 +104,7 @@ def test_state_of_windows(tmp_path: Path, backend: KeyedStateBackend) -> None:
     ]
 
 
-def test_state_with_time_to_live(tmp_path: Path, backend: KeyedStateBackend) -> None:
+def test_reader_reads_state_with_ttl(tmp_path: Path, backend: KeyedStateBackend) -> None:
     descriptors = (
         ValueStateDescriptor("value", LONG),
         ListStateDescriptor("list", LONG),
@@ -122,7 +122,7 @@ def test_state_with_time_to_live(tmp_path: Path, backend: KeyedStateBackend) -> 
     assert read == [1, [1], [(1, 1)]]
 
 
-def test_state_of_subtasks(tmp_path: Path) -> None:
+def test_reader_reads_operator_state(tmp_path: Path) -> None:
     written = []
     for index in range(2):
         backend = OperatorStateBackend()
@@ -136,7 +136,9 @@ def test_state_of_subtasks(tmp_path: Path) -> None:
     assert rows(savepoint.state(name="rules")) == [{"key": 1, "value": 2}], "all have the same"
 
 
-def test_files(tmp_path: Path, backend: KeyedStateBackend) -> None:
+def test_state_is_exported_to_parquet_csv_and_json(
+    tmp_path: Path, backend: KeyedStateBackend
+) -> None:
     state: Any = backend.get_state(ValueStateDescriptor("count", Types.PICKLED_BYTE_ARRAY()))
     backend.key = "a"
     state.update({"n": 1, "last": "x"})
@@ -153,7 +155,7 @@ def test_files(tmp_path: Path, backend: KeyedStateBackend) -> None:
     assert pa.table(found).to_pylist() == [expected], "it has an Arrow stream"
 
 
-def test_a_state_that_is_not_there(tmp_path: Path, backend: KeyedStateBackend) -> None:
+def test_unknown_or_ambiguous_state_is_reported(tmp_path: Path, backend: KeyedStateBackend) -> None:
     for name in ("count", "total"):
         state: Any = backend.get_state(ValueStateDescriptor(name, LONG))
         backend.key = "a"
@@ -170,7 +172,9 @@ def test_a_state_that_is_not_there(tmp_path: Path, backend: KeyedStateBackend) -
     assert error.value.detail == "count (keyed) of counts\ntotal (keyed) of counts"
 
 
-def test_a_savepoint_that_is_not_whole(tmp_path: Path, backend: KeyedStateBackend) -> None:
+def test_truncated_or_missing_state_file_is_reported(
+    tmp_path: Path, backend: KeyedStateBackend
+) -> None:
     state: Any = backend.get_state(ValueStateDescriptor("count", LONG))
     backend.key = "a"
     state.update(1)
@@ -186,7 +190,7 @@ def test_a_savepoint_that_is_not_whole(tmp_path: Path, backend: KeyedStateBacken
         SavepointReader.read(str(tmp_path))
 
 
-def test_files_of_a_state_backend_are_no_tables(tmp_path: Path) -> None:
+def test_native_rocksdb_checkpoint_is_rejected(tmp_path: Path) -> None:
     info = StateInfo("rocksdb", content="rocksdb")
     savepoint = write(tmp_path, [Piece(info, 1, b"N.")])
     message = "is a checkpoint with files of rocksdb"
@@ -198,7 +202,7 @@ def test_files_of_a_state_backend_are_no_tables(tmp_path: Path) -> None:
         SavepointWriter.from_existing_savepoint(str(tmp_path))
 
 
-def test_what_arrow_does_not_take_is_read_as_json(
+def test_values_unsupported_by_arrow_are_readable_as_json(
     tmp_path: Path, backend: KeyedStateBackend
 ) -> None:
     state: Any = backend.get_state(MapStateDescriptor("x", LONG, LONG))
@@ -211,7 +215,7 @@ def test_what_arrow_does_not_take_is_read_as_json(
     assert list(found.rows()) == [{"key": "a", "value": {"null": 1}}]
 
 
-def test_objects_that_hold_themselves_are_told(tmp_path: Path, backend: KeyedStateBackend) -> None:
+def test_cyclic_values_are_reported(tmp_path: Path, backend: KeyedStateBackend) -> None:
     state: Any = backend.get_state(ValueStateDescriptor("x", Types.PICKLED_BYTE_ARRAY()))
     backend.key, node = "a", {"children": []}
     node["children"].append(node)
@@ -234,7 +238,7 @@ class Harmful:
 
 @pytest.mark.parametrize("told", [0, 1, 3, 2**63], ids=str)
 @pytest.mark.parametrize("kind", ["keyed", "list"])
-def test_a_strangers_savepoint_does_no_harm(tmp_path: Path, kind: Any, told: int) -> None:
+def test_reading_untrusted_savepoint_executes_no_code(tmp_path: Path, kind: Any, told: int) -> None:
     mark = tmp_path / "mark"
     items: Any = [Harmful(mark)] * 2
     entries = pickle.dumps(items if kind == "list" else (["a", "b"], items))

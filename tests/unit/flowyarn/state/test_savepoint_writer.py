@@ -92,7 +92,9 @@ STRUCTS = [{"a": 1, "b": {"c": [2]}}]
     ],
     ids=lambda value: repr(value) if isinstance(value, StateDescriptor) else "",
 )
-def test_values(tmp_path: Path, descriptor: StateDescriptor, values: Any, found: Any) -> None:
+def test_values_are_restored_with_declared_type(
+    tmp_path: Path, descriptor: StateDescriptor, values: Any, found: Any
+) -> None:
     table = pa.table({"key": range(len(values)), "value": values})
     writer = SavepointWriter.new_savepoint().with_state("counts", descriptor, table)
     read = entries(writer.write(str(tmp_path / "s")))
@@ -100,7 +102,7 @@ def test_values(tmp_path: Path, descriptor: StateDescriptor, values: Any, found:
     assert list(map(type, read.values())) == list(map(type, found))
 
 
-def test_keys_of_several_columns_and_values_of_a_class(tmp_path: Path) -> None:
+def test_writer_supports_composite_keys_and_custom_value_class(tmp_path: Path) -> None:
     table = pa.table({"shop": ["a"], "day": [1], "total": [7]})
     descriptor = ValueStateDescriptor("x", Types.PICKLED_BYTE_ARRAY())
     writer = SavepointWriter.new_savepoint()
@@ -116,7 +118,7 @@ def test_keys_of_several_columns_and_values_of_a_class(tmp_path: Path) -> None:
     assert row == {"key": {"f0": "a", "f1": 1}, "value": {"total": 7}}
 
 
-def test_each_subtask_finds_its_keys(tmp_path: Path) -> None:
+def test_each_subtask_restores_its_keys(tmp_path: Path) -> None:
     table = pa.table({"key": range(100_000), "value": range(100_000)})
     path = (
         SavepointWriter.new_savepoint()
@@ -129,7 +131,7 @@ def test_each_subtask_finds_its_keys(tmp_path: Path) -> None:
     assert all(key == value for part in parts for key, value in part.items())
 
 
-def test_state_that_belongs_to_no_key(tmp_path: Path) -> None:
+def test_writer_writes_operator_state(tmp_path: Path) -> None:
     rules, rest = MapStateDescriptor("rules", TEXT, LONG), ListStateDescriptor("rest", LONG)
     table = pa.table({"key": ["a", "b"], "value": [1, 2]})
     writer = SavepointWriter.new_savepoint().with_state("counts", rules, table, kind="broadcast")
@@ -141,7 +143,7 @@ def test_state_that_belongs_to_no_key(tmp_path: Path) -> None:
         writer.with_state("counts", rules, table, kind="union")
 
 
-def test_timers(tmp_path: Path) -> None:
+def test_writer_writes_timers(tmp_path: Path) -> None:
     table = pa.table({"key": ["a", "b"], "timestamp": [10, 5]})
     writer = SavepointWriter.new_savepoint()
     writer.with_timers("counts", table, time_domain=TimeDomain.PROCESSING_TIME)
@@ -150,7 +152,7 @@ def test_timers(tmp_path: Path) -> None:
     assert due == [(5, "b", None), (10, "a", None)]
 
 
-def test_one_state_is_changed_and_the_rest_is_kept(tmp_path: Path) -> None:
+def test_modifying_savepoint_preserves_other_state(tmp_path: Path) -> None:
     table = pa.table({"key": ["a", "b"], "value": [1, 2]})
     writer = SavepointWriter.new_savepoint()
     for name in ("count", "total"):
@@ -170,7 +172,7 @@ def test_one_state_is_changed_and_the_rest_is_kept(tmp_path: Path) -> None:
     assert SavepointReader.read(moved).state("sums", "total").entries == 2
 
 
-def test_tables_that_do_not_fit(tmp_path: Path) -> None:
+def test_writer_rejects_invalid_tables_and_arguments(tmp_path: Path) -> None:
     path = str(tmp_path / "s")
     table = pa.table({"user": ["a", "b"], "clicks": [1, 2], "value": ["x", "y"]})
     writer = SavepointWriter.new_savepoint()
@@ -192,7 +194,7 @@ def test_tables_that_do_not_fit(tmp_path: Path) -> None:
         SavepointWriter.new_savepoint(0)
 
 
-def test_state_has_the_type_that_it_was_made_with(tmp_path: Path) -> None:
+def test_restore_rejects_state_declared_with_different_type(tmp_path: Path) -> None:
     table = pa.table({"key": [1], "value": [2]})
     writer = SavepointWriter.new_savepoint().with_state("counts", COUNT, table)
     backend = restore(writer.write(str(tmp_path / "made")), HashMapStateBackend(128, ManualClock()))

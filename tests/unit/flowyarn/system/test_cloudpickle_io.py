@@ -22,13 +22,13 @@ class WithLock:
         return record
 
 
-def test_functions_travel_by_value():
+def test_functions_are_pickled_by_value():
     offset = 3
     assert loads(dumps(lambda x: x + offset, "the function"))(4) == 7
     assert loads(memoryview(dumps([1, "a"], "it"))) == [1, "a"]
 
 
-def test_a_function_keeps_its_file_and_so_do_those_within_it():
+def test_nested_functions_keep_source_file_name():
     def outer():
         return lambda: 1 // 0
 
@@ -39,7 +39,7 @@ def test_a_function_keeps_its_file_and_so_do_those_within_it():
     assert "lambda: 1 // 0" in "".join(traceback.format_exception(caught.value))
 
 
-def test_a_captured_variable_is_named():
+def test_error_names_captured_variable():
     lock = threading.Lock()
     with pytest.raises(SerializationError) as caught:
         dumps(lambda x: lock, "the function of 'Map'")
@@ -50,7 +50,7 @@ def test_a_captured_variable_is_named():
     assert "_thread.lock" in text
 
 
-def test_the_way_to_the_culprit_is_told():
+def test_error_shows_path_to_unpicklable_object():
     holder = {"inner": [WithLock()]}
     with pytest.raises(SerializationError) as caught:
         dumps(lambda x: holder, "the function")
@@ -58,12 +58,12 @@ def test_the_way_to_the_culprit_is_told():
     assert "['inner'] -> [0] -> attribute 'lock' of WithLock" in str(caught.value)
 
 
-def test_bound_methods():
+def test_error_names_instance_of_bound_method():
     with pytest.raises(SerializationError, match="the object of method method()"):
         dumps(WithLock().method, "the function")
 
 
-def test_an_object_that_cannot_be_pickled_itself():
+def test_error_names_unpicklable_top_level_object():
     with pytest.raises(SerializationError, match="the object itself"):
         dumps(threading.Lock(), "the source")
 
@@ -73,7 +73,7 @@ class Stubborn:
         raise ValueError("not me")
 
 
-def test_errors_of_the_users_own_pickling():
+def test_error_includes_exception_from_custom_reduce():
     with pytest.raises(SerializationError, match="ValueError: not me"):
         dumps({"x": Stubborn()}, "it")
 
@@ -85,19 +85,19 @@ def in_main(source):
     return names
 
 
-def test_a_global_of_the_program_is_named():
+def test_error_names_global_variable():
     names = in_main("lock = threading.Lock()\ndef function(x): return lock\n")
     with pytest.raises(SerializationError, match="global 'lock' in function"):
         dumps(names["function"], "the function")
 
 
-def test_a_default_value_is_named():
+def test_error_names_default_argument():
     names = in_main("def function(x, lock=threading.Lock()): return lock\n")
     with pytest.raises(SerializationError, match="default value 0 in function"):
         dumps(names["function"], "the function")
 
 
-def test_an_attribute_of_a_class_is_named():
+def test_error_names_class_attribute():
     names = in_main("class Mapper:\n    lock = threading.Lock()\n")
     with pytest.raises(SerializationError, match="attribute 'lock' of class Mapper"):
         dumps(names["Mapper"], "the function")
@@ -105,7 +105,7 @@ def test_an_attribute_of_a_class_is_named():
         dumps(names["Mapper"](), "the function")
 
 
-def test_a_method_of_a_class_of_the_program_is_searched():
+def test_error_names_global_used_by_method():
     names = in_main("lock = threading.Lock()\nclass Mapper:\n    def map(self, x): return lock\n")
     with pytest.raises(SerializationError, match="global 'lock' in Mapper.map"):
         dumps(names["Mapper"](), "the function")
@@ -173,7 +173,7 @@ def function(n):
 """
 
 
-def test_what_functools_and_typing_make_travels_with_a_program():
+def test_functools_and_typing_objects_are_pickled_with_program():
     names = in_main(WITH_HELPERS)
     data = dumps(names["function"], "the function")
     assert class_index({"it": data})["__main__:Box"] == "it"
@@ -183,6 +183,6 @@ def test_what_functools_and_typing_make_travels_with_a_program():
     assert done.stdout.decode() == "(832040, 'a number', 'something', 60, 31, True)\n", done.stderr
 
 
-def test_a_cached_function_of_a_module_travels_by_name():
+def test_importable_cached_function_is_pickled_by_reference():
     assert loads(dumps(functools.cache(len), "it"))("abc") == 3
     assert loads(dumps(pickler_class, "it")) is pickler_class

@@ -8,18 +8,18 @@ from flowyarn.errors import FlowyarnError, JobFailedError
 from flowyarn.system.error_text import describe, program_line, program_traceback
 
 
-def test_primary_line_detail_hint():
+def test_describe_formats_message_detail_and_hint():
     error = FlowyarnError("it failed", detail="one\ntwo", hint="mend it")
     assert describe(error) == "error: it failed\none\ntwo\nHint: mend it"
 
 
-def test_a_failed_job_shows_the_users_traceback_once():
+def test_job_failure_shows_user_traceback_once():
     trace = 'Traceback (most recent call last):\n  File "job.py"\nValueError: x'
     error = JobFailedError("job failed", detail=f"in Map\n{trace}", cause_traceback=trace + "\n")
     assert describe(error) == f"{trace}\nerror: job failed\nin Map"
 
 
-def test_our_own_traceback_only_when_asked_for():
+def test_internal_traceback_is_shown_only_if_verbose():
     try:
         raise FlowyarnError("it failed")
     except FlowyarnError as caught:
@@ -37,7 +37,7 @@ def raised(source):
     raise AssertionError("it must raise")
 
 
-def test_a_programs_traceback_begins_with_its_own_code():
+def test_program_traceback_starts_with_user_code():
     text = program_traceback(raised("def f():\n    1 / 0\nf()"))
     lines = text.splitlines()
     assert lines[0].startswith("Traceback")
@@ -45,7 +45,7 @@ def test_a_programs_traceback_begins_with_its_own_code():
     assert 'File "job.py", line 2, in f' in text
 
 
-def test_frames_of_ours_are_left_out_behind_a_link_too(tmp_path):
+def test_internal_frames_are_omitted_when_imported_through_symlink(tmp_path):
     """On YARN, flowyarn is imported through a symlink to the node's cache."""
     link = tmp_path / "flowyarn"
     link.symlink_to(Path(flowyarn.__file__).parent)
@@ -61,12 +61,12 @@ def test_frames_of_ours_are_left_out_behind_a_link_too(tmp_path):
     assert "driver.py" not in text and "1 / 0" in text
 
 
-def test_where_in_a_program_an_error_of_ours_came_up():
+def test_program_line_locates_call_that_raised_flowyarn_error():
     error = raised("from flowyarn.client.rest_client import parse_address\n\nparse_address('')")
     assert program_line(error) == "job.py, line 3"
 
 
-def test_a_library_that_raised_is_no_place_in_a_program():
+def test_program_line_skips_library_frames():
     names = {}
     exec(compile("def connect(): raise OSError", "/x/site-packages/hdfs.py", "exec"), names)
     with pytest.raises(OSError) as caught:

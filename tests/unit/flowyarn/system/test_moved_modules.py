@@ -17,6 +17,6 @@ def test_class_is_found_by_its_former_module(monkeypatch: pytest.MonkeyPatch) ->
     assert pickling.find_class(module, name) is NumberSequenceSplit
 
 
-def test_what_never_was_is_still_an_error() -> None:
+def test_unknown_module_still_raises() -> None:
     with pytest.raises(ModuleNotFoundError):
         cloudpickle_io.loads(b"cflowyarn.no_such_module\nName\n.")

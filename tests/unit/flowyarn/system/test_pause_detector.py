@@ -3,7 +3,7 @@ from __future__ import annotations
 from flowyarn.system.pause_detector import PauseDetector
 
 
-def test_who_stood_still_waits_for_an_answer_that_is_not_old_itself() -> None:
+def test_detector_asks_again_if_paused_while_awaiting_reply() -> None:
     now_s, gaps = 0.0, [0.0, 100.0, 0.0]
     asked = []
 

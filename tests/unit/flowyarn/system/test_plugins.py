@@ -95,14 +95,14 @@ def tables() -> TableEnvironment:
     return TableEnvironment.create(EnvironmentSettings.in_batch_mode())
 
 
-def test_sql_knows_what_packages_bring(tables: TableEnvironment, tmp_path: Path) -> None:
+def test_sql_uses_plugin_connector_and_format(tables: TableEnvironment, tmp_path: Path) -> None:
     options = f"'connector'='letters', 'path'='{tmp_path}/out', 'format'='shouted'"
     tables.execute_sql(f"CREATE TABLE box (a STRING) WITH ({options}, 'shouted.mark'='?')")
     tables.execute_sql("INSERT INTO box VALUES ('who'), ('me')").wait()
     assert (tmp_path / "out").read_text() == "WHO?ME?"
 
 
-def test_an_unknown_connector_or_format_is_told_which_there_are(tables: TableEnvironment) -> None:
+def test_unknown_connector_or_format_error_lists_available_names(tables: TableEnvironment) -> None:
     def error(options: str) -> SqlError:
         with pytest.raises(SqlError) as caught:
             tables.execute_sql(f"CREATE TABLE box (a STRING) WITH ('connector'={options})")
@@ -119,7 +119,7 @@ def test_an_unknown_connector_or_format_is_told_which_there_are(tables: TableEnv
     assert "raw, shouted" in str(other.detail) and "orc" not in str(other.detail)
 
 
-def test_a_package_that_cannot_be_loaded_is_named(tables: TableEnvironment) -> None:
+def test_plugin_load_error_names_package(tables: TableEnvironment) -> None:
     with pytest.raises(ConfigurationError, match="letters-of-others has 'broken'") as caught:
         tables.execute_sql("CREATE TABLE box (a STRING) WITH ('connector'='broken')")
     assert "letters_of_others:Nothing" in str(caught.value.detail)

@@ -20,7 +20,7 @@ def untouched():
         before.apply()
 
 
-def test_what_a_program_has_set_is_set_elsewhere(untouched):
+def test_process_settings_can_be_pickled_and_applied(untouched):
     decimal.getcontext().prec = 5
     sys.setrecursionlimit(4321)
     logging.addLevelName(25, "NOTICE")
@@ -40,7 +40,7 @@ def test_what_a_program_has_set_is_set_elsewhere(untouched):
     assert warnings.showwarning.__module__ == "logging"
 
 
-def test_only_loggers_that_were_changed_are_told(monkeypatch):
+def test_only_root_and_modified_loggers_are_captured(monkeypatch):
     monkeypatch.setattr(logging.getLogger("flow_changed"), "level", logging.DEBUG)
     logging.getLogger("flow_unchanged")
     loggers = ProcessSettings.of_this_process().loggers

@@ -18,7 +18,7 @@ def home(tmp_path, monkeypatch):
     return tmp_path
 
 
-def test_it_is_its_owners_alone(home):
+def test_run_directory_has_owner_only_permissions(home):
     old = os.umask(0)
     try:
         path = run_directory.socket_path("rest", 8081)
@@ -31,7 +31,7 @@ def test_it_is_its_owners_alone(home):
     assert run_directory.run_directory().stat().st_mode & 0o777 == 0o700
 
 
-def test_who_only_looks_leaves_nothing(home, monkeypatch):
+def test_lookup_does_not_create_run_directory(home, monkeypatch):
     """Cluster discovery also runs in a job's program inside a container."""
     monkeypatch.setenv("FLOW_RUN_DIR", str(home / "named"))
     assert find_standalone() is None
@@ -39,12 +39,12 @@ def test_who_only_looks_leaves_nothing(home, monkeypatch):
     assert path.parent == home / "named" and not path.parent.exists()
 
 
-def test_it_may_be_named(home, monkeypatch):
+def test_environment_variable_overrides_run_directory(home, monkeypatch):
     monkeypatch.setenv("FLOW_RUN_DIR", str(home / "named"))
     assert run_directory.run_directory() == home / "named"
 
 
-def test_a_link_in_its_place_is_refused(home, tmp_path):
+def test_symlinked_run_directory_is_rejected(home, tmp_path):
     (home / ".flowyarn" / "run").mkdir(parents=True)
     (home / ".flowyarn" / "run" / socket.gethostname()).symlink_to("/tmp")
     with pytest.raises(ClusterError, match="is not a directory of this user's"):
@@ -52,13 +52,13 @@ def test_a_link_in_its_place_is_refused(home, tmp_path):
 
 
 @pytest.mark.skipif(os.geteuid() != 0, reason="needs root")
-def test_another_users_directory_is_refused(home):
+def test_run_directory_of_another_user_is_rejected(home):
     os.chown(run_directory.run_directory(), 65534, 65534)
     with pytest.raises(ClusterError, match="is not a directory of this user's"):
         run_directory.run_directory()
 
 
-def test_without_a_usable_home_it_is_among_the_temporary_files(home, monkeypatch):
+def test_run_directory_falls_back_to_tmp_without_usable_home(home, monkeypatch):
     there = Path(f"/tmp/flowyarn-run-{os.getuid()}")
     monkeypatch.setenv("HOME", "/proc/nowhere")
     assert run_directory.run_directory() == there
@@ -68,7 +68,7 @@ def test_without_a_usable_home_it_is_among_the_temporary_files(home, monkeypatch
 
 
 @pytest.mark.skipif(os.geteuid() != 0, reason="needs root")
-def test_a_home_in_which_others_can_exchange_it_is_not_used(home):
+def test_home_is_not_used_if_others_can_replace_run_directory(home):
     """If HOME is /tmp or another user's home, that user may create `.flowyarn` first."""
     there = Path(f"/tmp/flowyarn-run-{os.getuid()}")
     run_directory.run_directory()
@@ -82,7 +82,7 @@ def test_a_home_in_which_others_can_exchange_it_is_not_used(home):
     assert run_directory.run_directory() != there
 
 
-def test_two_installations_do_not_meet(home, monkeypatch):
+def test_installations_use_separate_directories(home, monkeypatch):
     here = run_directory.installation_directory()
     monkeypatch.setattr(run_directory, "__file__", "/opt/other/flowyarn/system/run_directory.py")
     assert run_directory.installation_directory() not in (here, run_directory.run_directory())
@@ -90,7 +90,7 @@ def test_two_installations_do_not_meet(home, monkeypatch):
     assert run_directory.installation_directory() == Path("/somewhere")
 
 
-def test_failed_calls_may_lie_elsewhere(home, monkeypatch):
+def test_failed_calls_directory_is_configurable(home, monkeypatch):
     """A container's directory is removed with the application, but its path is too long for
     sockets.
     """

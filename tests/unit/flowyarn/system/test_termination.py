@@ -5,7 +5,7 @@ import pytest
 from flowyarn.system.termination import Terminated, ending_in_order, is_wished
 
 
-def test_a_program_cleans_up_and_ends_by_the_signal_that_told_it_to(monkeypatch):
+def test_program_cleans_up_and_reraises_termination_signal(monkeypatch):
     raised = []
     monkeypatch.setattr(signal, "SIGHUP", signal.SIGURG)  # leave the test runner's SIGHUP alone
     before = signal.signal(signal.SIGTERM, signal.SIG_DFL)
@@ -23,5 +23,5 @@ def test_a_program_cleans_up_and_ends_by_the_signal_that_told_it_to(monkeypatch)
         signal.signal(signal.SIGTERM, before)
 
 
-def test_only_ctrl_c_is_a_wish():
+def test_only_keyboard_interrupt_counts_as_user_request():
     assert is_wished(KeyboardInterrupt()) and not is_wished(Terminated(signal.SIGTERM))

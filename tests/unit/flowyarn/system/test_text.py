@@ -24,17 +24,17 @@ from flowyarn.system.text import TEXT_MAX, printable, short, shortened
     ],
     ids=repr,
 )
-def test_control_characters_are_shown(text, shown):
+def test_control_characters_are_escaped(text, shown):
     assert printable(text) == shown
     assert printable(shown) == shown
 
 
-def test_newlines_stay_where_lines_are_meant():
+def test_newlines_are_preserved_with_lines_option():
     assert printable("a\n\x1bb\n", lines=True) == "a\n\\x1bb\n"
     assert printable("é\n\x1bb\n", lines=True) == "é\n\\x1bb\n"
 
 
-def test_long_texts_and_values_are_cut():
+def test_long_strings_and_values_are_truncated():
     assert shortened("abcdef", 6) == "abcdef"
     assert shortened("abcdefg", 6) == "abc..."
     assert len(short(["x" * 1000] * 1000)) <= TEXT_MAX

@@ -21,12 +21,12 @@ def uncaught(source):
         sys.excepthook(type(error), error, error.__traceback__)
 
 
-def test_an_error_of_ours_is_shown_in_words(capsys):
+def test_flowyarn_error_is_shown_without_traceback(capsys):
     uncaught("raise FlowyarnError('it failed', detail='so', hint='mend it')")
     assert capsys.readouterr().err == "error: it failed\nso\nin job.py, line 1\nHint: mend it\n"
 
 
-def test_a_program_has_it_from_its_environment_on(monkeypatch):
+def test_get_execution_environment_installs_excepthook(monkeypatch):
     monkeypatch.setattr(sys, "excepthook", sys.__excepthook__)
     monkeypatch.setenv("FLOW_CONF_DIR", "/nowhere")  # makes the call below fail
     with pytest.raises(FlowyarnError):
@@ -34,7 +34,7 @@ def test_a_program_has_it_from_its_environment_on(monkeypatch):
     assert sys.excepthook is not sys.__excepthook__
 
 
-def test_ctrl_c_shows_the_programs_lines_only(capsys):
+def test_keyboard_interrupt_shows_only_user_frames(capsys):
     interrupt = "from flowyarn.common.completable_future import CompletableFuture as F\n"
     interrupt += "def f(_): raise KeyboardInterrupt\nF.completed(1).add_done_callback(f)"
     uncaught(interrupt)
@@ -45,26 +45,26 @@ def test_ctrl_c_shows_the_programs_lines_only(capsys):
     ]
 
 
-def test_a_refused_argument_is_shown_where_the_program_gives_it(capsys):
+def test_invalid_argument_traceback_ends_at_user_call(capsys):
     uncaught("from flowyarn.common import Types\nTypes.ROW_NAMED(['a', 'b'], [Types.INT()])")
     shown = capsys.readouterr().err.splitlines()
     assert [line for line in shown if "File" in line][-1] == '  File "job.py", line 2, in <module>'
     assert shown[-1].startswith("ValueError: 2 field names for 1 field types")
 
 
-def test_any_other_error_is_shown_as_ever(capsys):
+def test_other_errors_show_regular_traceback(capsys):
     uncaught("1 / 0")
     assert "Traceback" in capsys.readouterr().err
 
 
-def test_a_hook_of_the_programs_stays(monkeypatch):
+def test_custom_excepthook_is_preserved(monkeypatch):
     own = print
     monkeypatch.setattr(sys, "excepthook", own)
     show_errors_of_ours()
     assert sys.excepthook is own
 
 
-def test_a_reader_that_left_is_no_failure(monkeypatch):
+def test_broken_pipe_on_closed_stdout_is_not_a_failure(monkeypatch):
     read, write = os.pipe()
     with os.fdopen(write, "w") as output:
         monkeypatch.setattr(sys, "__stdout__", output)

@@ -11,11 +11,11 @@ def nobody_says(monkeypatch):
         monkeypatch.delenv(name, raising=False)
 
 
-def test_a_user_without_a_name_is_called_by_the_number(monkeypatch):
+def test_user_name_falls_back_to_uid(monkeypatch):
     monkeypatch.setattr(os, "getuid", lambda: 123_456_789)
     assert user_name() == "123456789"
 
 
-def test_the_environment_goes_before(monkeypatch):
+def test_user_name_prefers_environment_variable(monkeypatch):
     monkeypatch.setenv("USER", "ann")
     assert user_name() == "ann"

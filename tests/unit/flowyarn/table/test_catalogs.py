@@ -19,7 +19,7 @@ def session(directory: Path) -> TableEnvironment:
     return TableEnvironment.create(builder.build())
 
 
-def test_definitions_are_kept(tmp_path: Path) -> None:
+def test_file_catalog_store_persists_catalog_definitions(tmp_path: Path) -> None:
     tables = session(tmp_path)
     tables.execute_sql(
         "CREATE CATALOG mine WITH ('type' = 'generic_in_memory', 'default-database' = 'day: 1')"
@@ -41,7 +41,7 @@ def test_definitions_are_kept(tmp_path: Path) -> None:
     assert session(tmp_path).list_catalogs() == ["default_catalog", "mine"]
 
 
-def test_a_store_needs_its_directory(tmp_path: Path) -> None:
+def test_catalog_store_requires_existing_directory(tmp_path: Path) -> None:
     with pytest.raises(FlowyarnError, match="there is no directory"):
         session(tmp_path / "none").list_catalogs()
 
@@ -60,7 +60,7 @@ def test_a_store_needs_its_directory(tmp_path: Path) -> None:
         ),
     ],
 )
-def test_what_is_refused(options: str, message: str) -> None:
+def test_invalid_catalog_options_are_rejected(options: str, message: str) -> None:
     with pytest.raises(FlowyarnError) as caught:
         TableEnvironment.create().execute_sql(f"CREATE CATALOG c WITH ({options})")
     assert message in f"{caught.value}"
@@ -73,7 +73,7 @@ def visits() -> TableEnvironment:
     return made
 
 
-def test_a_view_is_of_the_tables_that_there_are(visits: TableEnvironment) -> None:
+def test_view_resolves_against_current_table_definitions(visits: TableEnvironment) -> None:
     visits.execute_sql("CREATE VIEW days (d) AS SELECT `day` FROM visits")
     visits.execute_sql("CREATE VIEW later AS SELECT * FROM days")
     visits.execute_sql("ALTER TABLE visits MODIFY `day` INT")
@@ -91,7 +91,7 @@ def test_a_view_is_of_the_tables_that_there_are(visits: TableEnvironment) -> Non
         visits.from_path("ones")
 
 
-def test_names_may_have_points(visits: TableEnvironment) -> None:
+def test_quoted_names_may_contain_dots_and_backticks(visits: TableEnvironment) -> None:
     visits.create_temporary_view("`example.View`", visits.from_path("visits"))
     visits.create_temporary_view("default_database.`a``b`", visits.from_path("`example.View`"))
     assert visits.list_views() == ["a`b", "example.View"]

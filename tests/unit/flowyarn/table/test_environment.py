@@ -68,7 +68,7 @@ def run(source):
         return harness.records
 
 
-def test_sequences_end_and_are_shared():
+def test_datagen_sequence_is_bounded_and_split_across_subtasks():
     numbers = datagen(
         {"n": DataTypes.BIGINT(), "s": DataTypes.STRING()},
         fields__n__kind="sequence",
@@ -81,13 +81,13 @@ def test_sequences_end_and_are_shared():
     assert {len(row[1]) for row in rows(numbers)} == {4}
 
 
-def test_no_row_is_missing_where_there_are_more_instances_than_rows_a_second():
+def test_datagen_emits_all_rows_when_parallelism_exceeds_rate():
     slow = sequence(1, 3, rows_per_second=1)
     assert [rows(slow, subtask, 3)[0][0] for subtask in range(3)] == [1, 2, 3]
 
 
 @pytest.mark.parametrize("parallelism", [1, 2, 3])
-def test_rows_go_on_after_a_restore(parallelism, monkeypatch):
+def test_datagen_sequence_resumes_after_restore(parallelism, monkeypatch):
     """Two subtasks stop partway through, and the restored subtasks emit the remaining rows."""
     monkeypatch.setattr(legacy_source, "HANDOFF_ROWS_MAX", 50)
     spec, made, pieces = spec_of(sequence(1, 1_000, rows_per_second=10**6)), [], []
@@ -106,7 +106,7 @@ def test_rows_go_on_after_a_restore(parallelism, monkeypatch):
     assert sorted(row[0] for row in made) == list(range(1, 1_001))
 
 
-def test_random_values_are_within_their_bounds():
+def test_datagen_random_values_stay_within_bounds():
     columns = {
         "i": DataTypes.INT(),
         "f": DataTypes.DOUBLE(),
@@ -132,7 +132,7 @@ def test_random_values_are_within_their_bounds():
     assert {row[5] for row in made} == {None}
 
 
-def test_random_values_of_all_kinds():
+def test_datagen_applies_field_options_to_nested_string_and_time_types():
     inner = DataTypes.ROW([DataTypes.FIELD("x", DataTypes.INT())])
     columns = {
         "r": inner,
@@ -173,13 +173,13 @@ def test_random_values_of_all_kinds():
         (datagen({"n": DataTypes.INTERVAL(DataTypes.DAY())}), "no values of type INTERVAL"),
     ],
 )
-def test_wrong_options_are_named_at_once(descriptor, message):
+def test_datagen_rejects_invalid_options_at_table_creation(descriptor, message):
     tables = StreamTableEnvironment.create()
     with pytest.raises(ConfigurationError, match=message):
         tables.create_temporary_table("made", descriptor)
 
 
-def test_streams_and_tables():
+def test_stream_table_conversion_preserves_types_and_field_names():
     env = StreamExecutionEnvironment.get_execution_environment()
     tables = StreamTableEnvironment.create(env, EnvironmentSettings.in_batch_mode())
     assert env.get_configuration().get_string("execution.runtime-mode", None) == "BATCH"
@@ -239,7 +239,7 @@ def matching(pattern: str, order: str = "t") -> str:
         (matching("PATTERN (x y)", "a"), "windows need a time attribute"),
     ],
 )
-def test_what_is_wrong_is_said(statement, message):
+def test_invalid_statement_raises_descriptive_error(statement, message):
     tables = StreamTableEnvironment.create()
     tables.execute_sql("CREATE TABLE sink (a INT) WITH ('connector' = 'print')")
     tables.execute_sql("CREATE TABLE source (a INT) WITH ('connector' = 'datagen')")
@@ -259,12 +259,12 @@ def test_what_is_wrong_is_said(statement, message):
         ("(TIME '9:00:00', TIME '10:00:00') OVERLAPS (TIME '10:15:00', INTERVAL '3' HOUR)", False),
     ],
 )
-def test_expressions(expression, value):
+def test_sql_expression_returns_expected_value(expression, value):
     (row,) = StreamTableEnvironment.create().execute_sql(f"SELECT {expression}").collect()
     assert row[0] == value
 
 
-def test_operators_of_the_table_api_call_the_users_functions():
+def test_table_api_operator_resolves_to_udf_with_same_name():
     tables = StreamTableEnvironment.create()
     tables.create_temporary_system_function("plus", udf(lambda a, b: a + b - 1, result_type="INT"))
     table = tables.sql_query("SELECT a, a + b AS c FROM (VALUES (1, 2)) AS t(a, b)")
@@ -311,7 +311,7 @@ def test_operators_of_the_table_api_call_the_users_functions():
         ),
     ],
 )
-def test_tables_as_programs_described_them_until_flink_1_10(options, made):
+def test_legacy_flink_1_10_connector_options_are_translated(options, made):
     tables = StreamTableEnvironment.create()
     tables.execute_sql(f"CREATE TABLE t (a INT) WITH ({options})")
     (row,) = tables.execute_sql("SHOW CREATE TABLE t").collect()
@@ -323,7 +323,7 @@ def test_tables_as_programs_described_them_until_flink_1_10(options, made):
         )
 
 
-def test_the_table_api_joins_texts_by_plus():
+def test_table_api_plus_concatenates_strings():
     table = StreamTableEnvironment.create().from_elements([("a", 1)], ["s", "n"])
     found = table.select(col("s") + col("n") + "b", 2 + col("n"), "s + n + 'c'")
     assert [tuple(row) for row in found.execute().collect()] == [("a1b", 3, "a1c")]
@@ -343,7 +343,7 @@ def test_the_table_api_joins_texts_by_plus():
         ("CAST(TIMESTAMP '2024-03-31 12:00:00' AS TIMESTAMP_LTZ(3))", "2024-03-31 12:00:00"),
     ],
 )
-def test_points_in_time_are_shown_by_the_sessions_clocks(expression, shown):
+def test_timestamp_ltz_uses_session_time_zone(expression, shown):
     tables = StreamTableEnvironment.create()
     tables.get_config().set_local_timezone("Europe/Berlin")  # DST starts on this date
     query = f"SELECT {expression} FROM (SELECT TO_TIMESTAMP_LTZ(1711848600, 0) AS moment)"
@@ -351,7 +351,7 @@ def test_points_in_time_are_shown_by_the_sessions_clocks(expression, shown):
     assert str(row[0]) == shown
 
 
-def test_what_cannot_be_computed():
+def test_constant_division_by_zero_raises_sql_error():
     with pytest.raises(SqlError, match="this cannot be computed: .* by zero"):
         StreamTableEnvironment.create().execute_sql("SELECT 1 / 0")
 
@@ -365,12 +365,12 @@ def test_what_cannot_be_computed():
         ("RESET execution.runtime-mode", "execution.runtime-mode", None),
     ],
 )
-def test_options_without_quotes(statement, key, value):
+def test_set_and_reset_accept_unquoted_options(statement, key, value):
     node = parse_statement(statement)
     assert (node.key, getattr(node, "value", None)) == (key, value)
 
 
-def test_settings_are_options():
+def test_environment_settings_store_mode_in_configuration():
     options = Configuration().set_string("execution.runtime-mode", "batch")
     settings = EnvironmentSettings.new_instance().with_configuration(options).build()
     assert not settings.is_streaming_mode()
@@ -383,13 +383,13 @@ def test_settings_are_options():
     assert mode == "BATCH"
 
 
-def test_settings_as_old_programs_write_them():
+def test_environment_settings_support_legacy_idioms():
     settings = EnvironmentSettings.new_instance().use_blink_planner().in_batch_mode().build()
     assert settings == EnvironmentSettings.in_batch_mode()
     assert EnvironmentSettings.Builder().in_streaming_mode().build().is_streaming_mode
 
 
-def test_its_options_are_those_of_the_streams():
+def test_table_config_shares_stream_environment_configuration():
     env = StreamExecutionEnvironment.get_execution_environment()
     config = StreamTableEnvironment.create(env).get_config()
     config.get_configuration().set_string("pipeline.name", "letters")
@@ -399,7 +399,7 @@ def test_its_options_are_those_of_the_streams():
     assert env.get_parallelism() == 3
 
 
-def test_a_format_is_an_option():
+def test_descriptor_format_sets_format_option():
     builder = TableDescriptor.for_connector("filesystem").option("path", "letters")
     assert builder.format("csv").build().options == {"path": "letters", "format": "csv"}
 
@@ -415,7 +415,7 @@ def test_a_format_is_an_option():
         ({"format": "json", "sink.partitioner": "fixed"}, None),
     ],
 )
-def test_a_table_has_the_options_of_its_formats_only(options, unknown):
+def test_table_accepts_only_options_of_its_formats(options, unknown):
     tables = StreamTableEnvironment.create()
     schema = Schema.new_builder().column("a", DataTypes.INT()).build()
     builder = TableDescriptor.for_connector("kafka").schema(schema)
@@ -433,7 +433,7 @@ def elasticsearch(**options):
     return TableDescriptor("elasticsearch-7", Schema(), {"hosts": "a:1", "index": "i", **flushing})
 
 
-def test_how_documents_are_sent_together():
+def test_elasticsearch_bulk_flush_options_configure_builder():
     builder = Elasticsearch7SinkBuilder()
     options = {"max-size": "42mb", "max-actions": "0", "interval": "1000", "backoff.delay": "1000"}
     set_flushing(builder, elasticsearch(**options))
@@ -456,7 +456,7 @@ def test_how_documents_are_sent_together():
         ("users-{now()|'today'}", "users-today"),
     ],
 )
-def test_a_document_says_its_index(text, expected):
+def test_dynamic_index_name_is_built_from_row_fields(text, expected):
     day = datetime.date(2026, 12, 21)
     times = {"at_": "2026-12-21 23:59:59.5", "local": "2026-12-21 10:00:00Z", "day_": day}
     assert IndexName(text, "America/New_York").of({"name": "anna", **times}) == expected
@@ -471,19 +471,19 @@ def test_a_document_says_its_index(text, expected):
         ("{at_|QQQ}", "'Q' in the time pattern"),
     ],
 )
-def test_indices_that_cannot_be(index, message):
+def test_invalid_index_pattern_is_rejected(index, message):
     with pytest.raises(SqlError, match=message):
         StreamTableEnvironment.create().execute_sql(f"""CREATE TABLE t (name STRING, at_ DATE)
             WITH ('connector' = 'opensearch', 'hosts' = 'http://a:1', 'index' = '{index}')""")
 
 
-def test_each_subtask_writes_to_a_partition_of_its_own():
+def test_fixed_partitioner_selects_partition_by_subtask_index():
     partitioner = FixedPartitioner()
     partitioner.open(4, 8)
     assert partitioner.partition(None, None, b"", "t", [0, 1, 2]) == 1
 
 
-def test_a_statement_describes_a_table():
+def test_create_table_defines_schema():
     tables = StreamTableEnvironment.create()
     tables.execute_sql("""
         CREATE TEMPORARY TABLE `made` (
@@ -500,7 +500,7 @@ def test_a_statement_describes_a_table():
     ]
 
 
-def test_columns_without_names_have_those_of_flink():
+def test_unnamed_columns_get_flink_default_names():
     tables = StreamTableEnvironment.create()
     given = tables.from_elements([(1, "a")], ["n", "s"])
     largest = udaf(lambda n: n.max(), result_type="BIGINT", func_type="pandas")
@@ -518,7 +518,7 @@ def test_columns_without_names_have_those_of_flink():
 @pytest.mark.parametrize(
     ("own", "expected_ms"), [("", 7000), (", 'scan.watermark.idle-timeout' = '1 s'", 1000)]
 )
-def test_after_how_long_a_table_is_idle(own, expected_ms, tmp_path):
+def test_table_idle_timeout_overrides_global_option(own, expected_ms, tmp_path):
     tables = StreamTableEnvironment.create()
     tables.get_config().set("table.exec.source.idle-timeout", "7 s")
     tables.execute_sql(f"""CREATE TABLE t (ts TIMESTAMP(3), WATERMARK FOR ts AS ts) WITH (
@@ -528,7 +528,7 @@ def test_after_how_long_a_table_is_idle(own, expected_ms, tmp_path):
     assert spec.watermark_strategy.idle_timeout_ms == expected_ms
 
 
-def test_options_that_tune_flink_are_left_out():
+def test_flink_tuning_options_are_ignored():
     tables = StreamTableEnvironment.create()
     for key, value in (
         ("sql-client.execution.result-mode", "tableau"),
@@ -545,7 +545,7 @@ def test_options_that_tune_flink_are_left_out():
             tables.execute_sql(f"SET '{key}' = '{value}'")
 
 
-def test_jobs_of_statements_have_their_own_parallelism(monkeypatch):
+def test_table_default_parallelism_applies_to_statement_jobs(monkeypatch):
     seen = []
 
     def submit(env, name):
@@ -560,7 +560,7 @@ def test_jobs_of_statements_have_their_own_parallelism(monkeypatch):
     assert seen == ["3", "1"]
 
 
-def test_a_hint_says_how_long_rows_are_kept():
+def test_state_ttl_hint_overrides_global_ttl():
     tables = StreamTableEnvironment.create()
     tables.get_config().set("table.exec.state.ttl", "7 s")
     for name in ("a", "b"):
@@ -581,7 +581,7 @@ def test_a_hint_says_how_long_rows_are_kept():
         tables.sql_query("SELECT /*+ STATE_TTL('a' = '1 s') */ x.v FROM a AS x")
 
 
-def test_values_of_a_query_are_its_owners():
+def test_execution_plan_hides_query_literals():
     """The plan of a running job is visible to every user on the machine."""
     env = StreamExecutionEnvironment.get_execution_environment()
     tables = StreamTableEnvironment.create(env)
@@ -595,7 +595,7 @@ def test_values_of_a_query_are_its_owners():
     assert not any(private in plan for private in ("4711", "4712", "PW"))
 
 
-def test_functions_that_nobody_can_call_are_not_listed():
+def test_list_functions_omits_internal_functions():
     tables = StreamTableEnvironment.create()
     tables.create_temporary_function("mine", udf(lambda n: n, result_type="INT"))
     names = tables.list_functions()
@@ -603,7 +603,7 @@ def test_functions_that_nobody_can_call_are_not_listed():
     assert not [name for name in names if "$" in name]
 
 
-def test_conditions_as_tools_write_them() -> None:
+def test_long_or_chain_is_supported_and_deep_nesting_is_rejected() -> None:
     tables = StreamTableEnvironment.create(None, EnvironmentSettings.in_batch_mode())
     any_of = " OR ".join(f"x = {number}" for number in range(1000))
     query = f"SELECT x FROM (VALUES (7), (1007)) AS t (x) WHERE {any_of}"

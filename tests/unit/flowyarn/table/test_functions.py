@@ -55,7 +55,7 @@ def tables() -> TableEnvironment:
     [answer for answer in ANSWERS if answer["sql"] not in DIFFERENT],
     ids=lambda answer: answer["sql"],
 )
-def test_expressions_have_flinks_values(answer: dict[str, str], tables: TableEnvironment) -> None:
+def test_expression_result_matches_flink(answer: dict[str, str], tables: TableEnvironment) -> None:
     expression = answer["sql"]
     query = f"SELECT CAST(({expression}) AS STRING), ({expression})"
     if "error" in answer:
@@ -97,6 +97,8 @@ def test_expressions_have_flinks_values(answer: dict[str, str], tables: TableEnv
         ("MAP_UNION(MAP['a', 1], MAP['a', 2])['a']", 2),
     ],
 )
-def test_functions_that_were_not_asked(expression: str, value: object, tables) -> None:
+def test_function_without_recorded_flink_result_returns_expected_value(
+    expression: str, value: object, tables
+) -> None:
     ((found,),) = tables.execute_sql(f"SELECT {expression}").collect()
     assert found == value

@@ -28,7 +28,7 @@ TOTAL = "SELECT 'sum' AS what, SUM(f0) AS n FROM t"
         f"SELECT what, n + 1 FROM ({TOTAL} UNION ALL SELECT f1, COUNT(*) FROM t GROUP BY f1)",
     ],
 )
-def test_no_step_deals_its_rows_out(query: str) -> None:
+def test_operators_do_not_rebalance_rows(query: str) -> None:
     env = StreamExecutionEnvironment.get_execution_environment()
     env.set_parallelism(3)
     tables = StreamTableEnvironment.create(env)
@@ -56,7 +56,7 @@ def _origins(step: Transformation) -> Iterator[OperatorTransformation]:
             yield from _origins(given)
 
 
-def test_rows_with_maps_are_remembered_by_their_other_columns() -> None:
+def test_nondeterministic_calc_excludes_map_columns_from_state_key() -> None:
     tables = StreamTableEnvironment.create()
     tables.execute_sql("CREATE TABLE t (k INT) WITH ('connector' = 'datagen')")
     groups = "SELECT k, MAP['n', COUNT(*)] FROM t GROUP BY k"

@@ -26,7 +26,7 @@ def change(kind: RowKind, *values: object) -> Row:
     return row
 
 
-def test_changes_leave_the_rows_that_there_are_in_the_end() -> None:
+def test_contents_materialize_changelog() -> None:
     contents = Contents(FIELDS)
     for row in (
         change(RowKind.INSERT, "a", 1),
@@ -41,7 +41,7 @@ def test_changes_leave_the_rows_that_there_are_in_the_end() -> None:
     assert html.endswith("<small>2 rows so far</small>")
 
 
-def test_many_rows_are_counted_and_not_shown() -> None:
+def test_contents_truncate_rows_and_show_total_count() -> None:
     contents = Contents(FIELDS)
     for n in range(50):
         contents.add(Row("same", n // 40))
@@ -50,13 +50,13 @@ def test_many_rows_are_counted_and_not_shown() -> None:
     assert "the first 20 of 50 rows" in html
 
 
-def test_a_table_shows_its_rows() -> None:
+def test_table_html_repr_contains_rows() -> None:
     tables = TableEnvironment.create(EnvironmentSettings.in_batch_mode())
     html = tables.sql_query("SELECT * FROM (VALUES ('x', 7)) AS t (name, n)")._repr_html_()
     assert "<td>x</td><td>7</td>" in html and "1 row<" in html
 
 
-def test_a_row_that_is_updated_keeps_its_place() -> None:
+def test_updated_row_keeps_its_position() -> None:
     contents = Contents(FIELDS, newest=True)
     for word in "abc":
         contents.add(change(RowKind.INSERT, word, 1))
@@ -66,14 +66,14 @@ def test_a_row_that_is_updated_keeps_its_place() -> None:
     assert html.index("<td>a</td><td>2</td>") < html.index("<td>b</td>") < html.index("<td>c</td>")
 
 
-def test_an_ordered_result_stays_so() -> None:
+def test_contents_preserve_row_order() -> None:
     contents = Contents(FIELDS)
     for word in "aba":
         contents.add(Row(word, 1))
     assert [part[0] for part in contents.html().split("<tr><td>")[1:]] == ["a", "b", "a"]
 
 
-def test_a_stream_shows_what_came_last_and_forgets_what_came_first() -> None:
+def test_streaming_contents_show_newest_rows_and_evict_oldest() -> None:
     contents = Contents(FIELDS, newest=True)
     for n in range(KEPT_MAX + 5):
         contents.add(Row("word", n))
@@ -83,7 +83,7 @@ def test_a_stream_shows_what_came_last_and_forgets_what_came_first() -> None:
     assert f"the last 20 of {KEPT_MAX + 4} rows" in html
 
 
-def test_who_stops_a_cell_ends_its_query(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_interrupting_cell_cancels_query(monkeypatch: pytest.MonkeyPatch) -> None:
     tables = TableEnvironment.create(EnvironmentSettings.in_streaming_mode())
     tables.execute_sql("CREATE TABLE endless (n INT) WITH ('connector' = 'datagen')")
     result = tables.sql_query("SELECT n FROM endless").execute()
@@ -100,7 +100,7 @@ def test_who_stops_a_cell_ends_its_query(monkeypatch: pytest.MonkeyPatch) -> Non
         client.get_job_execution_result().result(DEADLINE_S)
 
 
-def test_a_stream_is_looked_at_from_when_its_job_runs(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_streaming_preview_waits_until_job_is_running(monkeypatch: pytest.MonkeyPatch) -> None:
     """A table must not appear empty while its containers are starting or its job is failing."""
     monkeypatch.setattr("flowyarn.table.notebook.LOOK_S", 0)
     asked = iter(["CREATED", "DEPLOYING", "RUNNING"])

@@ -24,7 +24,7 @@ from flowyarn.table.udf import udf
 
 
 @pytest.mark.parametrize(("view", "second"), [("keys", "b"), ("values", 2), ("items", ("b", 2))])
-def test_iterators_of_a_map_view_remove_entries(view, second):
+def test_map_view_iterator_removes_entries(view, second):
     counts = MapView(a=1, b=2, c=3)
     entries = getattr(counts, view)()
     assert len(entries) == 3 and second in entries
@@ -38,7 +38,7 @@ def test_iterators_of_a_map_view_remove_entries(view, second):
     assert (restored, type(restored)) == ({"a": 1, "c": 3}, MapView)
 
 
-def test_aggregates_are_called_by_names_in_any_case():
+def test_aggregate_function_names_are_case_insensitive():
     table = TableEnvironment.create(EnvironmentSettings.in_batch_mode()).sql_query(
         "SELECT * FROM (VALUES (1), (2)) AS t (n)"
     )
@@ -46,7 +46,7 @@ def test_aggregates_are_called_by_names_in_any_case():
     assert [tuple(row) for row in sums.execute().collect()] == [(3, 2)]
 
 
-def test_a_function_is_deterministic_or_not():
+def test_udf_determinism_must_match_is_deterministic():
     class Random(ScalarFunction):
         def eval(self):
             return 4
@@ -59,7 +59,7 @@ def test_a_function_is_deterministic_or_not():
         udf(Random(), result_type="INT", deterministic=True)
 
 
-def test_fields_of_a_row_type():
+def test_row_type_supports_add_indexing_and_slicing():
     row = DataTypes.ROW().add("a", DataTypes.INT()).add("b", DataTypes.DATE())
     assert row["b"] == row[1] == DataTypes.FIELD("b", DataTypes.DATE())
     assert row[:1].names == ["a"]
@@ -67,14 +67,14 @@ def test_fields_of_a_row_type():
         row.add("c")
 
 
-def test_a_descriptor_without_columns_has_no_schema():
+def test_descriptor_without_columns_has_no_schema():
     builder = TableDescriptor.for_connector("print")
     assert builder.build().get_schema() is None
     schema = Schema.new_builder().column("a", "INT").build()
     assert builder.schema(schema).build().get_schema() == schema
 
 
-def test_settings_and_options():
+def test_settings_and_table_config_support_pyflink_accessors():
     given = Configuration().set_string("execution.runtime-mode", "batch")
     settings = EnvironmentSettings.from_configuration(given)
     assert not settings.is_streaming_mode()
@@ -89,7 +89,7 @@ def test_settings_and_options():
     assert any("without table.generated-code.max-length" in one for one in warnings)
 
 
-def test_there_is_one_module():
+def test_only_core_module_is_supported():
     tables = TableEnvironment.create()
     tables.use_modules("core")
     for refused in (

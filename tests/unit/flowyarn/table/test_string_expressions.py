@@ -60,12 +60,14 @@ def one_row(tables: StreamTableEnvironment) -> Table:
         ("from + 1", 10),
     ],
 )
-def test_values(tables: StreamTableEnvironment, text: str, value: Any) -> None:
+def test_string_expression_returns_expected_value(
+    tables: StreamTableEnvironment, text: str, value: Any
+) -> None:
     ((found,),) = one_row(tables).select(text).execute().collect()
     assert (found, type(found)) == (value, type(value))
 
 
-def test_names_of_columns(tables: StreamTableEnvironment) -> None:
+def test_aliases_and_column_ranges_determine_column_names(tables: StreamTableEnvironment) -> None:
     table = one_row(tables)
     chosen = table.select("a + 1 as end, s.as(t), withColumns(3 to 4), withoutColumns(a to place)")
     assert chosen.get_schema().get_field_names() == ["end", "t", "nothing", "ts", "from"]
@@ -73,7 +75,7 @@ def test_names_of_columns(tables: StreamTableEnvironment) -> None:
     assert (call.given_name, call.more_names) == ("word", ("length",))
 
 
-def test_the_users_functions_come_first(tables: StreamTableEnvironment) -> None:
+def test_udf_takes_precedence_over_builtin_function(tables: StreamTableEnvironment) -> None:
     tables.create_temporary_function("upperCase", udf(lambda s: f"{s}!", result_type="STRING"))
     tables.create_temporary_function("addUp", udf(lambda a, b: a + b, result_type="INT"))
     table = one_row(tables).select("upperCase(s), a.addUp(2), addUp(a, 1).sqrt.floor")
@@ -93,11 +95,13 @@ def test_the_users_functions_come_first(tables: StreamTableEnvironment) -> None:
         ("b.desc", col("b").desc),
     ],
 )
-def test_aggregates_and_windows(text: str, expression: Any) -> None:
+def test_aggregate_and_window_strings_parse_to_equivalent_expressions(
+    text: str, expression: Any
+) -> None:
     assert as_expression(text).node == expression.node
 
 
-def test_windows_with_over() -> None:
+def test_over_window_accepts_string_expressions() -> None:
     old = Over.partition_by("a, b").order_by("ts")
     new = Over.partition_by(col("a"), col("b")).order_by(col("ts"))
     rows = new.preceding(row_interval(2)).following(CURRENT_ROW)
@@ -117,6 +121,8 @@ def test_windows_with_over() -> None:
         ("a.unknown()", "there is no function UNKNOWN"),
     ],
 )
-def test_mistakes(tables: StreamTableEnvironment, text: str, message: str) -> None:
+def test_invalid_string_expression_raises_sql_error(
+    tables: StreamTableEnvironment, text: str, message: str
+) -> None:
     with pytest.raises(SqlError, match=message):
         one_row(tables).select(text)

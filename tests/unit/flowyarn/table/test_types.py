@@ -33,13 +33,13 @@ CASES = [
 
 
 @pytest.mark.parametrize("data_type,text,type_info", CASES, ids=[case[1] for case in CASES])
-def test_names_and_type_information(data_type, text, type_info):
+def test_data_type_has_expected_name_and_type_info(data_type, text, type_info):
     assert str(data_type) == text
     assert data_type.to_type_info() == type_info
     assert str(data_type.not_null()).endswith("NOT NULL")
 
 
-def test_rows():
+def test_row_type_exposes_fields_and_type_info():
     row = DataTypes.ROW(
         [DataTypes.FIELD("a", DataTypes.INT()), DataTypes.FIELD("b", DataTypes.DATE())]
     )
@@ -53,7 +53,7 @@ def test_rows():
     assert DataTypes.DATE().bridged_to("java.sql.Date") == DataTypes.DATE()
 
 
-def test_what_two_decimals_have_in_common():
+def test_common_decimal_type_follows_calcite():
     """UNION, CASE and VALUES follow Calcite's rule. Comparisons keep the larger scale."""
     total, price = DataTypes.DECIMAL(38, 1), DataTypes.DECIMAL(10, 2)
     assert common_type([price, total]) == total

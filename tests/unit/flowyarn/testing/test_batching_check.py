@@ -43,12 +43,12 @@ def play(seed: int) -> None:
     )
 
 
-def test_state_that_is_changed_in_place_is_restored_as_it_was() -> None:
+def test_state_mutated_in_place_is_restored_to_snapshot_value() -> None:
     for seed in range(20):
         play(seed)
 
 
-def test_a_snapshot_that_changes_while_it_is_written_is_found(monkeypatch) -> None:
+def test_check_operator_detects_snapshot_mutated_during_write(monkeypatch) -> None:
     monkeypatch.setattr(table._Cut, "write_first", lambda self, keys: None)
     with pytest.raises(AssertionError, match="seed"):
         for seed in range(20):

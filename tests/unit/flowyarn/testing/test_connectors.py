@@ -57,20 +57,20 @@ def lines(path: Path) -> list[int]:
     return [int(line) for line in path.read_text().split()]
 
 
-def test_a_source_that_loses_records() -> None:
+def test_check_source_detects_lost_records() -> None:
     with pytest.raises(AssertionError, match=r"lost \d+ \("):
         for seed in range(5):
             check_source(Forgetful(1, 200), range(1, 201), seed)
 
 
-def test_a_sink_that_keeps_records_behind_a_checkpoint(tmp_path: Path) -> None:
+def test_check_sink_detects_records_not_flushed_at_checkpoint(tmp_path: Path) -> None:
     with pytest.raises(AssertionError, match=r"lost \d+ \("):
         for seed in range(5):
             path = tmp_path / str(seed)
             check_sink(Late(path), range(100), lambda path=path: lines(path), seed)
 
 
-def test_the_connector_of_the_guide(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_connector_guide_example_runs(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     blocks = re.findall(r'```\w+ title="(.*?)"\n(.*?)```', GUIDE.read_text(), re.S)
     for name, text in blocks:
         (tmp_path / name).parent.mkdir(exist_ok=True)

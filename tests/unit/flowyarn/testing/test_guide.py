@@ -8,7 +8,7 @@ from pathlib import Path
 GUIDE = Path(__file__).parents[4] / "docs" / "guides" / "testing.md"
 
 
-def test_the_programs_of_the_guide() -> None:
+def test_testing_guide_examples_run() -> None:
     programs = re.findall(r"```python\n(.*?)```", GUIDE.read_text(), re.S)
     assert len(programs) == 4
     exec("\n".join(programs), {"__name__": "guide"})

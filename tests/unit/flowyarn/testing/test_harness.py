@@ -43,7 +43,7 @@ class Forgetful(Count):
         yield value[0], self.outside
 
 
-def test_a_function_on_a_clock_of_the_tests_own() -> None:
+def test_harness_fires_timers_on_manual_clock_and_restores_state() -> None:
     with OperatorHarness.keyed_process(
         Count(), key=lambda r: r[0], clock=ManualClock(100)
     ) as harness:
@@ -57,7 +57,7 @@ def test_a_function_on_a_clock_of_the_tests_own() -> None:
         assert harness.records[3:] == [("a", 3)]
 
 
-def test_the_check_finds_state_that_is_kept_outside_of_state() -> None:
+def test_check_operator_detects_data_stored_outside_state() -> None:
     def check(function: KeyedProcessFunction) -> None:
         for seed in range(20):
             check_operator(
@@ -71,7 +71,7 @@ def test_the_check_finds_state_that_is_kept_outside_of_state() -> None:
         check(Forgetful())
 
 
-def test_a_record_that_is_changed_after_it_was_emitted_is_found() -> None:
+def test_output_detects_record_mutated_after_emit() -> None:
     output, row = CollectingOutput(), [0]
     output.emit(RecordBatch.from_rows([row]))
     output.check_unchanged()
@@ -80,7 +80,7 @@ def test_a_record_that_is_changed_after_it_was_emitted_is_found() -> None:
         output.check_unchanged()
 
 
-def test_records_with_nan_are_not_taken_for_changed() -> None:
+def test_output_does_not_report_nan_records_as_mutated() -> None:
     kind = Types.ROW_NAMED(["x", "word"], [Types.DOUBLE(), Types.STRING()])
     columns = columns_from_rows([Row(x=math.nan, word="a")] * 2, kind)
     pair = tuple(RecordBatch.from_columns(columns, kind).rows())

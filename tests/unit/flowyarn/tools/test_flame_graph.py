@@ -33,7 +33,7 @@ PROFILE = call(
 )
 
 
-def test_the_table_has_functions_with_what_they_call() -> None:
+def test_table_includes_callee_time_in_function_share() -> None:
     assert flame_graph.table(PROFILE).splitlines() == [
         " share  waits  function, at the line that took most",
         " 50.0%     0%  parse (job.py:41)",
@@ -42,7 +42,7 @@ def test_the_table_has_functions_with_what_they_call() -> None:
     ]
 
 
-def test_stacks_are_folded_with_their_milliseconds() -> None:
+def test_folded_stacks_include_milliseconds() -> None:
     job = "a <b> & c,d"
     assert flame_graph.folded(PROFILE).splitlines() == [
         f"{job};parse (job.py:41) 100",
@@ -53,7 +53,7 @@ def test_stacks_are_folded_with_their_milliseconds() -> None:
     ]
 
 
-def test_the_picture_shows_each_call_as_wide_as_it_took() -> None:
+def test_svg_frame_width_is_proportional_to_time() -> None:
     picture = ElementTree.fromstring(flame_graph.svg(PROFILE, 5000))
     [calls] = picture.findall(f"{SVG}svg")
     drawn = {one.findtext(f"{SVG}text"): one for one in calls}
@@ -65,7 +65,7 @@ def test_the_picture_shows_each_call_as_wide_as_it_took() -> None:
     assert drawn["loads (json/__init__.py)"].get("y") == "36"
 
 
-def test_nothing_has_happened() -> None:
+def test_empty_profile_renders_in_all_formats() -> None:
     empty = call("job", 0)
     ElementTree.fromstring(flame_graph.svg(empty, 1000))
     assert flame_graph.folded(empty) == ""

@@ -35,7 +35,7 @@ def told(monkeypatch, tmp_path):
     return told
 
 
-def test_without_a_cluster_the_job_is_embedded(told):
+def test_job_runs_embedded_without_cluster(told):
     program, arguments, context, said = told("run job.py")
     assert program.target.endswith("job.py") and arguments == []
     assert context.target == "local" and context.attached and context.configuration_complete
@@ -43,25 +43,25 @@ def test_without_a_cluster_the_job_is_embedded(told):
     assert said["plan_only"] is None and said["interpreter"] is None
 
 
-def test_what_follows_the_program_is_its_own(told):
+def test_arguments_after_program_are_passed_to_program(told):
     _, arguments, context, _ = told("run -p 3 job.py -p 4 --input x -m y -unknown")
     assert arguments == ["-p", "4", "--input", "x", "-m", "y", "-unknown"]
     assert context.parallelism == 3
 
 
-def test_a_program_by_option_leaves_all_arguments_to_it(told):
+def test_py_and_pym_options_pass_remaining_arguments_to_program(told):
     program, arguments, _, _ = told("run -py job.py a --b")
     assert program.target.endswith("job.py") and arguments == ["a", "--b"]
     program, arguments, _, _ = told("run -pym app.job x")
     assert (program.kind, program.target, arguments) == ("module", "app.job", ["x"])
 
 
-def test_arguments_may_be_given_by_options_as_in_flink(told):
+def test_program_arguments_can_be_passed_with_flink_options(told):
     assert told("run -a x -a --y job.py z")[1] == ["x", "--y", "z"]
     assert told("run -py job.py --arguments x y")[1] == ["x", "y"]
 
 
-def test_jars_have_no_effect(told, capsys):
+def test_jar_options_are_ignored_with_warning(told, capsys):
     assert told("run -j a.jar -C file:///b.jar -C c --python job.py x")[1] == ["x"]
     told("info --jarfile a.jar job.py")
     said = capsys.readouterr().err.splitlines()
@@ -72,7 +72,7 @@ def test_jars_have_no_effect(told, capsys):
     ]
 
 
-def test_a_cluster_by_address(told):
+def test_jobmanager_address_selects_remote_target(told):
     _, _, context, _ = told("run -m master:9999 -d -sae job.py")
     assert (context.target, context.attached) == ("remote", False)
     configuration = context.configuration
@@ -85,7 +85,7 @@ def test_a_cluster_by_address(told):
     assert context.configuration["rest.address"] == "https://gate:443/proxy"
 
 
-def test_the_cluster_that_runs_here_is_used_unless_told_otherwise(told, job_manager):
+def test_running_local_cluster_is_default_target(told, job_manager):
     here = {"rest": "http://127.0.0.1:8081", "rpc": "127.0.0.1:6123", "pid": job_manager}
     (installation_directory() / "flowyarn-1-standalone.json").write_text(json.dumps(here))
     _, _, context, _ = told("run job.py")
@@ -94,13 +94,13 @@ def test_the_cluster_that_runs_here_is_used_unless_told_otherwise(told, job_mana
     assert told("run -Dexecution.target=local job.py")[2].target == "local"
 
 
-def test_the_target_may_be_configured(told, nothing_else):
+def test_target_is_read_from_configuration_file(told, nothing_else):
     nothing_else.write_text("execution.target: remote\n")
     assert told("run job.py")[2].target == "remote"
     assert told("run -e local job.py")[2].target == "local"
 
 
-def test_what_the_program_brings_along(told):
+def test_python_dependency_options_are_passed_to_context(told):
     _, _, context, said = told(
         "run -m host -pyfs a.py,b.zip -pyfs c -pyarch x.zip#data,y.zip -pyreq r.txt#packages "
         "-pypath /a:/b -pyexec /opt/python -pyclientexec /usr/python -D python.files=d.py job.py"
@@ -114,13 +114,13 @@ def test_what_the_program_brings_along(told):
     assert said["python_files"] == ["a.py", "b.zip", "c", "d.py", "/r.txt/packages"]
 
 
-def test_requirements_of_an_embedded_job_are_those_of_its_program(told):
+def test_embedded_job_requirements_are_added_to_program_path(told):
     _, _, context, said = told("run -pyreq r.txt job.py")
     assert context.python_requirements is None
     assert said["python_files"] == ["/r.txt/None"]
 
 
-def test_a_directory_travels_with_its_job(told, tmp_path):
+def test_program_directory_is_shipped_with_job(told, tmp_path):
     (tmp_path / "app").mkdir()
     (tmp_path / "app" / "__main__.py").touch()
     _, _, context, said = told("run -pyfs a.py app")
@@ -128,12 +128,12 @@ def test_a_directory_travels_with_its_job(told, tmp_path):
     assert said["python_files"] == ["a.py"]
 
 
-def test_info_asks_for_the_plan(told):
+def test_info_requests_plan_only(told):
     assert told("info -p 2 job.py --x")[3]["plan_only"] == "text"
     assert told("info --json job.py")[3]["plan_only"] == "json"
 
 
-def test_properties_and_their_spellings(told):
+def test_dynamic_properties_accept_attached_and_separate_values(told):
     _, _, context, said = told("run -Dparallelism.default=2 -D pipeline.name=x=y -v job.py")
     assert context.configuration["parallelism.default"] == "2"
     assert context.configuration["pipeline.name"] == "x=y"
@@ -156,6 +156,6 @@ def test_properties_and_their_spellings(told):
         ("run --configDir /no/dir job.py", 1, "/no/dir does not exist"),
     ],
 )
-def test_mistakes(told, capsys, line, code, message):
+def test_invalid_command_line_reports_error_and_exit_code(told, capsys, line, code, message):
     assert flow(line.split()) == code
     assert message in capsys.readouterr().err.splitlines()[0]

@@ -17,7 +17,7 @@ def env():
     return StreamExecutionEnvironment.get_execution_environment()
 
 
-def test_the_configuration_behind_the_environment(env):
+def test_java_configuration_is_shared_with_environment(env):
     shared = get_j_env_configuration(env._j_stream_execution_environment)
     Configuration(j_configuration=shared).set_integer("python.fn-execution.bundle.size", 7)
     shared.setString("pipeline.name", "job")
@@ -27,7 +27,7 @@ def test_the_configuration_behind_the_environment(env):
     assert shared.toMap() == options.to_dict()
 
 
-def test_a_stream_that_pyflink_lacks(env):
+def test_socket_text_stream_is_available_through_java_environment(env):
     lines = DataStream(env._j_stream_execution_environment.socketTextStream("localhost", 9999))
     assert lines.get_execution_environment() is env
     assert lines.map(len).get_name() == "Map"
@@ -42,6 +42,6 @@ def test_a_stream_that_pyflink_lacks(env):
         (lambda env: SourceFunction("org.apache.MySource"), "org.apache.MySource"),
     ],
 )
-def test_what_only_java_has_is_refused_by_name(env, ask, named):
+def test_java_only_feature_raises_error_with_its_name(env, ask, named):
     with pytest.raises(NoJvmError, match=rf"{named}.* is not possible: there is no JVM"):
         ask(env)

@@ -62,7 +62,7 @@ def candidate(leases: Leases, identity: str, options: dict[str, str] = QUICK) ->
     return LeaseLeadership(leases, {"name": "mine"}, identity, Configuration(options))  # type: ignore[arg-type]
 
 
-def test_one_of_many_leads_and_who_lets_go_is_followed_at_once() -> None:
+def test_single_leader_is_elected_and_replaced_immediately_on_release() -> None:
     async def run() -> None:
         leases = Leases()
         several = {name: candidate(leases, name, NO_EXPIRY) for name in "abc"}
@@ -85,7 +85,7 @@ def test_one_of_many_leads_and_who_lets_go_is_followed_at_once() -> None:
     asyncio.run(run())
 
 
-def test_who_cannot_renew_leads_no_more_and_is_followed_when_the_lease_has_ended() -> None:
+def test_leader_that_cannot_renew_is_replaced_after_lease_expires() -> None:
     async def run() -> None:
         leases = Leases()
         first, second = candidate(leases, "a"), candidate(leases, "b")
@@ -101,7 +101,7 @@ def test_who_cannot_renew_leads_no_more_and_is_followed_when_the_lease_has_ended
     asyncio.run(run())
 
 
-def test_the_end_of_a_session_lets_go() -> None:
+def test_lease_is_released_on_context_exit() -> None:
     async def run() -> None:
         leases = Leases()
         async with standing_for_lease(

@@ -27,27 +27,29 @@ ENVIRON = {
 }
 
 
-def test_what_yarn_says_of_a_container() -> None:
+def test_container_is_read_from_yarn_environment() -> None:
     container = YarnContainer.current(ENVIRON)
     assert (container.attempt, container.host, container.user) == (2, "node7", "alice")
     assert container.application_id == "application_1795475686483_0016"
     assert container.log_directory == Path("/logs/a")
 
 
-def test_a_container_of_a_resource_manager_that_was_restarted() -> None:
+def test_container_id_with_resource_manager_epoch_is_parsed() -> None:
     environ = {**ENVIRON, "CONTAINER_ID": "container_e17_1795475686483_0016_01_000001"}
     container = YarnContainer.current(environ)
     assert container.application_id == "application_1795475686483_0016"
     assert container.attempt == 1
 
 
-def test_elsewhere_it_is_refused() -> None:
+def test_container_lookup_fails_outside_yarn() -> None:
     with pytest.raises(ClusterError, match="started by YARN") as refused:
         YarnContainer.current({})
     assert refused.value.detail == "CONTAINER_ID is not set"
 
 
-def test_a_task_manager_is_who_its_job_manager_says(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_task_manager_is_configured_from_container_environment(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
     monkeypatch.setenv("FLOW_JOBMANAGER", "master:40000")
     monkeypatch.setenv("FLOW_TM_ID", "taskmanager-1-2")
     shipped = Configuration({"taskmanager.bind-host": "10.0.0.1", "task.time-slice": "5 ms"})
@@ -61,13 +63,15 @@ def test_a_task_manager_is_who_its_job_manager_says(monkeypatch: pytest.MonkeyPa
     assert own.get(options.TMP_DIRS) == "/local/container"
 
 
-def test_a_task_manager_that_nobody_started_is_refused(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_task_manager_without_job_manager_address_is_rejected(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
     monkeypatch.delenv("FLOW_JOBMANAGER", raising=False)
     with pytest.raises(ClusterError, match="started by a JobManager"):
         task_manager.in_container(Configuration({}), YarnContainer.current(ENVIRON))
 
 
-def test_tokens_are_found_by_the_names_of_their_name_nodes(
+def test_tokens_are_aliased_by_name_node_host_name(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     token = Token(b"", b"who", b"secret", HDFS_KIND, "127.0.0.1:9000")

@@ -54,7 +54,7 @@ def container(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Path]
     yield tmp_path
 
 
-def test_task_managers_get_new_tokens_at_once_and_whenever_there_are_newer_ones() -> None:
+def test_task_managers_receive_tokens_on_connect_and_on_renewal() -> None:
     numbers = iter(range(10))
 
     def fetch() -> tuple[list[Token], int]:
@@ -94,7 +94,9 @@ def test_task_managers_get_new_tokens_at_once_and_whenever_there_are_newer_ones(
     ]
 
 
-def test_a_name_node_that_is_away_is_asked_again(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_token_fetch_is_retried_while_name_node_is_unavailable(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
     answers: list[Any] = [ClusterError("away"), ClusterError("away"), ([token("a:1")], 100_000)]
     pauses: list[float] = []
 
@@ -129,7 +131,7 @@ SITE = {
 }
 
 
-def test_where_tokens_come_from() -> None:
+def test_file_systems_resolves_name_nodes_and_removes_duplicates() -> None:
     urls = ["hdfs://nn:8020", "hdfs://ns", "hdfs://other:9000/", "hdfs://ns"]
     assert list(file_systems(SITE, urls)) == [
         FileSystem("nn:8020", ("nn:8020",)),
@@ -138,7 +140,7 @@ def test_where_tokens_come_from() -> None:
     ]
 
 
-def test_each_name_node_is_asked_and_says_why_it_gives_no_token() -> None:
+def test_token_fetch_error_lists_reason_for_each_name_node() -> None:
     """For real NameNodes, see tests/e2e/test_company_*.py and test_expired_tokens.py."""
     refusal = b"\x0f\x10\x01\x22\x07Standby\x2a\x02no"
     answers = [len(refusal).to_bytes(4) + refusal, b"HTTP/1.1 400 Bad Request", b""]
@@ -162,7 +164,7 @@ def test_each_name_node_is_asked_and_says_why_it_gives_no_token() -> None:
     assert reasons == ["Standby: no", "it is no NameNode", "it has closed the connection"]
 
 
-def test_only_an_application_with_a_keytab_logs_in(container: Path) -> None:
+def test_shipped_keytab_requires_keytab_file(container: Path) -> None:
     assert shipped_keytab(container, "alice@X") is None
     (container / "krb5.keytab").touch()
     found = shipped_keytab(container, "alice@X")

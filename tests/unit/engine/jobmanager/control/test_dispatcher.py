@@ -29,7 +29,7 @@ def ended(dispatcher: Dispatcher, job_id: str, at_ms: int) -> list[object]:
     return list(dispatcher.handle(Ended(job_id, at_ms)))
 
 
-def test_a_job_is_accepted_once() -> None:
+def test_duplicate_submission_is_rejected() -> None:
     dispatcher = Dispatcher(10, 1_000)
     job = graph("source")
     assert dispatcher.handle(Submit(job)) == [Accept(job)]
@@ -59,13 +59,13 @@ def spoil(change: Callable[[graph_pb.JobGraph], None]) -> graph_pb.JobGraph:
     ],
     ids=["format", "id", "name", "empty", "twice", "zero", "wide", "edge"],
 )
-def test_a_damaged_graph_is_refused(job: graph_pb.JobGraph, why: str) -> None:
+def test_invalid_job_graph_is_rejected(job: graph_pb.JobGraph, why: str) -> None:
     [refusal] = Dispatcher(10, 1_000).handle(Submit(job))
     assert isinstance(refusal, Refuse)
     assert why in refusal.reason.message
 
 
-def test_ended_jobs_are_remembered_up_to_a_number() -> None:
+def test_completed_jobs_are_evicted_beyond_capacity() -> None:
     dispatcher = Dispatcher(2, 1_000)
     assert ended(dispatcher, "1" * 32, 1) == []
     assert ended(dispatcher, "2" * 32, 2) == []
@@ -74,7 +74,7 @@ def test_ended_jobs_are_remembered_up_to_a_number() -> None:
     assert [master.job_id[0] for master in dispatcher.jobs()] == ["2", "3"]
 
 
-def test_ended_jobs_are_remembered_for_a_time() -> None:
+def test_completed_jobs_expire() -> None:
     dispatcher = Dispatcher(10, 1_000)
     ended(dispatcher, "1" * 32, 5)
     assert dispatcher.handle(Expire(1_004)) == []
@@ -87,7 +87,7 @@ def applied(job_id: str, name: str) -> graph_pb.JobGraph:
     return job
 
 
-def test_the_last_job_of_an_entry_is_remembered() -> None:
+def test_last_job_of_a_manifest_entry_is_retained() -> None:
     """Otherwise `flow apply` would rerun a finished job, or start a suspended job without its
     state.
     """
@@ -102,7 +102,7 @@ def test_the_last_job_of_an_entry_is_remembered() -> None:
     assert len(list(dispatcher.jobs())) == 2
 
 
-def test_one_job_runs_for_an_entry() -> None:
+def test_manifest_entry_has_at_most_one_running_job() -> None:
     """Concurrent `flow apply` calls, such as from CI and a terminal, must not start a job twice."""
     dispatcher = Dispatcher(2, 1_000)
     dispatcher.add(JobMaster(applied("1" * 32, "a"), "e1", NoRestart(), 0))

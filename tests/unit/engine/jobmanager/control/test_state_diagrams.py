@@ -10,11 +10,11 @@ from flowyarn_engine.jobmanager.jobmaster.slot_pool import SLOT_MOVES
 ROOT = Path(__file__).parents[5]
 
 
-def test_the_page_is_current() -> None:
+def test_generated_page_is_up_to_date() -> None:
     assert (ROOT / state_diagrams.PAGE).read_text() == state_diagrams.page(), "run scripts/generate"
 
 
-def test_a_table_is_drawn_move_by_move() -> None:
+def test_diagram_has_one_line_per_transition() -> None:
     assert state_diagrams.diagram(SLOT_MOVES).splitlines() == [
         "stateDiagram-v2",
         "    [*] --> REQUESTED",
@@ -26,6 +26,6 @@ def test_a_table_is_drawn_move_by_move() -> None:
     ]
 
 
-def test_the_page_is_written_into_a_checkout(tmp_path: Path) -> None:
+def test_write_page_creates_the_file_under_docs(tmp_path: Path) -> None:
     state_diagrams.write_page(tmp_path)
     assert (tmp_path / "docs" / "internals" / "states.md").read_text().startswith("# States")

@@ -107,7 +107,7 @@ async def until(condition: Any) -> None:
             await asyncio.sleep(0.005)
 
 
-def test_a_worker_is_a_pod_that_belongs_to_the_cluster() -> None:
+def test_worker_runs_as_a_pod_owned_by_the_cluster() -> None:
     async def run() -> None:
         async with Running() as it:
             it.driver.request("tm-1")
@@ -126,7 +126,7 @@ def test_a_worker_is_a_pod_that_belongs_to_the_cluster() -> None:
     asyncio.run(run())
 
 
-def test_what_kubernetes_says_is_what_the_user_reads() -> None:
+def test_unschedulable_pod_message_is_reported_as_the_waiting_reason() -> None:
     async def run() -> None:
         async with Running() as it:
             it.driver.request("tm-1")
@@ -144,7 +144,7 @@ def test_what_kubernetes_says_is_what_the_user_reads() -> None:
 
 
 @pytest.mark.parametrize("told_first", [True, False])
-def test_a_lost_taskmanager_is_explained(told_first: bool) -> None:
+def test_explain_returns_the_exit_reason_of_a_lost_task_manager(told_first: bool) -> None:
     """Either the API server or the broken connection may signal the loss first."""
 
     async def run() -> None:
@@ -169,7 +169,7 @@ def test_a_lost_taskmanager_is_explained(told_first: bool) -> None:
     asyncio.run(run())
 
 
-def test_a_refused_pod_is_a_worker_that_has_ended() -> None:
+def test_rejected_pod_is_reported_as_an_ended_worker() -> None:
     async def run() -> None:
         async with Running() as it:
             it.api.refusal = "exceeded quota: pods=3"
@@ -179,7 +179,7 @@ def test_a_refused_pod_is_a_worker_that_has_ended() -> None:
     asyncio.run(run())
 
 
-def test_pods_that_went_while_nobody_watched_are_missed() -> None:
+def test_pod_deleted_between_watches_is_detected() -> None:
     async def run() -> None:
         async with Running() as it:
             it.driver.request("tm-1")

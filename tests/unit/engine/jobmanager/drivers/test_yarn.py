@@ -58,7 +58,7 @@ class Listener:
         pytest.param([None], "", id="there is no node any more"),
     ],
 )
-def test_why_a_connection_broke(
+def test_explain_polls_the_node_for_the_container_exit_reason(
     monkeypatch: pytest.MonkeyPatch, said: list[str | None], explained: str
 ) -> None:
     late_s = 0.0
@@ -92,7 +92,7 @@ def test_why_a_connection_broke(
     assert late_s < 20
 
 
-def test_a_node_has_forgotten_its_container_and_skein_tells_of_its_end(
+def test_skein_reports_the_exit_of_a_container_unknown_to_its_node(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     application = Application()

@@ -18,7 +18,7 @@ Dump of the process-tree for container_1_0003_01_000002 :
 """
 
 
-def test_how_containers_end() -> None:
+def test_end_reason_describes_container_exit_codes() -> None:
     memory = yarn_rest.end_reason(-104, MEMORY)
     assert memory.startswith("killed by YARN for using too much memory: Container [pid=31203")
     assert memory.endswith("Current usage: 535.2 MB of 512 MB physical memory used")
@@ -30,7 +30,7 @@ def test_how_containers_end() -> None:
     assert lost == "aborted by YARN, or its node was lost: Container released on a *lost* node"
 
 
-def test_a_message_is_one_line() -> None:
+def test_one_line_joins_and_truncates_a_message() -> None:
     assert yarn_rest.one_line("[a stamp]first\n\n  second ") == "first second"
     assert len(yarn_rest.one_line("x" * 10_000)) == yarn_rest.REASON_CHARS_MAX
 
@@ -55,7 +55,9 @@ def queue(name: str, used: int, most: int) -> dict[str, Any]:
         ("unknown", 8192, 4096, ""),
     ],
 )
-def test_why_no_container_comes(name: str, free: int, emptiest: int, reason: str) -> None:
+def test_waiting_reason_names_the_exhausted_resource(
+    name: str, free: int, emptiest: int, reason: str
+) -> None:
     queues = {"queue": [queue("default", 1792, 12288), queue("small", 1024, 1228)]}
     scheduler = {"schedulerInfo": {"queueName": "root", "queuePath": "root", "queues": queues}}
     metrics = {"totalMB": 12288, "availableMB": free}
@@ -87,7 +89,7 @@ PROPERTY = "<property><name>yarn.{}</name><value>{}</value></property>"
         ({}, []),
     ],
 )
-def test_where_resource_managers_are(
+def test_resource_manager_addresses_are_read_from_yarn_site(
     tmp_path: Path, values: dict[str, str], addresses: list[str]
 ) -> None:
     text = "".join(PROPERTY.format(*one) for one in values.items())
@@ -95,18 +97,18 @@ def test_where_resource_managers_are(
     assert yarn_rest.resource_managers(str(tmp_path)) == addresses
 
 
-def test_a_site_file_that_cannot_be_read_says_nothing(tmp_path: Path) -> None:
+def test_unreadable_site_file_is_treated_as_empty(tmp_path: Path) -> None:
     (tmp_path / "broken.xml").write_text("<configuration>")
     assert yarn_rest.read_site(tmp_path / "broken.xml") == {}
     assert yarn_rest.read_site(tmp_path / "missing.xml") == {}
 
 
-def test_nobody_answers() -> None:
+def test_unreachable_server_returns_no_reason() -> None:
     assert yarn_rest.container_end("http://127.0.0.1:1", "container_1_0001_01_000002") is None
     assert yarn_rest.waiting_reason(["http://127.0.0.1:1"], "application_1_0001", 512) == ""
 
 
-def test_a_node_that_has_forgotten_a_container_is_no_reason_to_give_up() -> None:
+def test_container_unknown_to_its_node_returns_an_empty_reason() -> None:
     class Node(BaseHTTPRequestHandler):
         def do_GET(self) -> None:
             self.send_error(404)

@@ -28,13 +28,13 @@ def settings(job: Configuration, **cluster: str) -> JobCheckpointSettings | None
     return checkpoint_settings(options, job_graph, TEMPORARY)
 
 
-def test_without_an_interval_there_are_those_that_somebody_asks_for() -> None:
+def test_job_without_an_interval_takes_checkpoints_on_demand() -> None:
     made = settings(Configuration(), execution_checkpointing_interval="1 s")
     assert made is not None and made.enabled and made.on_demand
     assert not made.schedule.interval_ms
 
 
-def test_what_a_program_sets() -> None:
+def test_settings_reflect_the_checkpoint_config() -> None:
     job = Configuration()
     config = CheckpointConfig(job)
     config.set_checkpoint_interval(3000).set_checkpoint_timeout(2000)
@@ -52,7 +52,7 @@ def test_what_a_program_sets() -> None:
     assert made.directory == f"/data/{'1' * 32}" and made.parent == ""
 
 
-def test_the_cluster_says_where_unless_the_job_does() -> None:
+def test_checkpoint_directory_defaults_to_the_cluster_setting() -> None:
     job = Configuration({"execution.checkpointing.interval": "1 s"})
     made = settings(job, execution_checkpointing_dir="hdfs://nn/checkpoints")
     assert (
@@ -62,14 +62,14 @@ def test_the_cluster_says_where_unless_the_job_does() -> None:
     assert made is not None and made.directory == f"{Path.cwd()}/here/{'1' * 32}"
 
 
-def test_without_a_shared_directory_state_travels() -> None:
+def test_state_is_sent_inline_without_a_shared_directory() -> None:
     made = settings(Configuration({"execution.checkpointing.interval": "1 s"}))
     assert made is not None and not made.shared
     assert made.inline_bytes_max == 5 << 20
     assert (made.directory, made.parent) == (f"/tmp/checkpoints/{'1' * 32}", "/tmp/checkpoints")
 
 
-def test_a_program_says_how_much_state_travels() -> None:
+def test_max_state_size_sets_the_inline_limit_up_to_a_maximum() -> None:
     for size, expected in ((100, 100), (1 << 30, JOBMANAGER_BYTES_MAX)):
         job = Configuration()
         storage = JobManagerCheckpointStorage(max_state_size=size)
@@ -79,14 +79,14 @@ def test_a_program_says_how_much_state_travels() -> None:
         assert made.inline_bytes_max == expected
 
 
-def test_in_batch_mode_a_job_begins_anew() -> None:
+def test_batch_mode_ignores_the_checkpoint_interval() -> None:
     job = graph("source*1")
     job.configuration["execution.checkpointing.interval"] = "1 s"
     job.batch = True
     assert checkpoint_settings(Configuration(), job, TEMPORARY) is None
 
 
-def test_in_batch_mode_results_are_safe_before_they_are_shown() -> None:
+def test_restartable_batch_job_takes_a_checkpoint_before_committing() -> None:
     fixed = Configuration({"restart-strategy.type": "fixed-delay"})
 
     def of(text: str, cluster: Configuration = fixed, kept: bool = False) -> bool:

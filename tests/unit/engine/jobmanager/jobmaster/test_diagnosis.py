@@ -59,7 +59,7 @@ def joined(north: SubtaskStats, south: SubtaskStats, last: SubtaskStats = WINDOW
     return JobStats(NOW, ago(60), vertices=vertices)
 
 
-def test_event_time_that_waits_for_a_silent_source_names_it() -> None:
+def test_stalled_event_time_names_the_silent_source() -> None:
     [found] = findings(joined(source(900, 0), source(500, 6, records_since_ms=ago(6))))
     assert found.rule == "event-time"
     assert found.sentence == (
@@ -69,7 +69,7 @@ def test_event_time_that_waits_for_a_silent_source_names_it() -> None:
     assert found.since_ms == ago(6)
 
 
-def test_a_source_without_any_watermark_is_named() -> None:
+def test_stalled_event_time_names_the_source_without_watermarks() -> None:
     [found] = findings(joined(source(900, 0), source(None, 6, records_since_ms=ago(6))))
     assert found.sentence.endswith("for 6 min: it waits for south, which gives no records")
     [found] = findings(joined(source(900, 0), source(None, 6, records_since_ms=ago(0))))
@@ -77,7 +77,7 @@ def test_a_source_without_any_watermark_is_named() -> None:
     assert "give it a WatermarkStrategy" in found.advice
 
 
-def test_what_has_a_watermark_strategy_behind_a_source_is_named_itself() -> None:
+def test_stalled_event_time_names_a_downstream_watermark_assigner() -> None:
     job = joined(source(900, 0), source(None, 60))
     north, south, between, window = job.vertices
     stamped = replace(between, subtasks=(source(500, 6),))
@@ -91,7 +91,7 @@ def counted(*subtasks: SubtaskStats) -> JobStats:
     return JobStats(NOW, ago(60), vertices=(vertex("events", *subtasks), window))
 
 
-def test_event_time_may_wait_for_a_part_of_a_source() -> None:
+def test_stalled_event_time_can_be_caused_by_part_of_a_source() -> None:
     still = source(500, 6, records_since_ms=ago(0))
     [found] = findings(joined(source(900, 0), still))
     assert "south, whose records bring no later time" in found.sentence
@@ -102,13 +102,13 @@ def test_event_time_may_wait_for_a_part_of_a_source() -> None:
     assert not rules(counted(replace(still, watermark_since_ms=ago(4)))), "files are not in order"
 
 
-def test_subtasks_behind_a_direct_edge_do_not_wait_for_each_other() -> None:
+def test_stalled_event_time_is_not_reported_across_a_direct_edge() -> None:
     events = vertex("events", source(900, 0), source(500, 6))
     line = vertex("timers", WINDOW, reads=(Input("events", direct=True),))
     assert not rules(JobStats(NOW, ago(60), vertices=(events, line)))
 
 
-def test_without_windows_and_timers_nobody_waits_for_event_time() -> None:
+def test_stalled_event_time_is_not_reported_without_windows_or_timers() -> None:
     assert not rules(joined(source(900, 0), source(500, 6), last=SubtaskStats()))
 
 
@@ -123,7 +123,9 @@ def test_without_windows_and_timers_nobody_waits_for_event_time() -> None:
         pytest.param(source(900, 0), source(500, 6, pressed=0.9), id="it waits for room"),
     ],
 )
-def test_event_time_waits_for_nobody(north: SubtaskStats, south: SubtaskStats) -> None:
+def test_stalled_event_time_is_not_reported_for_healthy_sources(
+    north: SubtaskStats, south: SubtaskStats
+) -> None:
     assert not rules(joined(north, south))
 
 
@@ -144,7 +146,7 @@ WAITS = SubtaskStats(pressed=0.99, pressed_since_ms=ago(7))
 SLOW = SubtaskStats(busy=0.98, records=50)
 
 
-def test_the_bottleneck_is_the_first_that_does_not_wait() -> None:
+def test_bottleneck_is_the_first_vertex_without_backpressure() -> None:
     [found] = findings(line(WAITS, SLOW))
     assert found.rule == "bottleneck"
     assert found.sentence == "score holds up all before it for 7 min: subtask 1/1 is 98% busy"
@@ -152,7 +154,7 @@ def test_the_bottleneck_is_the_first_that_does_not_wait() -> None:
     assert found.since_ms == ago(7)
 
 
-def test_skew_is_told_by_the_busiest_subtask_and_its_share() -> None:
+def test_skew_finding_names_the_busiest_subtask_and_its_share() -> None:
     rest = SubtaskStats(busy=0.01, records=1)
     [found] = findings(line(WAITS, rest, SLOW, rest, keyed=True))
     assert found.sentence.endswith(
@@ -173,7 +175,7 @@ def test_skew_is_told_by_the_busiest_subtask_and_its_share() -> None:
         pytest.param(line(WAITS, SubtaskStats(busy=0.4)), id="nobody is busy"),
     ],
 )
-def test_a_busy_job_is_healthy(job: JobStats) -> None:
+def test_busy_job_is_not_reported_as_a_bottleneck(job: JobStats) -> None:
     assert not rules(job)
 
 
@@ -189,7 +191,7 @@ def failed(*errors: tuple[str, str, float], restarts: int = 0) -> JobStats:
 PRICE = "ValueError (order_import.py, line 15)"
 
 
-def test_the_same_error_is_told_with_its_record() -> None:
+def test_repeated_error_finding_reports_whether_the_record_is_the_same() -> None:
     same = [(PRICE, "order=1000", minutes) for minutes in (3.0, 2.0, 1.0)]
     [found] = findings(failed(*same))
     assert found.sentence == (
@@ -202,7 +204,7 @@ def test_the_same_error_is_told_with_its_record() -> None:
     assert "same record" not in found.sentence
 
 
-def test_errors_that_differ_or_are_long_ago_are_no_pattern() -> None:
+def test_few_different_or_old_errors_are_not_reported() -> None:
     assert not rules(failed((PRICE, "", 2), (PRICE, "", 1)))
     assert not rules(failed((PRICE, "", 3), ("KeyError", "", 2), (PRICE, "", 1)))
     assert not rules(failed(*[(PRICE, "", minutes) for minutes in (13.0, 12.0, 11.0)]))
@@ -220,7 +222,7 @@ def test_errors_that_differ_or_are_long_ago_are_no_pattern() -> None:
         (60, None, None),
     ],
 )
-def test_a_checkpoint_is_overdue(
+def test_overdue_checkpoint_is_reported(
     runs: float, figures: CheckpointStats | None, end: str | None
 ) -> None:
     found = findings(JobStats(NOW, ago(runs), checkpoints=figures))
@@ -240,7 +242,7 @@ def reading(pending: float, least: float, since: float, records: float = 100) ->
     return JobStats(NOW, ago(60), vertices=(vertex("orders", one, other),))
 
 
-def test_a_source_falls_behind() -> None:
+def test_growing_source_backlog_is_reported() -> None:
     [found] = findings(reading(90_000, 30_000, since=20))
     assert found.rule == "falls-behind" and found.since_ms == ago(20)
     told = "orders falls behind for 20 min: 90,000 records wait, 60,000 more than then"
@@ -256,7 +258,7 @@ def test_a_source_falls_behind() -> None:
         reading(90_000, 85_000, since=50),  # a roughly constant backlog
     ],
 )
-def test_a_source_that_keeps_up_is_healthy(job: JobStats) -> None:
+def test_source_that_keeps_up_is_not_reported(job: JobStats) -> None:
     assert rules(job) == []
 
 
@@ -264,7 +266,7 @@ def grown(*mebibytes: int) -> JobStats:
     return JobStats(NOW, ago(60), state_bytes=tuple(one << 20 for one in mebibytes))
 
 
-def test_state_that_grows_all_day_is_told() -> None:
+def test_state_growing_for_a_day_is_reported() -> None:
     [found] = findings(grown(*range(1000, 2800, 200)))
     assert found.rule == "state-grows"
     assert found.sentence == ("State has grown for 1 d without a break, from 1,000 to 2,600 MiB")
@@ -280,17 +282,17 @@ def test_state_that_grows_all_day_is_told() -> None:
         grown(*range(1, 10)),  # negligible size
     ],
 )
-def test_state_of_healthy_jobs_may_grow(job: JobStats) -> None:
+def test_normal_state_growth_is_not_reported(job: JobStats) -> None:
     assert rules(job) == []
 
 
-def test_a_job_that_does_not_run_yet_is_not_judged_by_its_figures() -> None:
+def test_metrics_are_ignored_until_the_job_runs() -> None:
     ill = joined(source(900, 0), source(500, 6))
     late = CheckpointStats(5000, ago(50))
     assert not rules(replace(ill, runs_since_ms=None, checkpoints=late))
 
 
-def test_records_that_are_put_aside_are_counted() -> None:
+def test_dead_letter_count_is_reported() -> None:
     assert diagnose(JobStats(NOW)) == ()
     (finding,) = diagnose(JobStats(NOW, dead_letter=1204))
     assert finding.sentence == "1,204 records are put aside: a function fails on them"

@@ -26,7 +26,7 @@ def first(executions: ExecutionGraph) -> ExecutionVertex:
     return next(executions.subtasks())
 
 
-def test_attempts_have_ids_of_their_own_for_each_leader() -> None:
+def test_attempt_ids_are_unique_across_leaders() -> None:
     ids = {
         subtask.current.attempt.id
         for epoch in ("e1", "e2")
@@ -36,7 +36,7 @@ def test_attempts_have_ids_of_their_own_for_each_leader() -> None:
     assert all(len(one) == 32 for one in ids)
 
 
-def test_only_the_current_attempt_is_listened_to() -> None:
+def test_reports_from_prior_attempts_are_ignored() -> None:
     executions = deployed()
     subtask = first(executions)
     old = subtask.current.attempt.id
@@ -47,7 +47,7 @@ def test_only_the_current_attempt_is_listened_to() -> None:
     assert subtask.prior[0].failure == pb.Failure(message="bad")
 
 
-def test_old_news_do_not_count() -> None:
+def test_stale_state_report_is_ignored() -> None:
     executions = deployed()
     attempt = first(executions).current.attempt.id
     assert executions.report(attempt, FINISHED, None, 3) is not None
@@ -56,7 +56,7 @@ def test_old_news_do_not_count() -> None:
 
 
 @pytest.mark.parametrize("state", [FINISHED, FAILED, ExecutionState.CANCELED])
-def test_whatever_ends_a_cancelled_task_it_is_cancelled(state: ExecutionState) -> None:
+def test_canceling_task_ends_as_canceled_for_any_terminal_report(state: ExecutionState) -> None:
     executions = deployed()
     subtask = first(executions)
     assert executions.cancel([subtask], 3) == [subtask]
@@ -66,14 +66,14 @@ def test_whatever_ends_a_cancelled_task_it_is_cancelled(state: ExecutionState) -
     assert report.state is ExecutionState.CANCELED
 
 
-def test_a_lost_slot_fails_what_ran_in_it_and_nothing_else() -> None:
+def test_lost_slot_fails_only_its_unfinished_subtasks() -> None:
     executions = deployed()
     executions.report(first(executions).current.attempt.id, FINISHED, None, 3)
     failed = executions.slot_gone("slot0", pb.Failure(message="killed"), 4)
     assert [(s.vertex.name, s.subtask_index) for s in failed] == [("sink", 0)]
 
 
-def test_some_prior_attempts_are_kept() -> None:
+def test_prior_attempt_history_is_bounded() -> None:
     executions = deployed("source")
     subtask = first(executions)
     for _ in range(5):
@@ -84,7 +84,7 @@ def test_some_prior_attempts_are_kept() -> None:
     assert [prior.attempt.attempt_number for prior in subtask.prior] == [3, 4]
 
 
-def test_an_attempt_knows_whether_an_earlier_one_has_run() -> None:
+def test_attempt_records_whether_a_prior_attempt_ran() -> None:
     executions = deployed("source")
     subtask = first(executions)
     executions.report(subtask.current.attempt.id, FAILED, None, 3)
@@ -101,7 +101,7 @@ def test_an_attempt_knows_whether_an_earlier_one_has_run() -> None:
         executions.cancel([subtask], 8)
 
 
-def test_a_vertex_has_one_state() -> None:
+def test_vertex_state_aggregates_subtask_states() -> None:
     executions = deployed()
     vertex = executions.vertices[vertex_id("source")]
     assert vertex.state() is ExecutionState.DEPLOYING
@@ -112,7 +112,7 @@ def test_a_vertex_has_one_state() -> None:
     assert vertex.state() is FINISHED
 
 
-def test_metrics_of_dead_attempts_are_ignored() -> None:
+def test_metrics_of_unknown_attempts_are_ignored() -> None:
     executions = deployed("source")
     current = first(executions).current
     metrics = pb.TaskMetrics(attempt_id=current.attempt.id, io=pb.IoMetrics(records_in=5))

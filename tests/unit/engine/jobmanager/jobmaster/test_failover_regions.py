@@ -21,7 +21,9 @@ from tests.unit.engine.jobmanager.graphs import graph
         ("source*1 -RESCALE-> map*3", "map/0", None),
     ],
 )
-def test_it_is_what_is_connected(job: str, failed: str, region: str | None) -> None:
+def test_failover_region_contains_the_connected_subtasks(
+    job: str, failed: str, region: str | None
+) -> None:
     executions = ExecutionGraph(graph(job), "e1", 0)
     names = {f"{one.vertex.name}/{one.subtask_index}": one for one in executions.subtasks()}
     found = region_of(executions, [names[failed]])

@@ -68,7 +68,7 @@ WAITS = {"backPressuredTimeMsPerSecond": 990.0}
 WORKS = {"busyTimeMsPerSecond": 980.0, "numRecordsInPerSecond": 50.0}
 
 
-def test_how_long_a_vertex_waits_counts_from_when_it_began() -> None:
+def test_backpressure_duration_is_measured_from_its_start() -> None:
     job = Watched()
     job.report("count/1", WORKS)
     assert job.looks(9) == [[]] * 9
@@ -84,7 +84,7 @@ def test_how_long_a_vertex_waits_counts_from_when_it_began() -> None:
     assert job.looks(5) == [[]] * 5, "it begins anew"
 
 
-def test_the_last_hour_has_the_worst_subtask_of_each_vertex() -> None:
+def test_metric_history_records_the_worst_subtask_of_each_vertex() -> None:
     job = Watched()
     job.report("count/0", {**WORKS, "busyTimeMsPerSecond": 20.0})
     job.report("count/1", WORKS)
@@ -95,7 +95,7 @@ def test_the_last_hour_has_the_worst_subtask_of_each_vertex() -> None:
     assert points[-1].vertices[vertex_id("count")] == VertexPoint(100.0, 0.98, 0.0)
 
 
-def test_a_source_that_has_less_before_it_catches_up() -> None:
+def test_bottleneck_is_not_reported_while_the_backlog_shrinks() -> None:
     job = Watched()
     job.report("count/0", WORKS)
     for pending in range(90, 80, -1):
@@ -106,7 +106,7 @@ def test_a_source_that_has_less_before_it_catches_up() -> None:
     assert found.startswith("count holds up all before it for 10 min")
 
 
-def test_a_source_is_behind_since_the_fewest_records_waited() -> None:
+def test_source_lag_duration_is_measured_from_the_smallest_backlog() -> None:
     job = Watched()
     for minute in range(40):
         pending = 5000 - 500 * minute if minute < 10 else 500 * (minute - 9)
@@ -117,7 +117,7 @@ def test_a_source_is_behind_since_the_fewest_records_waited() -> None:
     assert found.startswith("clicks falls behind for 29 min: 15,000 records wait")
 
 
-def test_state_is_looked_at_some_times_a_day() -> None:
+def test_state_size_is_sampled_every_three_hours() -> None:
     trend = Trend()
     for hour in range(48):
         trend.add_size(hour, hour * 60 * MINUTE)
@@ -125,7 +125,9 @@ def test_state_is_looked_at_some_times_a_day() -> None:
 
 
 @pytest.mark.parametrize(("speed", "catches_up"), [(3, True), (1, False)])
-def test_without_a_count_event_time_tells_who_catches_up(speed: int, catches_up: bool) -> None:
+def test_watermark_speed_detects_catch_up_without_pending_records(
+    speed: int, catches_up: bool
+) -> None:
     job = Watched()
     job.report("count/0", WORKS)
     for minute in range(8):
@@ -134,7 +136,7 @@ def test_without_a_count_event_time_tells_who_catches_up(speed: int, catches_up:
     assert (found == []) is catches_up
 
 
-def test_a_subtask_that_has_ended_is_neither_busy_nor_waited_for() -> None:
+def test_finished_subtasks_cause_no_findings() -> None:
     job = Watched("clicks*2 -HASH-> count*2")
     job.report("clicks/0", output_watermark=5)
     job.report("clicks/1", WAITS, output_watermark=7)
@@ -144,7 +146,7 @@ def test_a_subtask_that_has_ended_is_neither_busy_nor_waited_for() -> None:
     assert job.looks(9) == [[]] * 9
 
 
-def test_event_time_that_stands_still_while_others_go_on() -> None:
+def test_stalled_watermark_is_reported_while_other_subtasks_advance() -> None:
     job = Watched("clicks*2 -HASH-> count*1")
     job.report("count/0", awaits_event_time=True)
     found = []
@@ -158,7 +160,7 @@ def test_event_time_that_stands_still_while_others_go_on() -> None:
     assert job.look() == []
 
 
-def test_a_job_that_is_restarted_begins_anew() -> None:
+def test_restart_resets_findings() -> None:
     job = Watched("clicks*1 -HASH-> count*2 restarts 1")
     job.report("count/0", WORKS)
     job.report("clicks/0", WAITS)
@@ -181,7 +183,7 @@ def restarted(job: Watched, causes: Iterable[pb.Failure]) -> list[str]:
     return job.look()
 
 
-def test_restarts_for_one_error_are_told_without_its_record() -> None:
+def test_repeated_error_finding_omits_record_contents() -> None:
     trace = 'Traceback:\n  File "/home/me/job.py", line 12, in price\nValueError: secret\n'
     raised = pb.Failure(error_class="ValueError", message="secret", traceback=trace)
     raised.detail = "in operator Map, called with ('secret',)"
@@ -193,7 +195,7 @@ def test_restarts_for_one_error_are_told_without_its_record() -> None:
     assert restarted(Watched(), [pb.Failure(error_class=RESCALING)] * 3) == [], "as it was told to"
 
 
-def test_a_checkpoint_that_is_overdue_names_whom_it_waits_for() -> None:
+def test_overdue_checkpoint_finding_names_the_pending_subtask() -> None:
     job = Watched("clicks*1 -HASH-> count*1 with checkpoints")
     for line in ("next", "storage made 1", "clicks/0 has 1"):
         job.driver.run(line)
@@ -202,7 +204,7 @@ def test_a_checkpoint_that_is_overdue_names_whom_it_waits_for() -> None:
     assert told == "No checkpoint was complete for 1 min: the next waits for count (1/1)"
 
 
-def test_a_job_that_has_ended_has_nothing_wrong() -> None:
+def test_finished_job_has_no_findings() -> None:
     job = Watched()
     job.report("count/0", WORKS)
     job.report("clicks/0", WAITS)
@@ -211,7 +213,7 @@ def test_a_job_that_has_ended_has_nothing_wrong() -> None:
     assert job.look() == []
 
 
-def test_late_records_are_told_while_they_keep_coming() -> None:
+def test_late_records_are_reported_while_they_keep_arriving() -> None:
     job = Watched()
 
     def report(late: int, taken: int) -> list[str]:
@@ -228,7 +230,7 @@ def test_late_records_are_told_while_they_keep_coming() -> None:
     assert report(101, 1_100_000) == report(102, 1_200_000) == [], "they are very few"
 
 
-def test_memory_is_told_when_it_stays_near_its_limit() -> None:
+def test_memory_usage_is_reported_when_it_stays_near_the_limit() -> None:
     job = Watched()
 
     def report(used_mib: int) -> list[str]:

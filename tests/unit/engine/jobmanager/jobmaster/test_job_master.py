@@ -62,7 +62,7 @@ def test_transcript(path: Path, check_transcript: Callable[..., None]) -> None:
     check_transcript(path, JobDriver().run)
 
 
-def test_the_function_that_a_checkpoint_waited_for_is_shown() -> None:
+def test_checkpoint_timeout_shows_the_traceback_of_the_blocking_function() -> None:
     driver = JobDriver()
     lines = "job source*1 -HASH-> sum*2 with checkpoints/start/slot 1 tm0/slot 2 tm0/storage opened"
     for line in lines.split("/"):
@@ -86,7 +86,7 @@ def test_the_function_that_a_checkpoint_waited_for_is_shown() -> None:
     assert shown.detail == "sum (2/2) was busy in operator Sum"
 
 
-def test_a_job_that_failed_says_where_its_last_checkpoint_is() -> None:
+def test_failure_hint_names_the_last_checkpoint() -> None:
     driver = JobDriver()
     for line in ("job source*1 with checkpoints", "start", "slot 1 tm0", "storage opened"):
         driver.run(line)

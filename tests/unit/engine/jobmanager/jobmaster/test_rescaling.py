@@ -17,12 +17,12 @@ def parallelisms(text: str, *given: str, parallelism: int = 3) -> list[int]:
     return list(rescaled(job, parallelism).values())
 
 
-def test_what_the_program_has_said_stays() -> None:
+def test_rescaling_preserves_explicit_parallelism() -> None:
     assert parallelisms("source*1 -HASH-> sum*2 -HASH-> sink*2") == [3, 3, 3]
     assert parallelisms("source*1 -HASH-> sum*2 -HASH-> sink*2", "sink") == [3, 3, 2]
 
 
-def test_so_does_what_is_joined_to_it_one_to_one() -> None:
+def test_explicit_parallelism_propagates_along_forward_edges() -> None:
     line = "source*2 -FORWARD-> map*2 -FORWARD-> filter*2 -HASH-> sum*2"
     assert parallelisms(line, "source") == [2, 2, 2, 3]
     assert parallelisms(line, "filter") == [2, 2, 2, 3]
@@ -37,12 +37,14 @@ def test_so_does_what_is_joined_to_it_one_to_one() -> None:
         ((), 129, "source has 128 key groups, and so 128 subtasks at most"),
     ],
 )
-def test_what_cannot_be(given: tuple[str, ...], parallelism: int, message: str) -> None:
+def test_invalid_rescaling_is_rejected(
+    given: tuple[str, ...], parallelism: int, message: str
+) -> None:
     with pytest.raises(StateError, match=message):
         parallelisms("source*2 -HASH-> sum*2", *given, parallelism=parallelism)
 
 
-def test_a_job_takes_as_much_as_there_are_slots_and_key_groups_for() -> None:
+def test_parallelism_is_limited_by_slots_and_key_groups() -> None:
     job = graph("source*2 -HASH-> sum*2")
     assert parallelism_of(job) == 2
     assert [parallelism_for(job, slots) for slots in (0, 1, 7, 1000, None)] == [0, 1, 7, 128, 128]

@@ -14,7 +14,7 @@ from flowyarn_engine.jobmanager.jobmaster.restart_strategy import (
 )
 
 
-def test_without_a_strategy_the_first_failure_is_the_last() -> None:
+def test_no_restart_strategy_gives_up_on_the_first_failure() -> None:
     assert isinstance(NoRestart().handle(TaskFailed(0)), RestartLimitReached)
 
 
@@ -27,7 +27,7 @@ def test_fixed_delay_counts_attempts() -> None:
     )
 
 
-def test_failure_rate_forgets_what_is_long_past() -> None:
+def test_failure_rate_ignores_failures_outside_the_interval() -> None:
     strategy = FailureRate(max_failures=2, interval_ms=1_000, delay_ms=5)
     assert strategy.handle(TaskFailed(0)) == Restart(5)
     assert strategy.handle(TaskFailed(900)) == Restart(5)
@@ -35,7 +35,7 @@ def test_failure_rate_forgets_what_is_long_past() -> None:
     assert isinstance(strategy.handle(TaskFailed(1_500)), RestartLimitReached)
 
 
-def test_exponential_delay_grows_to_its_limit_and_begins_again_after_a_quiet_time() -> None:
+def test_exponential_delay_grows_to_its_limit_and_resets_after_a_quiet_period() -> None:
     strategy = ExponentialDelay(Random(1), 100, 300, multiplier=2.0, reset_ms=1_000, jitter=0.0)
     delays = [strategy.handle(TaskFailed(at)) for at in (0, 10, 20, 30)]
     assert delays == [Restart(100), Restart(200), Restart(300), Restart(300)]
@@ -49,13 +49,13 @@ def test_jitter_spreads_restarts() -> None:
     assert all(900 <= delay <= 1_100 for delay in delays)
 
 
-def test_exponential_delay_may_have_an_end() -> None:
+def test_exponential_delay_respects_the_attempt_limit() -> None:
     strategy = ExponentialDelay(Random(1), attempts=1)
     assert isinstance(strategy.handle(TaskFailed(0)), Restart)
     assert isinstance(strategy.handle(TaskFailed(1)), RestartLimitReached)
 
 
-def test_a_mistake_that_comes_again_and_again_is_hopeless() -> None:
+def test_repeated_failure_without_a_new_checkpoint_is_unrecoverable() -> None:
     repetition = RepeatedFailureDetector()
     said = [repetition.is_hopeless(at_ms, 7) for at_ms in (0, 2_000, 4_000, 6_000)]
     assert said == [False, False, False, True]

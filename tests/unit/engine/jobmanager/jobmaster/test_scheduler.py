@@ -30,7 +30,9 @@ def test_transcript(path: Path, check_transcript: Callable[..., None]) -> None:
 
 
 @given(st.integers(1, 40), st.integers(1, 40), st.booleans())
-def test_both_ends_of_an_edge_agree(producers: int, consumers: int, pointwise: bool) -> None:
+def test_producers_and_consumers_compute_the_same_channels(
+    producers: int, consumers: int, pointwise: bool
+) -> None:
     sent = {
         (producer, consumer)
         for producer in range(producers)

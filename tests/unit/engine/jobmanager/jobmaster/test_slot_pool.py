@@ -29,7 +29,7 @@ def test_transcript(path: Path, check_transcript: Callable[..., None]) -> None:
     check_transcript(path, PoolDriver().run)
 
 
-def test_two_jobs_and_two_leaders_never_name_the_same_slot() -> None:
+def test_allocation_ids_are_unique_across_jobs_and_leaders() -> None:
     named = set()
     for job_id, epoch in [("j1", "e1"), ("j1", "e2"), ("j2", "e1")]:
         pool = SlotPool(job_id, epoch)

@@ -13,23 +13,23 @@ from flowyarn_engine.jobmanager.jobmaster.states import (
 from flowyarn_engine.rpc import control_pb2 as pb
 
 
-def test_the_tables_speak_of_every_state() -> None:
+def test_transition_tables_cover_every_state() -> None:
     assert set(JOB_MOVES) == set(JobStatus)
     assert set(EXECUTION_MOVES) == set(ExecutionState)
 
 
-def test_terminal_states_lead_nowhere() -> None:
+def test_only_terminal_states_have_no_transitions() -> None:
     for status, after in JOB_MOVES.items():
         assert status.is_globally_terminal_state() == (not after)
     for state, following in EXECUTION_MOVES.items():
         assert state.terminal == (not following)
 
 
-def test_execution_states_are_those_that_travel() -> None:
+def test_execution_states_include_all_protobuf_states() -> None:
     assert set(pb.ExecutionState.keys()) <= {state.name for state in ExecutionState}
 
 
-def test_an_illegal_move_is_refused() -> None:
+def test_illegal_transition_is_rejected() -> None:
     assert not may_move(JobStatus.FAILED, JobStatus.RUNNING)
     with pytest.raises(AssertionError, match="FINISHED does not become RUNNING"):
         move(ExecutionState.FINISHED, ExecutionState.RUNNING)

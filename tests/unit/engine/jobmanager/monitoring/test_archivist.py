@@ -42,7 +42,7 @@ def publish(directory: Path, *job_ids: str) -> None:
     asyncio.run(run())
 
 
-def test_what_is_published_is_found_and_read_once(tmp_path: Path) -> None:
+def test_published_archives_are_discovered_and_read_once(tmp_path: Path) -> None:
     directory = tmp_path / "new" / "directory"
     publish(directory, A, B, A)
     assert sorted(one.name for one in directory.iterdir()) == [A, B]
@@ -57,18 +57,18 @@ def test_what_is_published_is_found_and_read_once(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize("text", ["", "[]", '{"archive": []}', '{"archive": [{"path": "/"}]}'])
-def test_what_is_no_archive_is_refused(text: str) -> None:
+def test_malformed_archive_is_rejected(text: str) -> None:
     with pytest.raises(StateError, match="no archive"):
         archive.read(text)
 
 
-def test_flinks_archives_have_the_same_form() -> None:
+def test_archive_format_matches_flink() -> None:
     text = archive.written(answers(SimpleNamespace(id=A)))
     [overview, _] = json.loads(text)["archive"]
     assert overview == {"path": "/jobs/overview", "json": json.dumps({"jobs": [summary(A)]})}
 
 
-def test_the_history_server_looks_where_clusters_archive() -> None:
+def test_history_server_defaults_to_the_job_manager_archive_directory() -> None:
     values = {"jobmanager.archive.fs.dir": "/ended"}
     assert archive_directories(Configuration({})) == []
     assert archive_directories(Configuration(values)) == ["/ended"]

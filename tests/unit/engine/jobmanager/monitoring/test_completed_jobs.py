@@ -12,7 +12,7 @@ from flowyarn_engine.jobmanager.monitoring.completed_jobs import CompletedJobs
 from flowyarn_engine.rest import job_responses
 
 
-def test_an_ended_job_looks_as_before_and_is_small() -> None:
+def test_completed_job_is_stored_compactly_with_the_same_views() -> None:
     cluster, ended = FakeCluster(5, 4), CompletedJobs()
     master = cluster.submit(line_of(3, 20))
     cluster.settle()

@@ -49,7 +49,7 @@ def running() -> cp.ControlPlane:
     return plane
 
 
-def test_a_job_shows_its_times() -> None:
+def test_job_view_has_timestamps_and_metrics() -> None:
     plane = running()
     master = plane.dispatcher.job(JOB)
     assert master is not None
@@ -97,19 +97,19 @@ def _calls_to_list_a_job(parallelism: int) -> int:
     return calls
 
 
-def test_a_list_of_jobs_asks_nothing_of_each_subtask() -> None:
+def test_job_summary_cost_is_independent_of_parallelism() -> None:
     """Each web UI request summarizes every job, on the event loop that handles heartbeats."""
     assert _calls_to_list_a_job(100) == _calls_to_list_a_job(1)
 
 
-def test_a_task_manager_shows_its_slots() -> None:
+def test_task_manager_view_has_slots() -> None:
     [view] = views.task_manager_views(running())
     assert (view.slots, view.free_slots, view.jobs) == (1, 0, (JOB,))
     assert view.resident_bytes == 99
     assert view.last_heartbeat_ms == 50
 
 
-def test_a_failed_job_shows_why() -> None:
+def test_failed_job_view_has_the_root_cause() -> None:
     plane = running()
     plane.handle(cp.ConnectionEnded(1, "broken", 60))
     master = plane.dispatcher.job(JOB)
@@ -123,7 +123,7 @@ def test_a_failed_job_shows_why() -> None:
     assert views.cluster_view(plane).jobs_failed == 1
 
 
-def test_a_job_shows_its_checkpoints() -> None:
+def test_job_summary_has_checkpoints() -> None:
     plane, watched = running(), WatchedJob()
     watched.checkpoint(1, at_ms=1000)
     master: Any = plane.dispatcher.job(JOB)
@@ -136,7 +136,7 @@ def test_a_job_shows_its_checkpoints() -> None:
     assert summary.checkpoints.path(record) == "/checkpoints/job/chk-1"
 
 
-def test_a_restart_shows_what_the_job_went_on_from() -> None:
+def test_restart_view_has_the_restored_checkpoint() -> None:
     """The checkpoint is shown only after redeployment, because it can change until then."""
     job, restores = JobDriver(), []
     for line in ("job source*1 restarts 3", "start", "slot 1 tm0"):

@@ -14,7 +14,7 @@ def filled(*payloads: bytes) -> CollectBuffer:
     return buffer
 
 
-def test_what_was_not_confirmed_is_given_again() -> None:
+def test_unacknowledged_chunks_are_returned_again() -> None:
     buffer = filled(b"a", b"b")
     for _ in range(2):
         fetched = buffer.fetch(0)
@@ -23,7 +23,7 @@ def test_what_was_not_confirmed_is_given_again() -> None:
         assert fetched.acknowledge == []
 
 
-def test_what_arrived_is_acknowledged_to_its_sender_and_dropped() -> None:
+def test_received_chunks_are_acknowledged_to_the_sender_and_dropped() -> None:
     buffer = filled(b"a", b"b", b"c")
     fetched = buffer.fetch(2)
     assert fetched.chunks == [b"c"]
@@ -32,7 +32,9 @@ def test_what_arrived_is_acknowledged_to_its_sender_and_dropped() -> None:
     assert buffer.end == 3
 
 
-def test_an_answer_has_a_limit_but_one_chunk_always_fits(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_fetch_respects_the_size_limit_but_returns_at_least_one_chunk(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
     monkeypatch.setattr(collect_buffer, "ANSWER_BYTES_MAX", 3)
     buffer = filled(b"long one", b"a", b"bc", b"d")
     assert buffer.fetch(0).chunks == [b"long one"]

@@ -81,7 +81,7 @@ class Job:
 
 
 @pytest.mark.parametrize("per_s", [100, 650, 990])
-def test_a_job_that_keeps_up_is_left_alone(per_s: float) -> None:
+def test_job_that_keeps_up_is_not_rescaled(per_s: float) -> None:
     job = Job(AutoscalerSettings())
     job.work(lambda _: per_s, 24 * HOUR)
     assert job.steps == []
@@ -89,9 +89,7 @@ def test_a_job_that_keeps_up_is_left_alone(per_s: float) -> None:
 
 @pytest.mark.parametrize("tells_pending", [True, False])
 @pytest.mark.parametrize("per_s", [1_100, 2_500, 7_900])
-def test_constant_work_leads_to_one_parallelism_and_stays_there(
-    per_s: float, tells_pending: bool
-) -> None:
+def test_constant_load_converges_to_a_stable_parallelism(per_s: float, tells_pending: bool) -> None:
     """Parallelism rises, possibly overshooting to clear the backlog, then falls and settles."""
     job = Job(AutoscalerSettings(), tells_pending=tells_pending)
     job.work(lambda _: per_s, 24 * HOUR)
@@ -104,7 +102,7 @@ def test_constant_work_leads_to_one_parallelism_and_stays_there(
     assert job.pending < per_s * SAMPLE_MS
 
 
-def test_work_that_goes_up_and_down_by_the_day_is_followed_without_flapping() -> None:
+def test_daily_load_cycle_is_followed_without_flapping() -> None:
     def day(at_ms: int) -> float:
         return 3000 - 2800 * math.cos(2 * math.pi * at_ms / (24 * HOUR))
 
@@ -119,14 +117,14 @@ def test_work_that_goes_up_and_down_by_the_day_is_followed_without_flapping() ->
 
 
 @pytest.mark.parametrize("seed", range(5))
-def test_noise_at_the_boundary_does_not_make_it_flap(seed: int) -> None:
+def test_noise_at_the_threshold_does_not_cause_flapping(seed: int) -> None:
     rng = Random(seed)
     job = Job(AutoscalerSettings())
     job.work(lambda _: rng.uniform(0, 2_000), 24 * HOUR)
     assert len(job.steps) <= 6
 
 
-def test_after_a_step_up_it_does_not_step_down_for_the_grace_period() -> None:
+def test_scale_down_waits_for_the_grace_period_after_scale_up() -> None:
     job = Job(AutoscalerSettings())
     job.work(lambda at_ms: 3000 if at_ms < HOUR else 10, 6 * HOUR)
     rising = [at_ms for at_ms, step in job.steps if at_ms <= HOUR + 20 * MINUTE]
@@ -135,7 +133,7 @@ def test_after_a_step_up_it_does_not_step_down_for_the_grace_period() -> None:
     assert job.parallelism == 1
 
 
-def test_bounds_and_slots_hold() -> None:
+def test_parallelism_respects_bounds_and_available_slots() -> None:
     few = Job(AutoscalerSettings(max_parallelism=3))
     few.work(lambda _: 9_000, 6 * HOUR)
     assert few.parallelism == 3
@@ -147,7 +145,7 @@ def test_bounds_and_slots_hold() -> None:
     assert many.parallelisms() == [4]
 
 
-def test_a_step_says_why() -> None:
+def test_scaling_decision_includes_its_reason() -> None:
     job = Job(AutoscalerSettings())
     job.work(lambda _: 1_500, 25 * MINUTE)
     [(at_ms, step)] = job.steps
@@ -156,7 +154,7 @@ def test_a_step_says_why() -> None:
     assert step.reason.endswith(" records wait")
 
 
-def test_slots_that_do_not_come_are_not_asked_for_all_the_time() -> None:
+def test_unavailable_slots_are_requested_infrequently() -> None:
     """The job stalls while it waits for slots."""
     job = Job(AutoscalerSettings())
     job.slots = 1

@@ -5,7 +5,7 @@ from flowyarn_engine.jobmanager.scaling.reactive import SETTLED_MS, Reactive
 INTERVAL_MS = 30_000
 
 
-def test_a_job_takes_slots_that_stay() -> None:
+def test_job_scales_up_once_the_slot_count_is_stable() -> None:
     reactive = Reactive(INTERVAL_MS)
     assert reactive.handle(0, 2, 2, waits=False) is None
     assert reactive.handle(500, 2, 4, waits=False) is None
@@ -15,7 +15,7 @@ def test_a_job_takes_slots_that_stay() -> None:
     assert step.reason == "there are slots for 3"
 
 
-def test_steps_of_a_job_that_runs_keep_their_distance() -> None:
+def test_running_job_respects_the_minimum_rescale_interval() -> None:
     reactive = Reactive(INTERVAL_MS)
     reactive.handle(0, 1, 2, waits=False)
     assert reactive.handle(SETTLED_MS, 1, 2, waits=False)
@@ -23,7 +23,7 @@ def test_steps_of_a_job_that_runs_keep_their_distance() -> None:
     assert steps[0] == SETTLED_MS + INTERVAL_MS
 
 
-def test_a_job_that_waits_for_slots_takes_those_that_there_are() -> None:
+def test_job_waiting_for_slots_scales_down_to_the_available_slots() -> None:
     reactive = Reactive(INTERVAL_MS)
     reactive.handle(0, 1, 4, waits=False)
     assert reactive.handle(SETTLED_MS, 1, 4, waits=False)

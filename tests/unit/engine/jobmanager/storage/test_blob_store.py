@@ -18,7 +18,7 @@ def store(request: pytest.FixtureRequest, tmp_path: Path) -> BlobStore:
     return BlobStore(tmp_path if request.param == "directory" else None)
 
 
-def test_a_blob_lives_as_long_as_a_job_refers_to_it(store: BlobStore) -> None:
+def test_blob_is_retained_while_a_job_references_it(store: BlobStore) -> None:
     blobs = named(b"a", b"b")
     a, b = blobs
     store.add("job1", blobs, blobs)
@@ -31,25 +31,25 @@ def test_a_blob_lives_as_long_as_a_job_refers_to_it(store: BlobStore) -> None:
     store.drop("job2")
 
 
-def test_what_did_not_arrive_is_said(store: BlobStore) -> None:
+def test_missing_blob_is_reported(store: BlobStore) -> None:
     with pytest.raises(ClusterError, match="1 of its blobs did not arrive"):
         store.add("job", named(b"a"), {})
 
 
-def test_what_is_not_what_its_name_says_is_refused(store: BlobStore) -> None:
+def test_blob_with_a_wrong_digest_is_rejected(store: BlobStore) -> None:
     [digest] = named(b"a")
     with pytest.raises(ClusterError, match="damaged"):
         store.add("job", [digest], {digest: b"something else"})
 
 
-def test_a_digest_is_not_a_path(tmp_path: Path) -> None:
+def test_digest_cannot_be_used_for_path_traversal(tmp_path: Path) -> None:
     (tmp_path / "outside").write_bytes(b"secret")
     directory = tmp_path / "blobs"
     directory.mkdir()
     assert BlobStore(directory).get("../outside") is None
 
 
-def test_blobs_that_cannot_be_kept_are_a_reason_to_refuse_the_job(tmp_path: Path) -> None:
+def test_job_is_rejected_if_its_blobs_cannot_be_stored(tmp_path: Path) -> None:
     store = BlobStore(tmp_path / "gone")
     blobs = named(b"a")
     with pytest.raises(ClusterError, match="files cannot be kept: No such file") as caught:

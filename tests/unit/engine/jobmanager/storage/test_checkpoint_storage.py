@@ -74,11 +74,11 @@ def open_storage(tmp_path: Path) -> Iterator[Callable[..., Storage]]:
         one.close()
 
 
-def test_a_new_job_begins_anew(open_storage: Callable[..., Storage]) -> None:
+def test_new_job_starts_without_state(open_storage: Callable[..., Storage]) -> None:
     assert open_storage().ask(OpenStorage(1, first=True)) == StorageOpened(1, None, 1)
 
 
-def test_a_job_goes_on_from_its_newest_complete_checkpoint(
+def test_job_resumes_from_its_latest_completed_checkpoint(
     open_storage: Callable[..., Storage], tmp_path: Path
 ) -> None:
     storage = open_storage()
@@ -94,7 +94,7 @@ def test_a_job_goes_on_from_its_newest_complete_checkpoint(
     assert opened.next_id == 4, "3 was used, if only for a directory"
 
 
-def test_old_checkpoints_go_and_all_at_the_end(
+def test_sweep_deletes_old_checkpoints_and_close_deletes_all(
     open_storage: Callable[..., Storage], tmp_path: Path
 ) -> None:
     storage = open_storage()
@@ -109,7 +109,7 @@ def test_old_checkpoints_go_and_all_at_the_end(
     assert list((tmp_path / "all").iterdir()) == []
 
 
-def test_results_that_nobody_has_committed_outlive_a_job(
+def test_checkpoint_with_uncommitted_results_is_retained_on_close(
     open_storage: Callable[..., Storage], tmp_path: Path
 ) -> None:
     storage = open_storage()
@@ -121,7 +121,7 @@ def test_results_that_nobody_has_committed_outlive_a_job(
     assert [path.name for path in (tmp_path / "all" / "job").iterdir()] == ["chk-2"]
 
 
-def test_nothing_stays_of_a_job_whose_results_are_committed(
+def test_close_deletes_everything_if_all_results_are_committed(
     open_storage: Callable[..., Storage], tmp_path: Path
 ) -> None:
     storage = open_storage()
@@ -132,7 +132,7 @@ def test_nothing_stays_of_a_job_whose_results_are_committed(
     assert list((tmp_path / "all").iterdir()) == []
 
 
-def test_a_retained_checkpoint_starts_another_job(
+def test_new_job_restores_from_a_retained_checkpoint(
     open_storage: Callable[..., Storage], tmp_path: Path
 ) -> None:
     storage = open_storage()
@@ -149,7 +149,7 @@ def test_a_retained_checkpoint_starts_another_job(
         assert (opened.state.directory, opened.next_id) == (str(kept), 8)
 
 
-def test_a_savepoint_outlives_its_job_and_starts_another(
+def test_savepoint_outlives_its_job_and_can_be_moved_and_restored(
     open_storage: Callable[..., Storage], tmp_path: Path
 ) -> None:
     storage, directory = open_storage(), tmp_path / "mine" / "savepoint-1"
@@ -168,7 +168,7 @@ def test_a_savepoint_outlives_its_job_and_starts_another(
     assert opened.state.metadata.savepoint and opened.state.committed
 
 
-def test_what_is_only_half_there_starts_nothing(
+def test_incomplete_savepoint_or_its_parent_directory_is_rejected(
     open_storage: Callable[..., Storage], tmp_path: Path
 ) -> None:
     directory = tmp_path / "mine" / "savepoint-1"
@@ -184,7 +184,7 @@ def test_what_is_only_half_there_starts_nothing(
     assert refused.reason.hint == "there are savepoints in it: savepoint-1"
 
 
-def test_a_savepoint_without_room_is_declined_and_leaves_nothing(
+def test_unwritable_savepoint_is_declined_and_cleaned_up(
     open_storage: Callable[..., Storage], tmp_path: Path
 ) -> None:
     storage = open_storage()
@@ -203,7 +203,7 @@ def test_a_savepoint_without_room_is_declined_and_leaves_nothing(
     assert not (tmp_path / "mine").exists()
 
 
-def test_a_path_without_a_checkpoint_is_refused(
+def test_path_without_a_checkpoint_is_rejected(
     open_storage: Callable[..., Storage], tmp_path: Path
 ) -> None:
     refused = open_storage(savepoint=str(tmp_path)).ask(OpenStorage(1, first=True))
@@ -211,7 +211,7 @@ def test_a_path_without_a_checkpoint_is_refused(
     assert refused.reason.message == f"{tmp_path} is no checkpoint or savepoint"
 
 
-def test_a_directory_that_cannot_be_made_is_named(
+def test_directory_creation_error_names_the_directory(
     open_storage: Callable[..., Storage], tmp_path: Path
 ) -> None:
     (tmp_path / "all").write_text("a file")
@@ -221,7 +221,7 @@ def test_a_directory_that_cannot_be_made_is_named(
     assert "execution.checkpointing.dir" in refused.reason.hint
 
 
-def test_so_is_the_directory_of_temporary_files_where_that_is_missing(
+def test_missing_temporary_directory_is_named_in_the_error(
     open_storage: Callable[..., Storage], tmp_path: Path
 ) -> None:
     missing = str(tmp_path / "missing" / "mine")
@@ -230,7 +230,7 @@ def test_so_is_the_directory_of_temporary_files_where_that_is_missing(
     assert str(tmp_path / "missing") in refused.reason.message
 
 
-def test_a_directory_that_was_removed_is_told(
+def test_deleted_checkpoint_directory_is_reported(
     open_storage: Callable[..., Storage], tmp_path: Path
 ) -> None:
     storage = open_storage()
@@ -241,7 +241,7 @@ def test_a_directory_that_was_removed_is_told(
     assert refused.reason.message == f"the job's checkpoints are gone from {tmp_path}/all/job"
 
 
-def test_a_damaged_checkpoint_is_passed_over(
+def test_corrupt_checkpoint_is_skipped(
     open_storage: Callable[..., Storage], tmp_path: Path
 ) -> None:
     storage = open_storage()
@@ -254,7 +254,7 @@ def test_a_damaged_checkpoint_is_passed_over(
     assert opened.state.metadata.checkpoint_id == 1
 
 
-def test_what_the_file_system_refuses_is_told(
+def test_file_system_errors_are_reported(
     open_storage: Callable[..., Storage], tmp_path: Path
 ) -> None:
     storage = open_storage()

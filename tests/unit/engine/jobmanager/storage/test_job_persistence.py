@@ -64,7 +64,7 @@ async def leave(job_manager: JobManager) -> None:
     await job_manager.close(grace_s=5)
 
 
-def test_how_a_job_ended_is_known_to_the_next_one(tmp_path: Path) -> None:
+def test_job_result_is_available_to_the_next_leader(tmp_path: Path) -> None:
     async def scenario() -> None:
         first, _ = await next_leader(tmp_path, slot_request_timeout="1 ms")
         await first.submit(graph("source*2"), {})
@@ -89,7 +89,7 @@ def test_how_a_job_ended_is_known_to_the_next_one(tmp_path: Path) -> None:
     asyncio.run(scenario())
 
 
-def test_a_job_that_goes_on_remembers_its_start_and_its_failures(tmp_path: Path) -> None:
+def test_recovered_job_retains_its_start_time_and_failures(tmp_path: Path) -> None:
     async def scenario() -> None:
         job = graph("source")
         first, _ = await next_leader(tmp_path)
@@ -116,7 +116,7 @@ def test_a_job_that_goes_on_remembers_its_start_and_its_failures(tmp_path: Path)
     asyncio.run(scenario())
 
 
-def test_a_job_finds_its_checkpoints_whatever_the_next_one_is_told(tmp_path: Path) -> None:
+def test_recovered_job_uses_its_original_checkpoint_directory(tmp_path: Path) -> None:
     async def scenario() -> None:
         job = graph("source")
         job.configuration["execution.checkpointing.interval"] = "1 s"
@@ -134,7 +134,7 @@ def test_a_job_finds_its_checkpoints_whatever_the_next_one_is_told(tmp_path: Pat
     asyncio.run(scenario())
 
 
-def test_jobs_wait_for_a_cluster_that_returns_unless_it_starts_empty(tmp_path: Path) -> None:
+def test_suspended_jobs_resume_on_cluster_restart_unless_it_starts_empty(tmp_path: Path) -> None:
     async def scenario() -> None:
         job = graph("source")
         job.configuration["execution.checkpointing.interval"] = "1 s"
@@ -156,7 +156,7 @@ def test_jobs_wait_for_a_cluster_that_returns_unless_it_starts_empty(tmp_path: P
     asyncio.run(scenario())
 
 
-def test_what_a_deposed_one_does_counts_no_more(tmp_path: Path) -> None:
+def test_actions_of_a_former_leader_are_not_persisted(tmp_path: Path) -> None:
     async def scenario() -> None:
         first, kept = await next_leader(tmp_path)
         await first.submit(graph("source"), {})
@@ -175,7 +175,7 @@ def test_what_a_deposed_one_does_counts_no_more(tmp_path: Path) -> None:
     asyncio.run(scenario())
 
 
-def test_a_deposed_one_lets_no_coordinator_clean_up(tmp_path: Path) -> None:
+def test_former_leader_stops_coordinators_without_cleanup(tmp_path: Path) -> None:
     async def scenario() -> None:
         hosts: list[Host] = []
 
@@ -207,7 +207,7 @@ def test_a_deposed_one_lets_no_coordinator_clean_up(tmp_path: Path) -> None:
     asyncio.run(scenario())
 
 
-def test_no_job_begins_where_one_is_damaged(tmp_path: Path) -> None:
+def test_recovery_fails_if_any_stored_job_is_corrupt(tmp_path: Path) -> None:
     async def scenario() -> None:
         first, _ = await next_leader(tmp_path)
         for digit in "123":
@@ -221,7 +221,7 @@ def test_no_job_begins_where_one_is_damaged(tmp_path: Path) -> None:
     asyncio.run(scenario())
 
 
-def test_checkpoints_go_whose_job_ended_just_before_its_job_manager(tmp_path: Path) -> None:
+def test_next_leader_deletes_leftover_checkpoints_of_an_ended_job(tmp_path: Path) -> None:
     async def scenario() -> None:
         job = graph("source")
         job.configuration["execution.checkpointing.interval"] = "1 s"
@@ -241,7 +241,7 @@ def test_checkpoints_go_whose_job_ended_just_before_its_job_manager(tmp_path: Pa
     asyncio.run(scenario())
 
 
-def test_a_job_that_was_refused_late_does_not_come_back(tmp_path: Path) -> None:
+def test_job_rejected_after_being_persisted_is_not_recovered(tmp_path: Path) -> None:
     """Two concurrent `flow apply` calls persist their jobs at the same time."""
 
     async def scenario() -> None:

@@ -92,7 +92,7 @@ def test_resume_fences_the_lost_job_manager(yarn: Yarn) -> None:
         lost.checkpoint(2)
 
 
-def test_ignore_starts_fresh_once_and_for_all(yarn: Yarn) -> None:
+def test_ignore_starts_fresh_and_discards_the_lost_job_record(yarn: Yarn) -> None:
     lost = yarn.run().checkpoint().lose()
     fresh = yarn.run(IGNORE)
     assert fresh.graph.savepoint_path == ""
@@ -149,7 +149,7 @@ def test_job_that_is_lost_twice_resumes_from_its_newest_state(yarn: Yarn) -> Non
     assert yarn.run(RESUME).graph.savepoint_path == third.directory
 
 
-def test_jobs_with_one_name_do_not_block_each_other_while_they_run(yarn: Yarn) -> None:
+def test_running_jobs_with_the_same_name_do_not_block_each_other(yarn: Yarn) -> None:
     jobs = [yarn.run().checkpoint() for _ in range(2)]
     for job in jobs:
         job.lose()
@@ -159,7 +159,7 @@ def test_jobs_with_one_name_do_not_block_each_other_while_they_run(yarn: Yarn) -
     assert yarn.run(RESUME).graph.savepoint_path == jobs[1].directory
 
 
-def test_job_without_state_blocks_nothing_and_is_forgotten(yarn: Yarn) -> None:
+def test_job_without_state_blocks_nothing_and_its_record_is_removed(yarn: Yarn) -> None:
     yarn.run().lose()
     shutil.rmtree(yarn.run().checkpoint().lose().directory)
     assert [yarn.run().graph.job_id] == [record.job_id for record in yarn.records.read()]

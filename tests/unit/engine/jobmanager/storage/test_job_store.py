@@ -26,7 +26,7 @@ def leader(directory: Path) -> JobStore:
     return store
 
 
-def test_the_next_leader_finds_a_job_as_it_was(tmp_path: Path) -> None:
+def test_next_leader_recovers_latest_graph_restarts_and_blobs(tmp_path: Path) -> None:
     first = leader(tmp_path)
     job = graph("source*2 -HASH-> sum*2")
     first.keep(job, BLOBS)
@@ -40,7 +40,7 @@ def test_the_next_leader_finds_a_job_as_it_was(tmp_path: Path) -> None:
     assert [one.name for one in (tmp_path / "jobs" / JOB).glob("graph-*")] == ["graph-4"]
 
 
-def test_a_job_of_the_first_release_is_read(tmp_path: Path) -> None:
+def test_job_store_reads_version_1_format(tmp_path: Path) -> None:
     store = leader(tmp_path)
     store.keep(graph("source"), BLOBS)
     data = graph("source").SerializeToString()
@@ -50,7 +50,7 @@ def test_a_job_of_the_first_release_is_read(tmp_path: Path) -> None:
     assert (found.graph, found.past) == (graph("source"), NO_PAST)
 
 
-def test_how_a_job_ended_is_kept_until_it_is_forgotten(tmp_path: Path) -> None:
+def test_job_result_is_retained_until_job_is_removed(tmp_path: Path) -> None:
     store = leader(tmp_path)
     store.keep(graph("source"), BLOBS)
     end = JobEnd(JobStatus.FAILED, 5, 7, failure("ValueError", "bad", task="Map (1/2)"))
@@ -61,7 +61,7 @@ def test_how_a_job_ended_is_kept_until_it_is_forgotten(tmp_path: Path) -> None:
     assert leader(tmp_path).job_ids() == []
 
 
-def test_a_deposed_leader_is_told_so(tmp_path: Path) -> None:
+def test_deposed_leader_cannot_modify_store(tmp_path: Path) -> None:
     first = leader(tmp_path)
     first.keep(graph("source"), BLOBS)
     second = leader(tmp_path)
@@ -83,7 +83,9 @@ def test_a_deposed_leader_is_told_so(tmp_path: Path) -> None:
         ("end", b"{}", "how it ended cannot be read: 'failure'"),
     ],
 )
-def test_a_damaged_job_is_named(name: str, content: bytes | None, why: str, tmp_path: Path) -> None:
+def test_corrupt_job_error_reports_path_and_reason(
+    name: str, content: bytes | None, why: str, tmp_path: Path
+) -> None:
     store = leader(tmp_path)
     store.keep(graph("source"), BLOBS)
     path = tmp_path / "jobs" / JOB / name
@@ -94,7 +96,7 @@ def test_a_damaged_job_is_named(name: str, content: bytes | None, why: str, tmp_
     assert caught.value.detail == why
 
 
-def test_what_is_no_job_is_named(tmp_path: Path) -> None:
+def test_reading_directory_without_job_raises_state_error(tmp_path: Path) -> None:
     store = leader(tmp_path)
     (tmp_path / "jobs" / "something").mkdir()
     with pytest.raises(StateError, match="something cannot be read") as caught:
@@ -102,7 +104,7 @@ def test_what_is_no_job_is_named(tmp_path: Path) -> None:
     assert caught.value.detail == "no job is in it"
 
 
-def test_damaged_blobs_are_named(tmp_path: Path) -> None:
+def test_corrupt_blobs_raise_state_error(tmp_path: Path) -> None:
     store = leader(tmp_path)
     store.keep(graph("source"), BLOBS)
     path = tmp_path / "jobs" / JOB / "blobs.zip"

@@ -40,7 +40,7 @@ class Sums:
         return self.borrowed.arrays.running(groups, [values])[0]
 
 
-def test_a_sum_is_here_or_in_the_table() -> None:
+def test_sum_is_stored_in_either_arrays_or_state_table() -> None:
     table = MemoryTable("sums", "value")
     table.put("a", 100)
     table.put("z", 7)
@@ -59,7 +59,7 @@ def test_a_sum_is_here_or_in_the_table() -> None:
     assert list(zip(keys, map(table.get, keys), strict=True)) == [("a", 104), ("b", 3), ("z", 8)]
 
 
-def test_many_keys_of_several_columns() -> None:
+def test_running_sums_support_many_composite_keys() -> None:
     rng = random.Random(1)
     table = MemoryTable("sums", "value")
     sums, expected = Sums(table), dict[tuple[str, int], int]()
@@ -78,7 +78,7 @@ def test_many_keys_of_several_columns() -> None:
     assert table.entries == expected
 
 
-def test_numbers_of_exchanges_stand_for_keys() -> None:
+def test_running_sums_use_key_ids_from_partitioner() -> None:
     rng = random.Random(3)
     sums, expected = Sums(MemoryTable("sums", "value")), dict[str, int]()
     type_info = Types.ROW_NAMED(["k", "v"], [Types.STRING(), Types.LONG()])
@@ -109,7 +109,7 @@ def test_numbers_of_exchanges_stand_for_keys() -> None:
     assert seen > 5000
 
 
-def test_what_it_leaves_to_others() -> None:
+def test_arrays_reject_unsupported_key_and_state_types() -> None:
     table = MemoryTable("sums", "value")
     table.put("a", 1.5)
     assert Sums(table).running([pa.array(["a"])], np.array([1])) is None
@@ -120,6 +120,6 @@ def test_what_it_leaves_to_others() -> None:
 
 
 @pytest.mark.parametrize("distinct", [3, 1 << 16, 1 << 20])
-def test_stable_order(distinct: int) -> None:
+def test_stable_order_matches_stable_argsort(distinct: int) -> None:
     codes = np.random.default_rng(1).integers(0, distinct, 5000).astype(np.int32)
     assert stable_order(codes, distinct).tolist() == np.argsort(codes, kind="stable").tolist()

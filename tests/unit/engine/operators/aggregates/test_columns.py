@@ -44,14 +44,14 @@ def answer(aggregates, keys, face: str, batch_mode: bool) -> list:
 
 @pytest.mark.parametrize("keys", [(0,), (0, 1)])
 @pytest.mark.parametrize("aggregates", SEVERAL, ids=str)
-def test_several_running_aggregates_are_the_same_on_both_faces(aggregates, keys) -> None:
+def test_multiple_running_aggregates_match_for_rows_and_columns(aggregates, keys) -> None:
     by_rows = answer(aggregates, keys, "rows", False)
     assert answer(aggregates, keys, "columns", False) == by_rows and len(by_rows) == 7010
 
 
 @pytest.mark.parametrize("keys", [(0,), (0, 1)])
 @pytest.mark.parametrize("aggregates", SEVERAL + SINGLE, ids=str)
-def test_final_aggregates_are_the_same_on_both_faces(aggregates, keys) -> None:
+def test_final_aggregates_match_for_rows_and_columns(aggregates, keys) -> None:
     by_rows = answer(aggregates, keys, "rows", True)
     assert sorted(answer(aggregates, keys, "columns", True)) == sorted(by_rows)
     assert len(by_rows) == (4 if len(keys) == 1 else 12)
@@ -59,7 +59,7 @@ def test_final_aggregates_are_the_same_on_both_faces(aggregates, keys) -> None:
 
 @pytest.mark.parametrize("keys", [300, 5000])
 @pytest.mark.parametrize("kinds", [["sum"], ["min"], ["avg"], ["count"], ["max", "avg"]], ids=str)
-def test_many_keys_some_with_many_records(kinds, keys) -> None:
+def test_aggregates_of_skewed_keys_match_for_rows_and_columns(kinds, keys) -> None:
     """Results are bit-identical whether keys are aggregated one at a time or together.
 
     The engine aggregates key by key if there are few keys, and across keys if there are many.
@@ -87,7 +87,7 @@ def test_many_keys_some_with_many_records(kinds, keys) -> None:
 
 
 @pytest.mark.parametrize("backend", ["hashmap", "rocksdb"])
-def test_state_on_disk_is_in_arrays_up_to_a_limit(backend, monkeypatch) -> None:
+def test_keys_in_arrays_are_limited_only_with_disk_backend(backend, monkeypatch) -> None:
     monkeypatch.setattr(running, "ARRAY_KEYS_MAX", 2000)
     rng, sums, expected, most = random.Random(5), dict[int, int](), [], 0
     kind = Types.TUPLE([Types.LONG(), Types.LONG()])
@@ -111,7 +111,7 @@ def aggregate(kind: str, field: int | None) -> Aggregate:
     return aggregate_of(FieldAggregate(kind=kind, field=field))
 
 
-def test_columns_that_only_rows_can_aggregate() -> None:
+def test_field_columns_returns_none_for_columns_that_cannot_be_vectorized() -> None:
     batch = RecordBatch.from_rows([("a", 1, 2, float("nan"))], type_info=KIND).columns()
     assert field_columns([aggregate("sum", 3)], batch) is None
     assert field_columns([aggregate("sum", 0)], batch) is None
@@ -120,7 +120,7 @@ def test_columns_that_only_rows_can_aggregate() -> None:
 
 
 @pytest.mark.parametrize("width", [1, 2])
-def test_sums_in_arrays_are_in_snapshots(width: int) -> None:
+def test_snapshots_include_sums_stored_in_arrays(width: int) -> None:
     """Mix large columnar batches with small batches, and restore a snapshot after each."""
     kind = Types.TUPLE([Types.STRING()] * width + [Types.LONG()])
     rng, expected, sums = random.Random(width), [], dict[tuple, int]()

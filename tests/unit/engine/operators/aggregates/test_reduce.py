@@ -18,7 +18,7 @@ from flowyarn.testing import OperatorHarness, Script, check_operator
     records=st.lists(st.tuples(st.sampled_from("abc"), st.integers(-9, 9)), max_size=40),
     seed=st.integers(0, 1000),
 )
-def test_a_running_reduce_survives_cuts_and_restores(records, seed) -> None:
+def test_running_reduce_is_unaffected_by_batching_and_restores(records, seed) -> None:
     made = Script()
     for index, record in enumerate(records):
         made.record(record, index * 10 if index % 2 else None)
@@ -39,7 +39,7 @@ def test_a_running_reduce_survives_cuts_and_restores(records, seed) -> None:
     assert [e.value for e in emitted if e.kind == "record"] == expected
 
 
-def test_a_function_that_changes_its_argument_does_not_change_what_was_emitted() -> None:
+def test_reduce_function_mutating_argument_does_not_change_emitted_records() -> None:
     def add(a: Row, b: Row) -> Row:
         a[1] += b[1]
         return a
@@ -50,7 +50,7 @@ def test_a_function_that_changes_its_argument_does_not_change_what_was_emitted()
         assert [row[1] for row in harness.records] == [1, 3, 6, 10]
 
 
-def test_rows_made_without_names_get_those_of_the_stream() -> None:
+def test_unnamed_result_rows_get_field_names_of_stream() -> None:
     """The function can read its own results by field name, regardless of batching."""
     kind = Types.ROW_NAMED(["id", "total"], [Types.STRING(), Types.LONG()])
     records = [Row(id="ab"[index % 2], total=1) for index in range(9)]
@@ -67,7 +67,7 @@ def test_rows_made_without_names_get_those_of_the_stream() -> None:
     assert emitted[-2].value == Row(id="a", total=5)
 
 
-def test_batch_mode_gives_final_values_only() -> None:
+def test_reduce_emits_only_final_values_in_batch_mode() -> None:
     with OperatorHarness(
         ReduceSpec(function=lambda a, b: (a[0], a[1] + b[1])), keys=(lambda r: r[0],), batch=True
     ) as harness:
@@ -86,7 +86,7 @@ def test_batch_mode_gives_final_values_only() -> None:
     ],
 )
 @pytest.mark.parametrize("batches", [1, 3])
-def test_nan_is_one_key_wherever_it_stands(keys, batches) -> None:
+def test_nan_keys_are_equal_in_mixed_and_nested_keys(keys, batches) -> None:
     spec = ReduceSpec(function=lambda a, b: (a[0], a[1] + b[1]))
     harness = OperatorHarness(spec, keys=(lambda record: record[0],)).open()
     expected: dict[str, int] = {}
@@ -101,7 +101,7 @@ def test_nan_is_one_key_wherever_it_stands(keys, batches) -> None:
     assert found == expected
 
 
-def test_what_earlier_records_made_leaves_before_a_failure() -> None:
+def test_reduce_emits_earlier_results_before_failure() -> None:
     harness = OperatorHarness(
         ReduceSpec(function=lambda a, b: (a[0], a[1] // b[1])), keys=(FieldKey((0,)),)
     ).open()
@@ -110,7 +110,7 @@ def test_what_earlier_records_made_leaves_before_a_failure() -> None:
     assert harness.records == [("a", 8), ("a", 4), ("b", 1)]
 
 
-def test_a_key_function_fails_in_its_own_words() -> None:
+def test_key_selector_error_propagates_unwrapped() -> None:
     with OperatorHarness(ReduceSpec(function=max), keys=(lambda r: r[0],)) as harness:
         harness.process_elements(("a", 1), ("a", 2))
         with pytest.raises(IndexError) as raised:

@@ -79,7 +79,7 @@ def running(records: list[tuple[str, int]]) -> Iterator[tuple[str, list[int]]]:
 @pytest.mark.parametrize("kinds", [("sum",), ("min",), ("max",), KINDS], ids=str)
 @settings(max_examples=60)
 @given(given=extremes(), seed=st.integers(0, 999))
-def test_running_aggregates(kinds, given, seed) -> None:
+def test_running_aggregates_handle_integer_limits(kinds, given, seed) -> None:
     bits, records = given
     spec = AggregateSpec(aggregates=tuple(FieldAggregate(kind=one, field=1) for one in kinds))
     emitted = check_operator(
@@ -96,7 +96,7 @@ def test_running_aggregates(kinds, given, seed) -> None:
 @pytest.mark.parametrize("kinds", [("sum",), ("avg",), KINDS], ids=str)
 @settings(max_examples=40)
 @given(given=extremes(), seed=st.integers(0, 999))
-def test_final_aggregates(kinds, given, seed) -> None:
+def test_final_aggregates_handle_integer_limits(kinds, given, seed) -> None:
     bits, records = given
     spec = AggregateSpec(aggregates=tuple(FieldAggregate(kind=one, field=1) for one in kinds))
     kind_of_records = Types.TUPLE([Types.STRING(), INTEGERS[bits]])
@@ -133,7 +133,7 @@ WINDOWS = {
 @settings(max_examples=25)
 @given(given=extremes(), seed=st.integers(0, 999))
 @pytest.mark.slow
-def test_windows(windows, kinds, given, seed) -> None:
+def test_window_aggregates_handle_integer_limits(windows, kinds, given, seed) -> None:
     """All records fall into one window (two if sliding) and are interleaved with watermarks."""
     bits, records = given
     spec = WindowSpec(
@@ -161,7 +161,7 @@ def test_windows(windows, kinds, given, seed) -> None:
     assert len(found) == len(results) * (2 if windows == "sliding" else 1)
 
 
-def test_integers_of_no_declared_type_have_no_limit() -> None:
+def test_sums_of_untyped_integers_do_not_overflow() -> None:
     records = [("a", 2**63 - 1)] * 5
     spec = AggregateSpec(aggregates=(FieldAggregate(kind="sum", field=1),))
     with OperatorHarness(spec, keys=(KEY,)) as harness:
@@ -194,7 +194,7 @@ def faces(spec: Any, rows: list[Any], kind: Any, key: Any = KEY) -> list[list[An
 
 
 @pytest.mark.parametrize("aggregates", [("sum",), ("avg",), KINDS], ids=str)
-def test_floats_of_32_bits(aggregates) -> None:
+def test_float32_aggregates_match_for_rows_and_columns(aggregates) -> None:
     rng = random.Random(3)
     kind = Types.TUPLE([Types.STRING(), Types.FLOAT()])
     rows = [(rng.choice("ab"), array("f", [rng.random() * 1e6])[0]) for _ in range(300)]
@@ -210,7 +210,7 @@ def test_floats_of_32_bits(aggregates) -> None:
             assert all(array("f", [value])[0] == value for _, value in first)
 
 
-def test_results_say_their_type_on_both_faces() -> None:
+def test_result_batches_have_same_type_info_for_rows_and_columns() -> None:
     """Downstream sums need the type to wrap around consistently, regardless of batch size."""
     kind = Types.ROW_NAMED(["word", "n"], [Types.STRING(), Types.INT()])
     several = Types.TUPLE([Types.STRING(), Types.INT(), Types.DOUBLE(), Types.LONG()])
@@ -238,7 +238,7 @@ def test_results_say_their_type_on_both_faces() -> None:
                 assert {one.type_info for one in emitted} == {made}, (spec, face)
 
 
-def test_unsigned_columns_are_of_the_next_larger_type() -> None:
+def test_unsigned_columns_widen_to_next_larger_type() -> None:
     """Flink has no unsigned integers, so a uint8 column is treated as SHORT."""
     kind = Types.TUPLE([Types.STRING(), Types.SHORT()])
     spec = AggregateSpec(aggregates=(FieldAggregate(kind="sum", field=1),))
@@ -249,7 +249,7 @@ def test_unsigned_columns_are_of_the_next_larger_type() -> None:
 
 
 @pytest.mark.parametrize("kind", ["min", "max", "avg", "sum"])
-def test_unsigned_columns_of_64_bits(kind) -> None:
+def test_aggregates_support_uint64_columns(kind) -> None:
     types = Types.TUPLE([Types.STRING(), Types.LONG()])
     spec = AggregateSpec(
         aggregates=(FieldAggregate(kind=kind, field=1), FieldAggregate(kind="count", field=None))
@@ -263,7 +263,7 @@ def test_unsigned_columns_of_64_bits(kind) -> None:
 
 
 @pytest.mark.parametrize("batch_mode", [False, True])
-def test_counts_of_a_key_of_several_fields_are_as_other_aggregates(batch_mode) -> None:
+def test_count_with_composite_key_emits_flattened_key_fields(batch_mode) -> None:
     spec = AggregateSpec(aggregates=(FieldAggregate(kind="count", field=None),))
     with OperatorHarness(spec, keys=(FieldKey((0, 1)),), batch=batch_mode) as harness:
         harness.process_elements(("a", 1, 5.0), ("a", 1, 6.0))
@@ -273,7 +273,7 @@ def test_counts_of_a_key_of_several_fields_are_as_other_aggregates(batch_mode) -
 
 @pytest.mark.parametrize("windows", [None, "tumbling", "session"])
 @pytest.mark.parametrize("kind", ["sum", "max", "avg", "min_by"])
-def test_a_record_without_a_number_is_named(windows, kind) -> None:
+def test_error_for_none_value_names_aggregate_and_record(windows, kind) -> None:
     fields = (FieldAggregate(kind=kind, field=1),)
     spec = WindowSpec(**WINDOWS[windows], aggregation=fields) if windows else None
     with OperatorHarness(spec or AggregateSpec(aggregates=fields), keys=(KEY,)) as harness:
@@ -299,7 +299,7 @@ VALUES: dict[str, tuple[Any, list[Any]]] = {
 @pytest.mark.parametrize("windows", [None, "tumbling", "session"])
 @settings(max_examples=40)
 @given(data=st.data())
-def test_keys_and_values_of_all_types_are_the_same_on_both_faces(windows, data) -> None:
+def test_aggregates_match_for_rows_and_columns_across_key_and_value_types(windows, data) -> None:
     key, value = (data.draw(st.sampled_from(list(VALUES))) for _ in range(2))
     kinds = ["min", "max", "count", "min_by", "max_by"]
     if value not in ("string", "boolean", "date"):

@@ -60,7 +60,7 @@ def expected(kind: str, field: int, records: list[tuple]) -> list[tuple]:
     seed=st.integers(0, 1000),
     tiny=st.booleans(),
 )
-def test_aggregates_are_flinks_on_both_faces(records, kind, field, seed, tiny) -> None:
+def test_aggregates_match_flink_for_rows_and_columns(records, kind, field, seed, tiny) -> None:
     made = Script()
     for index, record in enumerate(records):
         made.record(record, index)
@@ -83,7 +83,7 @@ def test_aggregates_are_flinks_on_both_faces(records, kind, field, seed, tiny) -
 @pytest.mark.parametrize("kind", ["sum", "min", "max"])
 @pytest.mark.parametrize("field", [1, 2])
 @pytest.mark.parametrize("others", [False, True])
-def test_large_columns_give_what_rows_give_to_the_last_bit(kind, field, others) -> None:
+def test_large_columnar_batches_match_row_results_exactly(kind, field, others) -> None:
     rng = random.Random(7)
     rows = [
         (rng.choice("abcdefgh") * rng.randrange(1, 3), rng.randrange(-9, 9), rng.random() * 1e3)
@@ -108,7 +108,7 @@ def test_large_columns_give_what_rows_give_to_the_last_bit(kind, field, others) 
         assert answers[0] == expected(kind, field, rows)
 
 
-def test_several_keys_and_integers_that_wrap() -> None:
+def test_long_sum_wraps_around_with_composite_key() -> None:
     kind = Types.TUPLE([Types.STRING(), Types.INT(), Types.LONG()])
     rows = [("a", i % 2, 2**62) for i in range(4)] * 600
     with OperatorHarness(spec(("sum", 2)), keys=(FieldKey((0, 1)),)) as harness:
@@ -124,7 +124,7 @@ def test_several_keys_and_integers_that_wrap() -> None:
         ]
 
 
-def test_several_aggregates_at_once() -> None:
+def test_multiple_aggregates_are_emitted_in_one_tuple() -> None:
     aggregates = spec(("sum", 1), ("count", None), ("avg", 1), ("min", 2), ("max", 2))
     with OperatorHarness(aggregates, keys=(FieldKey((0,)),)) as harness:
         harness.process_elements(("a", 1, 5.0), ("a", 4, 3.0), ("b", 7, 1.0))
@@ -135,20 +135,20 @@ def test_several_aggregates_at_once() -> None:
         ]
 
 
-def test_rows_by_name_keep_their_names() -> None:
+def test_aggregate_by_field_name_preserves_row_field_names() -> None:
     with OperatorHarness(spec(("sum", "n")), keys=(FieldKey(("word",)),)) as harness:
         harness.process_elements(Row(word="a", n=1), Row(word="a", n=2))
         assert harness.records == [Row(word="a", n=1), Row(word="a", n=3)]
         assert harness.records[1]._fields == ["word", "n"]
 
 
-def test_plain_values_and_callable_keys() -> None:
+def test_sum_supports_scalar_records_and_callable_keys() -> None:
     with OperatorHarness(spec(("sum", None)), keys=(lambda x: x % 2,)) as harness:
         harness.process_elements(1, 2, 3, 4)
         assert harness.records == [1, 2, 4, 6]
 
 
-def test_the_first_or_the_last_among_equals() -> None:
+def test_max_by_breaks_ties_with_first_or_last_record() -> None:
     for first, answer in ((True, "x"), (False, "y")):
         one = AggregateSpec(aggregates=(FieldAggregate(kind="max_by", field=1, first=first),))
         with OperatorHarness(one, keys=(FieldKey((0,)),)) as harness:
@@ -157,7 +157,7 @@ def test_the_first_or_the_last_among_equals() -> None:
 
 
 @pytest.mark.parametrize("face", ["rows", "columns"])
-def test_batch_mode_gives_final_records(face) -> None:
+def test_aggregates_emit_only_final_records_in_batch_mode(face) -> None:
     for aggregate, answer in (
         (("sum", 1), [("a", 4, 1.0), ("b", 2, 2.0)]),
         (("max_by", 1), [("a", 3, 3.0), ("b", 2, 2.0)]),
@@ -175,7 +175,7 @@ def test_batch_mode_gives_final_records(face) -> None:
             assert sorted(harness.records) == answer
 
 
-def test_a_field_that_is_no_number_is_named() -> None:
+def test_error_for_non_numeric_field_names_aggregate() -> None:
     harness = OperatorHarness(spec(("sum", 1)), keys=(FieldKey((0,)),)).open()
     with pytest.raises(ProgramError, match="sum"):
         harness.process_elements(("a", 1), ("a", None))
@@ -192,7 +192,9 @@ def test_a_field_that_is_no_number_is_named() -> None:
     ],
     ids=lambda one: str(one)[:20],
 )
-def test_what_columns_hold_in_another_form(kind: Any, values: list[Any], count: int) -> None:
+def test_aggregates_support_types_with_different_columnar_encoding(
+    kind: Any, values: list[Any], count: int
+) -> None:
     """Use the type in the key and in a field copied from the first record.
 
     A columnar batch is followed by a row batch.
@@ -211,7 +213,9 @@ def test_what_columns_hold_in_another_form(kind: Any, values: list[Any], count: 
 
 
 @pytest.mark.parametrize("batch_mode", [False, True])
-def test_whole_records_among_several_aggregates(batch_mode, monkeypatch) -> None:
+def test_min_by_and_max_by_emit_whole_records_among_multiple_aggregates(
+    batch_mode, monkeypatch
+) -> None:
     monkeypatch.setattr(running, "COLUMN_ROWS_MIN", 2)
     records = [("a", 5, 1.0), ("a", 7, 2.0), ("a", 6, 3.0), ("b", 1, 4.0)]
     results = [

@@ -35,7 +35,7 @@ def waiting(function, ordered=True, room=None, **more) -> OperatorHarness:
 @given(
     values=st.lists(st.integers(1, 50), max_size=20), seed=st.integers(0, 99), ordered=st.booleans()
 )
-def test_results_come_in_order_or_at_least_between_their_watermarks(values, seed, ordered) -> None:
+def test_results_are_ordered_or_stay_between_watermarks(values, seed, ordered) -> None:
     made = Script()
     for index, value in enumerate(values):
         made.record(value, index * 10)
@@ -66,7 +66,7 @@ def test_results_come_in_order_or_at_least_between_their_watermarks(values, seed
     assert emitted[-1].value == MAX_WATERMARK
 
 
-def test_what_is_in_flight_is_asked_for_again_after_a_restore() -> None:
+def test_in_flight_requests_are_reissued_after_restore() -> None:
     async def forever(value):
         await asyncio.sleep(3600)
 
@@ -84,7 +84,7 @@ def test_what_is_in_flight_is_asked_for_again_after_a_restore() -> None:
     ]
 
 
-def test_barriers_pass_while_the_outside_is_slow() -> None:
+def test_pending_requests_do_not_block_checkpoint_barriers() -> None:
     async def forever(value):
         await asyncio.sleep(3600)
 
@@ -106,7 +106,7 @@ def test_barriers_pass_while_the_outside_is_slow() -> None:
     assert other.records == [1, -1, 2, -2, 4, -4] and other.watermarks == [MAX_WATERMARK]
 
 
-def test_a_function_that_fails_or_is_late_fails_the_job() -> None:
+def test_error_timeout_or_invalid_result_fails_job() -> None:
     async def fail(value):
         raise ValueError("mine")
 
@@ -140,7 +140,7 @@ def test_a_function_that_fails_or_is_late_fails_the_job() -> None:
         harness.end_input()
 
 
-def test_a_timeout_of_the_functions_own_is_an_error_as_any() -> None:
+def test_timeout_error_raised_by_function_does_not_call_timeout_method() -> None:
     class Own:
         async def async_invoke(self, value):
             raise TimeoutError("of the database")
@@ -154,7 +154,7 @@ def test_a_timeout_of_the_functions_own_is_an_error_as_any() -> None:
         harness.end_input()
 
 
-def test_a_timeout_method_and_retries() -> None:
+def test_timeout_method_and_retry_strategy_produce_results() -> None:
     class Late:
         async def async_invoke(self, value):
             await asyncio.sleep(3600)

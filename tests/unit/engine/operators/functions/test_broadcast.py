@@ -36,7 +36,7 @@ class Keyed(KeyedBroadcastProcessFunction):
     steps=st.lists(st.tuples(st.booleans(), st.sampled_from("ab"), st.integers(0, 9)), max_size=20),
     seed=st.integers(0, 500),
 )
-def test_both_sides_share_broadcast_state(steps, seed) -> None:
+def test_both_inputs_share_broadcast_state(steps, seed) -> None:
     made = Script()
     for index, (rule, key, value) in enumerate(steps):
         made.record((key, value), None, 1 if rule else 0)
@@ -52,7 +52,7 @@ def test_both_sides_share_broadcast_state(steps, seed) -> None:
     )
 
 
-def test_one_subtask_writes_broadcast_state_unless_it_may_have_ended() -> None:
+def test_only_first_subtask_snapshots_broadcast_state_until_inputs_end() -> None:
     def written(harness):
         pieces = harness.snapshot().get("0" * 32, [])
         return [piece.entries for piece in pieces if piece.state.distribution == "broadcast"]
@@ -69,7 +69,7 @@ def test_one_subtask_writes_broadcast_state_unless_it_may_have_ended() -> None:
             assert written(harness) == [2]
 
 
-def test_without_key_and_read_only() -> None:
+def test_non_keyed_input_has_read_only_broadcast_state() -> None:
     class Plain(BroadcastProcessFunction):
         def process_element(self, value, ctx):
             state = ctx.get_broadcast_state(RULES)
@@ -88,7 +88,7 @@ def test_without_key_and_read_only() -> None:
         assert harness.records == [("a", None, -(2**63)), ("b", 5, 7)]
 
 
-def test_an_undeclared_descriptor_is_refused() -> None:
+def test_undeclared_state_descriptor_is_rejected() -> None:
     class Wrong(BroadcastProcessFunction):
         def process_element(self, value, ctx):
             yield value
@@ -101,7 +101,7 @@ def test_an_undeclared_descriptor_is_refused() -> None:
         harness.process_element(1, input=1)
 
 
-def test_the_broadcast_side_reaches_the_state_of_every_key() -> None:
+def test_apply_to_keyed_state_visits_every_key() -> None:
     count = ValueStateDescriptor("n", Types.LONG())
 
     class Reset(Keyed):
@@ -133,7 +133,7 @@ def test_the_broadcast_side_reaches_the_state_of_every_key() -> None:
         ]
 
 
-def test_the_broadcast_side_has_no_current_key() -> None:
+def test_broadcast_input_has_no_current_key() -> None:
     class Wrong(Keyed):
         def process_broadcast_element(self, value, ctx):
             yield self.count.value()

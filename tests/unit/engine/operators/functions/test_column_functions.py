@@ -68,7 +68,7 @@ MAPS = [
 @pytest.mark.parametrize("index", range(len(MAPS)), ids=[f"map {i}" for i in range(len(MAPS))])
 @settings(max_examples=20, deadline=None)
 @given(records=readings, seed=st.integers(0, 500))
-def test_map_on_columns(index: int, records: list, seed: int) -> None:
+def test_vectorized_map_matches_row_results(index: int, records: list, seed: int) -> None:
     check_operator(
         lambda room: OperatorHarness(MapSpec(function=MAPS[index]), room=room),
         script(records),
@@ -80,7 +80,7 @@ def test_map_on_columns(index: int, records: list, seed: int) -> None:
 
 @settings(max_examples=40, deadline=None)
 @given(records=readings, seed=st.integers(0, 500))
-def test_filter_on_columns(records: list, seed: int) -> None:
+def test_vectorized_filter_matches_row_results(records: list, seed: int) -> None:
     check_operator(
         lambda room: OperatorHarness(
             FilterSpec(function=lambda r: r[2] > 0.5 or not r[1]), room=room
@@ -120,7 +120,7 @@ lines = st.lists(
 @pytest.mark.parametrize("index", range(len(FLAT_MAPS)), ids=[f"flat_map {i}" for i in range(6)])
 @settings(max_examples=30, deadline=None)
 @given(lines=lines, seed=st.integers(0, 500))
-def test_flat_map_on_columns(index: int, lines: list, seed: int) -> None:
+def test_vectorized_flat_map_matches_row_results(index: int, lines: list, seed: int) -> None:
     check_operator(
         lambda room: OperatorHarness(FlatMapSpec(function=FLAT_MAPS[index]), room=room),
         script(lines),
@@ -143,7 +143,7 @@ REDUCES = [
 @pytest.mark.parametrize("index", range(len(REDUCES)), ids=[f"reduce {i}" for i in range(6)])
 @settings(max_examples=30, deadline=None)
 @given(records=readings, seed=st.integers(0, 500))
-def test_reduce_on_columns(index: int, records: list, seed: int) -> None:
+def test_vectorized_reduce_matches_row_results(index: int, records: list, seed: int) -> None:
     """Alternate row and columnar batches, with snapshots between batches."""
     check_operator(
         lambda room: OperatorHarness(
@@ -168,7 +168,7 @@ counts = st.lists(
 
 @settings(max_examples=60, deadline=None)
 @given(records=counts, seed=st.integers(0, 500))
-def test_sums_of_integers_on_columns(records: list, seed: int) -> None:
+def test_vectorized_integer_sums_match_row_results(records: list, seed: int) -> None:
     check_operator(
         lambda room: OperatorHarness(
             ReduceSpec(function=lambda a, b: (a[0], a[1] + b[1], b[2] + a[2])),
@@ -214,20 +214,20 @@ def columns(harness: OperatorHarness, records: list, kind=READING) -> list:
     return harness.records
 
 
-def test_fields_of_rows_are_taken_by_name(counted: list[int]) -> None:
+def test_vectorized_map_reads_row_fields_by_name(counted: list[int]) -> None:
     rows = [Row(id="a", ts=1, temp=2.0), Row(id="b", ts=2, temp=3.0)]
     harness = OperatorHarness(MapSpec(function=lambda r: (r.id, r["ts"] * 2, r[2])))
     assert columns(harness, rows, ROW) == [("a", 2, 2.0), ("b", 4, 3.0)]
     assert counted == [2]
 
 
-def test_rows_are_made_with_their_names(counted: list[int]) -> None:
+def test_vectorized_map_creates_rows_with_field_names(counted: list[int]) -> None:
     harness = OperatorHarness(MapSpec(function=lambda r: Row(temp=r[2], id=r[0])))
     assert columns(harness, [("a", 1, 2.0)]) == [Row(temp=2.0, id="a")]
     assert counted == [1]
 
 
-def test_rows_of_other_names_than_declared_are_put_in_order(counted: list[int]) -> None:
+def test_row_fields_are_reordered_to_match_declared_type(counted: list[int]) -> None:
     declared = Types.ROW_NAMED(["id", "temp"], [Types.STRING(), Types.DOUBLE()])
     specs = MapSpec(function=lambda r: Row(temp=r[2], id=r[0]))
     harness = OperatorHarness(specs, output_type=declared, convert_output=True)
@@ -236,7 +236,7 @@ def test_rows_of_other_names_than_declared_are_put_in_order(counted: list[int]) 
     assert counted == [0]
 
 
-def test_what_is_called_row_may_be_something_else(counted: list[int]) -> None:
+def test_function_with_shadowed_row_name_is_not_vectorized(counted: list[int]) -> None:
     def of(Row):
         return lambda r: Row(id=r[0])
 
@@ -245,14 +245,14 @@ def test_what_is_called_row_may_be_something_else(counted: list[int]) -> None:
     assert counted == [0]
 
 
-def test_a_function_with_effects_is_called(counted: list[int]) -> None:
+def test_function_with_side_effects_is_not_vectorized(counted: list[int]) -> None:
     seen = []
     harness = OperatorHarness(MapSpec(function=lambda r: seen.append(r[0]) or r[0]))
     assert columns(harness, [("a", 1, 1.0)]) == ["a"]
     assert counted == []
 
 
-def test_functions_that_are_objects_are_called(counted: list[int]) -> None:
+def test_map_function_object_is_not_vectorized(counted: list[int]) -> None:
     class First(MapFunction):
         def map(self, value):
             return value[0]
@@ -261,21 +261,21 @@ def test_functions_that_are_objects_are_called(counted: list[int]) -> None:
     assert counted == []
 
 
-def test_an_error_is_that_of_the_function_and_its_record() -> None:
+def test_vectorized_map_raises_original_error_at_failing_record() -> None:
     harness = OperatorHarness(MapSpec(function=lambda r: 10 // r[1]))
     with pytest.raises(ZeroDivisionError):
         columns(harness, [("a", 5, 1.0), ("b", 0, 1.0), ("c", 1, 1.0)])
     assert harness.records == [2]
 
 
-def test_one_option_turns_it_off(counted: list[int]) -> None:
+def test_option_disables_vectorization(counted: list[int]) -> None:
     off = {"python.vectorization.enabled": "false"}
     harness = OperatorHarness(MapSpec(function=lambda r: r[1] + 1), configuration=off)
     assert columns(harness, [("a", 1, 1.0)]) == [2]
     assert counted == []
 
 
-def test_whoever_debugs_sees_every_call(counted: list[int]) -> None:
+def test_active_tracer_disables_vectorization(counted: list[int]) -> None:
 
     harness = OperatorHarness(MapSpec(function=lambda r: r[1] + 1))
     before = sys.gettrace()
@@ -287,7 +287,9 @@ def test_whoever_debugs_sees_every_call(counted: list[int]) -> None:
     assert counted == [0]
 
 
-def test_reduce_keeps_to_columns_and_gives_its_state_back(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_reduce_shares_state_between_columnar_and_row_batches(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
     made = []
     reduced = reduce_columns.ColumnReduce.reduced
 

@@ -69,7 +69,9 @@ SPECS = [
 
 @pytest.mark.parametrize("timed", [False, True], ids=["untimed", "timed"])
 @pytest.mark.parametrize("spec", SPECS, ids=lambda spec: type(spec).__name__)
-def test_the_others_are_there(spec: OperatorSpec, timed: bool) -> None:
+def test_failing_records_are_dead_lettered_and_others_are_emitted(
+    spec: OperatorSpec, timed: bool
+) -> None:
     inputs = 2 if type(spec).__name__.startswith("Co") else 1
     options = {"task.dead-letter.max-records": "10"}
     with OperatorHarness(spec, keys=(None,) * inputs, configuration=options) as harness:

@@ -28,21 +28,21 @@ class Second(KeySelector):
         (lambda row: [row[0], [row[1]]], [(1, ("a",)), (2, ("b",))]),
     ],
 )
-def test_keys_of_a_batch(key, expected) -> None:
+def test_key_reader_extracts_keys_of_batch(key, expected) -> None:
     assert key_reader(key)(RecordBatch.from_rows([(1, "a"), (2, "b")])) == expected
 
 
-def test_shipped_keys_are_used() -> None:
+def test_key_reader_uses_keys_attached_to_batch() -> None:
     batch = RecordBatch.from_rows([(1, "a")], keys=["shipped"])
     assert key_reader(FieldKey((0,)))(batch) == ["shipped"]
 
 
-def test_a_key_that_cannot_be_one_is_named() -> None:
+def test_error_for_invalid_key_names_its_type() -> None:
     with pytest.raises(ProgramError, match="dict"):
         key_reader(lambda row: {})(RecordBatch.from_rows([1]))
 
 
-def test_nan_is_one_key() -> None:
+def test_nan_keys_are_equal() -> None:
     def sums(key):
         spec = ReduceSpec(function=lambda a, b: (a[0], a[1] + b[1]))
         with OperatorHarness(spec, keys=(key,)) as harness:
@@ -54,7 +54,7 @@ def test_nan_is_one_key() -> None:
 
 
 @pytest.mark.parametrize("backend", ["hashmap", "rocksdb"])
-def test_state_of_other_keys_is_refused(backend) -> None:
+def test_restore_rejects_state_with_different_key_type(backend) -> None:
     def sums(*key_types):
         options = {"state.backend.type": backend, "execution.checkpointing.incremental": "true"}
         spec = ReduceSpec(function=lambda a, b: (a[0], a[1] + b[1]))

@@ -85,7 +85,7 @@ class Everything(KeyedProcessFunction):
     ),
     seed=st.integers(0, 1000),
 )
-def test_state_and_timers_survive_cuts_and_restores(records, seed) -> None:
+def test_state_and_timers_are_unaffected_by_batching_and_restores(records, seed) -> None:
     made = Script()
     for index, (key, value, stamp) in enumerate(records):
         made.record((key, value), stamp)
@@ -104,7 +104,7 @@ def test_state_and_timers_survive_cuts_and_restores(records, seed) -> None:
     )
 
 
-def test_a_timer_set_for_the_past_waits_until_time_goes_on_also_after_a_restore() -> None:
+def test_past_timer_waits_for_next_watermark_after_restore() -> None:
     class Past(KeyedProcessFunction):
         def process_element(self, value, ctx):
             ctx.timer_service().register_event_time_timer(value)
@@ -122,7 +122,7 @@ def test_a_timer_set_for_the_past_waits_until_time_goes_on_also_after_a_restore(
 
 
 @pytest.mark.parametrize("expires", [False, True])
-def test_a_map_takes_pairs_too_as_in_pyflink(expires) -> None:
+def test_map_state_put_all_accepts_pairs_as_in_pyflink(expires) -> None:
     class Pairs(KeyedProcessFunction):
         def open(self, runtime_context):
             descriptor = MapStateDescriptor("m", Types.STRING(), Types.LONG())
@@ -140,7 +140,7 @@ def test_a_map_takes_pairs_too_as_in_pyflink(expires) -> None:
         assert harness.records == [[("a", 1), ("b", 2)]]
 
 
-def test_when_a_batch_ends_every_timer_fires_and_none_is_set_any_more() -> None:
+def test_batch_mode_fires_all_timers_at_end_and_ignores_new_timers() -> None:
     class Again(KeyedProcessFunction):
         def process_element(self, value, ctx):
             ctx.timer_service().register_processing_time_timer(10)
@@ -181,7 +181,7 @@ class Recent(KeyedProcessFunction):
 
 
 @pytest.mark.parametrize("seed", range(20))
-def test_history_in_time_order_is_what_the_stream_has_said(seed: int) -> None:
+def test_batch_mode_with_interleaved_timers_matches_streaming(seed: int) -> None:
     rng = random.Random(seed)
     times = sorted(rng.sample(range(1, 2000), 200))
     payments = [((rng.choice("abc"), rng.randrange(9)), time) for time in times]
@@ -208,7 +208,7 @@ def test_history_in_time_order_is_what_the_stream_has_said(seed: int) -> None:
     assert [record[:4] for record in said[1]] == [record[:4] for record in said[0]]
 
 
-def test_timers_fire_in_the_order_of_their_times_and_once() -> None:
+def test_timers_fire_once_in_timestamp_order() -> None:
     class Timers(KeyedProcessFunction):
         def process_element(self, value, ctx):
             for at in (30, 10, 20, 10, 40):
@@ -230,7 +230,7 @@ def test_timers_fire_in_the_order_of_their_times_and_once() -> None:
         assert harness.emitted[-1].value == 100
 
 
-def test_a_process_function_without_key_has_time_but_no_timers_and_no_state() -> None:
+def test_non_keyed_function_has_timestamps_but_no_timers_or_state() -> None:
     class Plain(ProcessFunction):
         def process_element(self, value, ctx):
             yield value, ctx.timestamp(), ctx.timer_service().current_watermark()
@@ -256,7 +256,7 @@ def test_a_process_function_without_key_has_time_but_no_timers_and_no_state() ->
         OperatorHarness(MapSpec(function=Stateful())).open()
 
 
-def test_a_map_function_on_a_keyed_stream_has_state() -> None:
+def test_map_function_on_keyed_stream_has_state() -> None:
     class Count(MapFunction):
         def open(self, runtime_context):
             self.count = runtime_context.get_state(ValueStateDescriptor("n", Types.LONG()))
@@ -270,7 +270,7 @@ def test_a_map_function_on_a_keyed_stream_has_state() -> None:
         assert harness.records == [("a", 1), ("b", 1), ("a", 2)]
 
 
-def test_state_outside_of_a_record_is_refused() -> None:
+def test_state_access_without_current_key_is_rejected() -> None:
     class Early(KeyedProcessFunction):
         def open(self, runtime_context):
             runtime_context.get_state(ValueStateDescriptor("n", Types.LONG())).value()
@@ -282,7 +282,7 @@ def test_state_outside_of_a_record_is_refused() -> None:
         OperatorHarness(KeyedProcessSpec(function=Early()), keys=(lambda r: r,)).open()
 
 
-def test_side_outputs_of_tuples_and_of_many_results() -> None:
+def test_side_outputs_are_separated_from_many_tuple_results() -> None:
     class Tags(ProcessFunction):
         def process_element(self, value, ctx):
             for i in range(value):
@@ -339,7 +339,7 @@ def test_two_keyed_inputs_share_state_and_timers(records, seed) -> None:
 
 
 @pytest.mark.parametrize("timed", [False, True])
-def test_what_earlier_records_made_leaves_before_a_failure(timed) -> None:
+def test_process_emits_earlier_results_before_failure(timed) -> None:
     class Inverse(ProcessFunction):
         def process_element(self, value, ctx):
             yield value
@@ -354,7 +354,7 @@ def test_what_earlier_records_made_leaves_before_a_failure(timed) -> None:
     assert times == ([10, 10, 20] if timed else [None] * 3)
 
 
-def test_a_timer_beyond_the_end_of_time_is_refused() -> None:
+def test_timer_beyond_max_timestamp_is_rejected() -> None:
     class Never(KeyedProcessFunction):
         def process_element(self, value, ctx):
             ctx.timer_service().register_event_time_timer(value)

@@ -26,7 +26,7 @@ class Tells(MapFunction):
         return (*self.told, self.counter.get_count())
 
 
-def test_a_function_knows_where_it_runs() -> None:
+def test_runtime_context_exposes_task_info_parameters_files_and_metrics() -> None:
     with OperatorHarness(
         MapSpec(function=Tells()),
         subtask_index=1,
@@ -40,7 +40,7 @@ def test_a_function_knows_where_it_runs() -> None:
         ]
 
 
-def test_job_parameters_are_a_map() -> None:
+def test_job_parameters_are_parsed_into_dict() -> None:
     assert job_parameters({"pipeline.global-job-parameters": "a:1, 'b c':'x,y:z'"}) == {
         "a": "1",
         "b c": "x,y:z",

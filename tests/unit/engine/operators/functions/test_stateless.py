@@ -64,7 +64,7 @@ class Twice(FlatMapFunction):
 
 @settings(max_examples=30, deadline=None)
 @given(records=numbers, seed=st.integers(0, 1000))
-def test_every_row_operator_gives_the_same_however_records_are_cut(records, seed) -> None:
+def test_row_operators_are_unaffected_by_batching(records, seed) -> None:
     for spec in (
         MapSpec(function=lambda x: x * 2),
         MapSpec(function=AddOpened(5)),
@@ -88,7 +88,7 @@ def test_every_row_operator_gives_the_same_however_records_are_cut(records, seed
         FlatMapSpec(function=lambda n: [(ODD, n) if n % 2 else n]),
     ],
 )
-def test_results_for_a_side_output_go_there_as_in_pyflink(spec, is_read) -> None:
+def test_tagged_results_are_routed_to_side_output_as_in_pyflink(spec, is_read) -> None:
     with OperatorHarness(spec, side_outputs=["odd"] if is_read else []) as harness:
         harness.process_elements(1, 2, 3)
         if is_read:
@@ -103,13 +103,13 @@ def test_map_keeps_timestamps() -> None:
         assert [(e.value, e.timestamp) for e in harness.emitted] == [(2, 10), (3, None)]
 
 
-def test_flat_map_results_have_the_timestamp_of_their_record() -> None:
+def test_flat_map_results_inherit_input_timestamp() -> None:
     with OperatorHarness(FlatMapSpec(function=lambda x: [x] * x)) as harness:
         harness.process_elements(2, 0, 1, timestamps=[10, 20, 30])
         assert [(e.value, e.timestamp) for e in harness.emitted] == [(2, 10), (2, 10), (1, 30)]
 
 
-def test_an_endless_generator_suspends_while_there_is_no_room() -> None:
+def test_infinite_generator_suspends_under_backpressure() -> None:
     room = [True]
     harness = OperatorHarness(
         FlatMapSpec(function=lambda x: itertools.count(x)), room=lambda: room[0]
@@ -129,7 +129,7 @@ def _batch(rows):
     return RecordBatch.from_rows(rows)
 
 
-def test_a_watermark_waits_behind_suspended_work() -> None:
+def test_watermark_waits_for_suspended_work() -> None:
     room = [False]
     harness = OperatorHarness(FlatMapSpec(function=lambda x: range(x)), room=lambda: room[0]).open()
     harness.chain.process_batch(_batch([3000]))
@@ -142,7 +142,7 @@ def test_a_watermark_waits_behind_suspended_work() -> None:
     assert harness.emitted[-1].kind == "watermark"
 
 
-def test_an_output_is_converted_and_a_mismatch_names_the_operator() -> None:
+def test_output_is_converted_and_type_mismatch_names_operator() -> None:
     with OperatorHarness(MapSpec(function=lambda x: x), output_type=Types.SHORT()) as harness:
         harness.process_element(np.int64(5))
         assert list(map(type, harness.records)) == [int]
@@ -155,7 +155,7 @@ def test_an_output_is_converted_and_a_mismatch_names_the_operator() -> None:
         assert harness.chain.failed_operator == "Map"
 
 
-def test_the_failing_operator_is_named() -> None:
+def test_chain_reports_name_of_failed_operator() -> None:
     def fail(value):
         raise ValueError("mine")
 
@@ -167,7 +167,7 @@ def test_the_failing_operator_is_named() -> None:
         assert harness.chain.failed_operator == "Filter"
 
 
-def test_project_picks_fields_of_rows_and_of_columns() -> None:
+def test_project_selects_fields_of_rows_and_columns() -> None:
     kind = Types.TUPLE([Types.LONG(), Types.STRING(), Types.LONG()])
     out = Types.TUPLE([Types.LONG(), Types.LONG()])
     made = Script().records([(1, "a", 2), (3, "b", 4)]).watermark(1).record((5, "c", 6))
@@ -185,7 +185,7 @@ def test_project_picks_fields_of_rows_and_of_columns() -> None:
         assert harness.records == [("a",), ("b",)]
 
 
-def test_split_sends_to_one_several_or_no_output() -> None:
+def test_split_routes_to_zero_one_or_multiple_outputs() -> None:
     def select(value):
         if value == 0:
             return []
@@ -207,7 +207,7 @@ def test_split_sends_to_one_several_or_no_output() -> None:
         assert harness.side_output("odd") == harness.side_output("all") == [1, 3]
 
 
-def test_map_batches_takes_and_gives_arrow() -> None:
+def test_map_batches_accepts_and_returns_arrow_batches() -> None:
     import pyarrow as pa
     import pyarrow.compute as pc
 
@@ -239,7 +239,7 @@ def stops(value: object) -> object:
     ],
 )
 @pytest.mark.parametrize("stamp", [None, 7])
-def test_a_stop_iteration_of_the_users_is_an_error_and_not_the_end_of_the_batch(spec, stamp):
+def test_stop_iteration_from_user_function_is_an_error(spec, stamp):
     with OperatorHarness(spec) as harness, pytest.raises((StopIteration, RuntimeError)):
         harness.process_elements(1, 2, timestamps=stamp and [stamp, stamp])
 
@@ -272,7 +272,7 @@ class Keyed(MapFunction, FlatMapFunction, FilterFunction):
 @pytest.mark.parametrize("keyed", [False, True])
 @pytest.mark.parametrize("timed", [False, True])
 @pytest.mark.parametrize("make", [MapSpec, FilterSpec, FlatMapSpec])
-def test_what_earlier_records_made_leaves_before_a_failure(make, timed, keyed) -> None:
+def test_operators_emit_earlier_results_before_failure(make, timed, keyed) -> None:
     function = (lambda x: [fails_at_zero(x)]) if make is FlatMapSpec else fails_at_zero
     keys = (lambda x: x,) if keyed else ()
     harness = OperatorHarness(make(function=Keyed() if keyed else function), keys=keys).open()
@@ -284,14 +284,14 @@ def test_what_earlier_records_made_leaves_before_a_failure(make, timed, keyed) -
 
 
 @pytest.mark.parametrize("make", [MapSpec, FilterSpec, FlatMapSpec])
-def test_a_key_selector_that_fails_fails_where_no_key_is_needed_too(make) -> None:
+def test_key_selector_error_propagates_even_if_key_is_unused(make) -> None:
     function = iter if make is FlatMapSpec else str
     harness = OperatorHarness(make(function=function), keys=(fails_at_zero,)).open()
     with pytest.raises(AtZero):
         harness.process_batch(RecordBatch.from_rows([0]))
 
 
-def test_flat_map_cuts_what_is_long_and_takes_what_is_none() -> None:
+def test_flat_map_handles_long_results_and_none() -> None:
     harness = OperatorHarness(FlatMapSpec(function=lambda x: None if x < 0 else [x] * x)).open()
     harness.process_elements(-1, 2, 5000, 0, 1)
     assert harness.records == [2] * 2 + [5000] * 5000 + [1]

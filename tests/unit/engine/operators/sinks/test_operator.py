@@ -100,7 +100,7 @@ def names(committables):
     ]
 
 
-def test_committables_are_repeated_until_a_checkpoint_is_complete():
+def test_committables_stay_in_snapshots_until_checkpoint_completes():
     harness = harness_of(TwoPhase(), checkpointed=True)
     harness.process_elements("a")
     harness.advance_time(1000)
@@ -115,7 +115,7 @@ def test_committables_are_repeated_until_a_checkpoint_is_complete():
     assert world == [], "the coordinator commits"
 
 
-def test_writer_state_comes_back():
+def test_writer_state_is_restored():
     harness = harness_of(TwoPhase(), checkpointed=True)
     harness.process_elements("a")
     snapshot = harness.snapshot()
@@ -125,7 +125,7 @@ def test_writer_state_comes_back():
     assert names(committables_of(harness.snapshot())) == (["a"], [])
 
 
-def test_the_end_of_the_input_waits_for_a_checkpoint():
+def test_final_committables_wait_for_checkpoint_after_end_of_input():
     harness = harness_of(TwoPhase(), checkpointed=True)
     harness.process_elements("a")
     harness.snapshot()
@@ -144,7 +144,7 @@ class CleansUp(TwoPhase):
         raise AssertionError("a writer's side cleans nothing up")
 
 
-def test_who_cleans_up_has_to_know_the_state():
+def test_writer_state_is_reported_to_coordinator_if_sink_cleans_up():
     harness = harness_of(CleansUp(), checkpointed=True)
     harness.process_elements("a")
     harness.advance_time(1000)
@@ -152,7 +152,7 @@ def test_who_cleans_up_has_to_know_the_state():
     assert names(committables_of(harness.snapshot())) == (["a"], ["b"])
 
 
-def test_without_checkpoints_all_is_sent_at_the_end(monkeypatch):
+def test_committables_are_sent_at_end_of_input_without_checkpointing(monkeypatch):
     monkeypatch.setattr(sink_operator, "EVENT_BYTES_MAX", 100)
     harness = harness_of(TwoPhase())
     records = [f"record {number}" for number in range(10)]
@@ -173,7 +173,7 @@ def endless(refuse=0, **options):
     return harness_of(TwoPhase(refuse), bounded=False, **options)
 
 
-def test_an_endless_stream_is_committed_as_it_comes():
+def test_unbounded_stream_commits_periodically_and_on_request():
     harness = endless(configuration={"sink.commit-interval": "2500 ms"})
     harness.process_elements("a")
     harness.advance_time(2000)
@@ -188,7 +188,7 @@ def test_an_endless_stream_is_committed_as_it_comes():
 
 
 @pytest.mark.parametrize("refuse", [0, 2])
-def test_an_endless_stream_that_ends_all_the_same(refuse):
+def test_unbounded_stream_commits_at_end_of_input(refuse):
     harness = endless(refuse)
     harness.process_elements("a")
     harness.end_input()
@@ -197,14 +197,14 @@ def test_an_endless_stream_that_ends_all_the_same(refuse):
     assert world == ["a", "closed"]
 
 
-def test_an_endless_stream_that_cannot_be_committed_at_its_end():
+def test_unbounded_stream_fails_if_final_commit_fails():
     harness = endless(refuse=1000)
     harness.process_elements("a", "b")
     with pytest.raises(FlowyarnError, match="could not commit 2 results"):
         harness.end_input()
 
 
-def test_what_an_endless_stream_has_left_is_committed_when_it_is_cancelled():
+def test_cancel_commits_pending_records_only_for_unbounded_stream():
     harness = endless()
     assert harness.chain.completes
     harness.process_elements("a")
@@ -217,7 +217,7 @@ def test_what_an_endless_stream_has_left_is_committed_when_it_is_cancelled():
     assert world == ["a", "closed", "closed"], "an input that ends is shown as a whole, or not"
 
 
-def test_what_a_writer_that_failed_has_left_is_not_committed():
+def test_pending_records_of_failed_writer_are_not_committed():
     harness = endless()
     harness.process_elements("a")
     with pytest.raises(ValueError, match="mine"):
@@ -239,7 +239,7 @@ class PlainWriter(SinkWriter):
         world.append(timestamp_ms)
 
 
-def test_a_sink_of_one_phase():
+def test_single_phase_sink_receives_records_and_watermarks():
     harness = harness_of(Plain())
     harness.process_watermark(5)
     harness.process_elements("a", timestamps=[7])

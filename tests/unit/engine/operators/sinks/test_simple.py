@@ -27,7 +27,7 @@ from flowyarn_engine.state.snapshot import items_of
     "identifier,parallelism,prefix",
     [("", 1, ""), ("", 2, "2> "), ("mine", 1, "mine> "), ("mine", 2, "mine:2> ")],
 )
-def test_print_prefix(capsys, identifier, parallelism, prefix):
+def test_print_prefixes_identifier_and_subtask_number(capsys, identifier, parallelism, prefix):
     spec = PrintSpec(sink_identifier=identifier)
     harness = OperatorHarness(spec, parallelism=parallelism, subtask_index=parallelism - 1)
     with harness:
@@ -35,7 +35,7 @@ def test_print_prefix(capsys, identifier, parallelism, prefix):
     assert capsys.readouterr().out == f"{prefix}a\n{prefix}('b', 1)\n{prefix}None\n"
 
 
-def test_print_to_error(capsys):
+def test_print_writes_to_stderr(capsys):
     with OperatorHarness(PrintSpec(to_error=True)) as harness:
         harness.process_elements("a")
     assert capsys.readouterr().err == "a\n"
@@ -51,13 +51,13 @@ def test_print_to_error(capsys):
         (Types.PICKLED_BYTE_ARRAY(), ("a", 1), "('a', 1)"),
     ],
 )
-def test_typed_records_look_as_in_java(capsys, type_info, value, text):
+def test_typed_records_are_formatted_as_in_java(capsys, type_info, value, text):
     from flowyarn_engine.operators.sinks.simple import strings_of
 
     assert list(strings_of(type_info)([value])) == [text]
 
 
-def test_discard():
+def test_discard_emits_nothing():
     with OperatorHarness(DiscardSpec()) as harness:
         harness.process_elements(1, 2)
     assert harness.records == []
@@ -85,7 +85,7 @@ class Recording(RichSinkFunction):
         self.seen.append("closed")
 
 
-def test_sink_function():
+def test_sink_function_is_opened_invoked_and_closed():
     with OperatorHarness(LegacySinkSpec(function=Recording())) as harness:
         operator = harness.chain.operators["0" * 32]
         harness.process_elements("a")
@@ -98,7 +98,7 @@ def test_sink_function():
     assert seen[-1] == "closed"
 
 
-def test_a_callable_as_sink():
+def test_sink_accepts_callable():
     seen = []
     harness = OperatorHarness(LegacySinkSpec(function=seen.append))
     with harness:
@@ -122,7 +122,7 @@ class Collected:
         return len(events)
 
 
-def test_collect_is_held_up_by_a_client_that_does_not_fetch():
+def test_collect_is_backpressured_until_client_fetches():
     with OperatorHarness(
         CollectSpec(window_bytes=2 * simple_sinks.COLLECT_CHUNK_BYTES_MIN)
     ) as harness:
@@ -143,7 +143,7 @@ def chunks_of(snapshot):
     return [cloudpickle_io.loads(chunk[8:]) for piece in pieces for chunk in items_of(piece)]
 
 
-def test_with_checkpoints_the_client_gets_what_is_in_a_complete_one():
+def test_collect_snapshots_chunks_until_checkpoint_completes():
     with OperatorHarness(CollectSpec(), checkpointed=True) as harness:
         harness.process_elements(1, 2)
         assert chunks_of(harness.snapshot()) == [[1, 2]]
@@ -158,7 +158,7 @@ def test_with_checkpoints_the_client_gets_what_is_in_a_complete_one():
         assert harness.events == []
 
 
-def test_with_checkpoints_collecting_is_held_up_by_checkpoints_and_by_the_client(monkeypatch):
+def test_checkpointed_collect_is_backpressured_by_checkpoints_and_client(monkeypatch):
     monkeypatch.setattr(simple_sinks, "COLLECT_HELD_BYTES_MAX", 100)
     with OperatorHarness(CollectSpec(), checkpointed=True) as harness:
         operator = harness.chain.operators["0" * 32]
@@ -184,7 +184,7 @@ def test_with_checkpoints_collecting_is_held_up_by_checkpoints_and_by_the_client
             harness.process_elements("z" * 200)
 
 
-def test_collected_chunks_are_small(monkeypatch):
+def test_collect_limits_chunk_size(monkeypatch):
     monkeypatch.setattr(simple_sinks, "COLLECT_CHUNK_BYTES", 1000)
     rows = ["x" * 300 for _ in range(10)] + ["y" * 5000]
     with OperatorHarness(CollectSpec()) as harness:
@@ -196,7 +196,7 @@ def test_collected_chunks_are_small(monkeypatch):
     assert max(sizes[:-1]) <= 1000
 
 
-def test_records_that_only_cloudpickle_knows():
+def test_collect_supports_records_that_require_cloudpickle():
     with OperatorHarness(CollectSpec()) as harness:
         harness.process_elements(lambda: 42)
         client = Collected(harness)
@@ -204,12 +204,12 @@ def test_records_that_only_cloudpickle_knows():
     assert client.records[0]() == 42
 
 
-def test_specs_find_their_operators():
+def test_operator_blob_survives_pickling():
     blob = OperatorBlob(spec=MapSpec(function=str))
     assert pickle.loads(pickle.dumps(blob)).spec.function is str
 
 
-def test_a_record_that_no_message_can_carry_is_refused(monkeypatch):
+def test_collect_rejects_record_exceeding_message_size_limit(monkeypatch):
     def send_event(payload):
         encode(pb.FromSlot(operator_event=pb.OperatorEvent(payload=payload)))
 

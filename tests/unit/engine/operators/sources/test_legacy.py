@@ -49,7 +49,7 @@ class Events(RichSourceFunction):
         pass
 
 
-def test_everything_comes_in_order():
+def test_records_watermarks_and_statuses_are_emitted_in_order():
     with harness_of(Events()) as harness:
         run(harness)
         emitted = [(one.kind, one.value, one.timestamp) for one in harness.emitted]
@@ -63,7 +63,7 @@ def test_everything_comes_in_order():
     ]
 
 
-def test_a_record_that_is_used_again_stays_as_it_was_emitted():
+def test_reused_record_keeps_its_emitted_value():
     class Reuses(SourceFunction):
         def run(self, ctx):
             record = [0]
@@ -78,7 +78,7 @@ def test_a_record_that_is_used_again_stays_as_it_was_emitted():
         assert run(harness).records == [[1], [2], [3]]
 
 
-def test_a_fast_source_waits(monkeypatch):
+def test_fast_source_loses_no_records_when_handoff_is_full(monkeypatch):
     monkeypatch.setattr(legacy_source, "HANDOFF_ROWS_MAX", 10)
     with harness_of(Events(1000)) as harness:
         run(harness)
@@ -94,7 +94,7 @@ class Failing(SourceFunction):
         pass
 
 
-def test_an_error_of_the_function_comes_out_of_poll():
+def test_source_function_error_is_raised_by_poll():
     with harness_of(Failing()) as harness, pytest.raises(ValueError, match="mine"):
         run(harness)
     assert harness.records == [1]
@@ -110,7 +110,7 @@ class Stubborn(SourceFunction):
 
 
 @pytest.mark.parametrize("limit", [10, 10**9])
-def test_a_function_that_ignores_cancel_is_interrupted(monkeypatch, limit):
+def test_function_ignoring_cancel_is_interrupted(monkeypatch, limit):
     monkeypatch.setattr(legacy_source, "HANDOFF_ROWS_MAX", limit)
     monkeypatch.setattr(legacy_source, "CLOSE_TIMEOUT_S", 0.02 if limit > 10 else 0.2)
     harness = harness_of(Stubborn()).open()
@@ -141,7 +141,7 @@ class Counting(SourceFunction):
         self.running = False
 
 
-def test_a_barrier_falls_between_two_locked_blocks(monkeypatch):
+def test_barrier_falls_between_checkpoint_lock_blocks(monkeypatch):
     monkeypatch.setattr(legacy_source, "HANDOFF_ROWS_MAX", 7)
     with harness_of(Counting()) as harness:
         operator = harness.chain.source
@@ -189,7 +189,7 @@ def locked():
         function.goes_on.set()
 
 
-def test_a_barrier_does_not_wait_for_the_lock_but_comes_back(locked):
+def test_barrier_suspends_without_blocking_until_lock_is_released(locked):
     harness, function = locked
     take_mail(harness)
     function.goes_on.set()
@@ -201,7 +201,7 @@ def test_a_barrier_does_not_wait_for_the_lock_but_comes_back(locked):
     assert harness.records == ["before", "after", "next"]
 
 
-def test_a_barrier_that_is_given_up_lets_the_function_go_on(locked):
+def test_aborted_checkpoint_lets_function_continue(locked):
     harness, function = locked
     harness.chain.notify_checkpoint(1, False)
     assert not harness.chain.suspended
@@ -210,7 +210,7 @@ def test_a_barrier_that_is_given_up_lets_the_function_go_on(locked):
     assert harness.records == ["before", "after", "next"]
 
 
-def test_closing_does_not_wait_for_a_barrier():
+def test_close_does_not_wait_for_barrier():
     harness = harness_of(Counting()).open()
     thread = harness.chain.source._thread
     harness.chain.source.prepare_barrier(CheckpointRequest(1, 0))
@@ -246,7 +246,7 @@ def forever(ctx):
         ctx.collect("x")
 
 
-def test_a_function_that_had_ended_does_not_run_again():
+def test_finished_function_does_not_rerun_after_restore():
     ended, running = states_after(once, forever)
     for index, state, records in ((0, ended, []), (1, running, ["x"])):
         with subtask_of(index, 2, once).open({"0" * 32: state + ended}) as harness:
@@ -256,14 +256,14 @@ def test_a_function_that_had_ended_does_not_run_again():
             assert run(harness).records == []
 
 
-def test_with_another_parallelism_it_runs_unless_all_had_ended():
+def test_rescaled_source_reruns_unless_all_subtasks_finished():
     for works, records in (((once, forever), ["x"]), ((once, once), [])):
         state = [piece for pieces in states_after(*works) for piece in pieces]
         with subtask_of(0, 1, once).open({"0" * 32: state}) as harness:
             assert run(harness).records == records
 
 
-def test_the_lock_is_reentrant_and_waits_only_when_let_go(monkeypatch):
+def test_checkpoint_lock_is_reentrant_and_defers_backpressure_until_release(monkeypatch):
     monkeypatch.setattr(legacy_source, "HANDOFF_ROWS_MAX", 2)
     handoff = Handoff(lambda: None)
     inside = threading.Event()
@@ -284,13 +284,13 @@ def test_the_lock_is_reentrant_and_waits_only_when_let_go(monkeypatch):
     assert handoff.take()[0] == [6] and handoff.done and handoff.error is None
 
 
-def test_a_source_may_be_a_plain_callable_of_the_context():
+def test_source_accepts_callable_taking_context():
     harness = OperatorHarness(LegacySourceSpec(function=lambda ctx: ctx.collect("x")))
     with harness:
         assert run(harness).records == ["x"]
 
 
-def test_cancelled_from_within_is_an_error():
+def test_task_cancelled_raised_by_function_propagates():
     def work(ctx):
         raise TaskCancelled
 

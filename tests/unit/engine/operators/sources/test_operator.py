@@ -105,20 +105,20 @@ class Job:
         return [record for harness in self.subtasks for record in harness.records]
 
 
-def test_a_collection_in_order():
+def test_collection_source_emits_in_order():
     job = Job(CollectionSource(["a", "b", "c"]))
     job.run(rows=2)
     assert job.records == ["a", "b", "c"]
 
 
-def test_an_empty_collection_ends():
+def test_empty_collection_source_finishes():
     job = Job(CollectionSource([]))
     job.run()
     assert job.records == []
 
 
 @pytest.mark.parametrize("parallelism", [1, 2, 3])
-def test_numbers_are_shared(parallelism):
+def test_number_sequence_is_distributed_across_subtasks(parallelism):
     job = Job(NumberSequenceSource(5, 3004), parallelism)
     job.run(rows=100)
     assert sorted(job.records) == list(range(5, 3005))
@@ -127,7 +127,7 @@ def test_numbers_are_shared(parallelism):
 
 @pytest.mark.parametrize("before", range(6))
 @pytest.mark.parametrize("source", [CollectionSource(range(10)), NumberSequenceSource(0, 9)])
-def test_restored_after_any_poll(source, before):
+def test_source_restores_from_snapshot_after_any_poll(source, before):
     job = Job(source)
     for _ in range(before):
         job.poll(rows=3)
@@ -142,7 +142,7 @@ def test_restored_after_any_poll(source, before):
     assert emitted + job.records == list(range(10))
 
 
-def test_splits_are_spread_over_fewer_subtasks():
+def test_splits_are_redistributed_on_scale_down():
     job = Job(NumberSequenceSource(0, 99), 2)
     job.poll(0, 10)
     job.poll(1, 10)
@@ -158,7 +158,7 @@ def test_splits_are_spread_over_fewer_subtasks():
     assert sorted(emitted + one.records) == list(range(100))
 
 
-def test_stop_ends_the_source():
+def test_stop_ends_source():
     job = Job(NumberSequenceSource(0, 10**12))
     assert job.poll() == PollStatus.MORE or job.poll() == PollStatus.MORE
     job.subtasks[0].chain.stop()
@@ -209,7 +209,7 @@ def ascending(**idleness):
     return strategy.with_idleness(Duration.of_millis(500)) if idleness else strategy
 
 
-def test_the_watermark_is_that_of_the_slowest_split():
+def test_watermark_follows_slowest_split():
     job = Job(BlocksSource(((100,), (200,), (900,)), ((50,), (60,), (70,))), strategy=ascending())
     harness = job.subtasks[0]
     job.poll()
@@ -234,7 +234,7 @@ class OneByOne(BlocksSource):
         return Reader(context)
 
 
-def test_records_of_the_next_split_are_not_late_because_of_the_one_before():
+def test_finished_split_does_not_make_next_split_late():
     job = Job(OneByOne(((900,),), ((100,),)), strategy=ascending())
     harness = job.subtasks[0]
     job.poll()
@@ -246,7 +246,7 @@ def test_records_of_the_next_split_are_not_late_because_of_the_one_before():
     assert harness.watermarks == [99]
 
 
-def test_a_split_holds_the_watermark_back_before_its_first_record():
+def test_split_holds_back_watermark_before_its_first_record():
     job = Job(BlocksSource(((100,), (200,)), ((50,), (60,))), strategy=ascending())
     harness = job.subtasks[0]
     job.poll()
@@ -257,7 +257,7 @@ def test_a_split_holds_the_watermark_back_before_its_first_record():
     assert harness.watermarks == [49]
 
 
-def test_an_idle_split_is_not_waited_for():
+def test_idle_split_does_not_hold_back_watermark():
     job = Job(
         BlocksSource(((100,), (200,), (900,)), ((50,), (60,), (70,))), strategy=ascending(idle=1)
     )
@@ -273,7 +273,7 @@ def test_an_idle_split_is_not_waited_for():
     assert [one.value for one in harness.emitted if one.kind == "status"] == [True]
 
 
-def test_a_reader_without_splits_becomes_idle_too():
+def test_reader_without_splits_becomes_idle():
     job = Job(BlocksSource(((100,), (200,))), strategy=ascending(idle=1))
     harness = job.subtasks[0]
     harness.advance_time(1000)
@@ -291,7 +291,7 @@ class Punctuated(WatermarkGenerator):
         pass
 
 
-def test_punctuated_watermarks_stand_between_records():
+def test_punctuated_watermarks_are_interleaved_with_records():
     job = Job(
         BlocksSource(((1, 10, 11), (20,))), strategy=WatermarkStrategy.for_generator(Punctuated)
     )
@@ -307,7 +307,7 @@ def test_punctuated_watermarks_stand_between_records():
     ]
 
 
-def test_no_watermarks_in_batch_mode():
+def test_source_emits_no_watermarks_in_batch_mode():
     job = Job(BlocksSource(((1, 10),)), strategy=ascending(), batch=True)
     job.run()
     assert job.subtasks[0].watermarks == []
@@ -343,7 +343,7 @@ def poll_all(job):
     return status
 
 
-def test_sources_wait_for_the_slowest_of_their_group():
+def test_aligned_sources_wait_for_slowest_in_group():
     shared = {}
     times = range(0, 1000, 10)
     fast, slow = (
@@ -367,7 +367,7 @@ def test_sources_wait_for_the_slowest_of_their_group():
     assert slow.records == fast.records == list(times)
 
 
-def test_who_has_ended_or_is_idle_is_not_waited_for():
+def test_alignment_ignores_finished_and_idle_sources():
     shared = {}
     ahead = Job(
         BlocksSource(((1,), (500,), (900,), (950,))), strategy=aligned(10), shared=shared, name="1"
@@ -387,7 +387,7 @@ def test_who_has_ended_or_is_idle_is_not_waited_for():
     assert poll_all(ahead) == PollStatus.END and ahead.records == [1, 500, 900, 950]
 
 
-def test_splits_of_one_reader_wait_for_each_other():
+def test_splits_of_one_reader_are_aligned():
     quick, steady = range(0, 1000, 100), range(0, 1000, 10)
     job = Job(
         BlocksSource(*(tuple((time,) for time in times) for times in (quick, steady))),
@@ -408,7 +408,7 @@ def test_splits_of_one_reader_wait_for_each_other():
             assert record - max(behind, default=0) <= 150 + 100 + 20
 
 
-def test_a_reader_that_cannot_pause_single_splits_is_named(monkeypatch):
+def test_alignment_fails_if_reader_cannot_pause_splits(monkeypatch):
     monkeypatch.setattr(
         Reader, "pause_or_resume_splits", SourceReader.pause_or_resume_splits, raising=False
     )
@@ -420,7 +420,7 @@ def test_a_reader_that_cannot_pause_single_splits_is_named(monkeypatch):
         job.poll()
 
 
-def test_a_reader_that_comes_late_is_told_how_far_it_may_go():
+def test_newly_registered_reader_receives_alignment_limit():
     job = Job(BlocksSource(((5,), (6,))), strategy=aligned(10))
     job.poll()
     let_time_pass(job)
@@ -490,7 +490,7 @@ class TalkingReader(SourceReader):
         return []
 
 
-def test_events_and_asynchronous_work_of_a_source():
+def test_source_supports_custom_events_and_async_calls():
     job = Job(TalkingSource())
     assert job.poll() == PollStatus.MORE
     assert job.records == [42]
@@ -504,7 +504,7 @@ def test_events_and_asynchronous_work_of_a_source():
     assert pickle.loads(job.coordinator.snapshot(1)) is None
 
 
-def test_a_reader_has_a_side_output_and_metrics():
+def test_reader_supports_side_output_and_metrics():
     class Reader(TalkingReader):
         def start(self):
             """Do not send the initial event."""
@@ -609,7 +609,7 @@ def late_records(harness):
 
 @pytest.mark.parametrize("by_time", [False, True])
 @pytest.mark.parametrize("seed", range(40))
-def test_no_row_of_a_table_is_late_whoever_reads_which_file(table, seed, by_time):
+def test_no_table_row_is_late_regardless_of_file_assignment(table, seed, by_time):
     """Files within a commit overlap far more than the delay. Commits overlap at most the delay."""
     rng, times, records = Random(seed), [0], []
     job = Job(TableSource(by_time), rng.randint(1, 3), delayed())
@@ -655,7 +655,7 @@ def test_no_row_of_a_table_is_late_whoever_reads_which_file(table, seed, by_time
     assert {one.watermarks[-1] for one in job.subtasks} == {times[-1] - DELAY_MS - 1}
 
 
-def test_time_advances_within_one_commit_whose_files_tell_their_times(table):
+def test_watermark_advances_within_commit_using_file_timestamps(table):
     commit([300, 390], [100, 190], [200, 290])
     job = Job(TableSource(by_time=True), strategy=delayed())
     settle(job)
@@ -663,14 +663,14 @@ def test_time_advances_within_one_commit_whose_files_tell_their_times(table):
     assert job.subtasks[0].watermarks == [179, 279, 379]
 
 
-def test_without_a_strategy_the_times_of_files_are_the_watermarks(table):
+def test_file_timestamps_drive_watermarks_without_strategy(table):
     commit([300, 390], [100, 190])
     job = Job(TableSource(by_time=True), 2, WatermarkStrategy.no_watermarks())
     settle(job)
     assert [one.watermarks for one in job.subtasks] == [[99, 299], [299]]
 
 
-def test_a_file_does_not_wait_for_its_own_end_where_sources_are_aligned(table):
+def test_alignment_does_not_stall_partially_read_file(table):
     commit([100])
     drift = Duration.of_millis(5)
     job = Job(TableSource(False), 2, delayed().with_watermark_alignment("all", drift, drift))
@@ -683,7 +683,7 @@ def test_a_file_does_not_wait_for_its_own_end_where_sources_are_aligned(table):
     assert sorted(job.records) == [100, 200, 300, 400]
 
 
-def test_readers_of_a_quiet_table_are_idle_until_a_file_comes(table):
+def test_table_readers_are_idle_until_new_file_arrives(table):
     commit([100])
     job = Job(TableSource(False), strategy=delayed().with_idleness(Duration.of_millis(500)))
     harness = job.subtasks[0]
@@ -702,7 +702,7 @@ def statuses(harness):
     return [one.value for one in harness.emitted if one.kind == "status"]
 
 
-def test_a_table_leads_time_as_a_part_of_a_hybrid_source(table):
+def test_enumerator_watermarks_work_in_hybrid_source(table):
     commit([100, 190], [110, 180])
     then = BlocksSource(((200,), (300,), (400,)))
     job = Job(HybridSource([TableSource(False, is_bounded=True), then]), strategy=delayed())

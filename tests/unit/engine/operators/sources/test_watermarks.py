@@ -68,7 +68,7 @@ class Source:
     each_record=st.booleans(),
     rng=st.randoms(use_true_random=False),
 )
-def test_no_record_is_late_that_is_in_order_within_its_split(
+def test_records_ordered_within_split_are_never_late(
     gaps: list[list[int]], each_record: bool, rng: random.Random
 ) -> None:
     source = Source(len(gaps), each_record=each_record)
@@ -89,7 +89,7 @@ def test_no_record_is_late_that_is_in_order_within_its_split(
 
 
 @pytest.mark.parametrize("each_record", [False, True])
-def test_splits_that_are_empty_or_fall_silent_are_left_out_after_a_while(each_record: bool) -> None:
+def test_empty_and_inactive_splits_are_ignored_after_idle_timeout(each_record: bool) -> None:
     source = Source(3, each_record=each_record, idle_ms=1000)  # the third split is empty
     source.read(0, 100)
     source.read(1, 50, None)

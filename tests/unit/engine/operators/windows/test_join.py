@@ -40,7 +40,7 @@ def pair(left, right):
 
 @settings(max_examples=30, deadline=None)
 @given(records=two_streams, seed=st.integers(0, 500), sessions=st.booleans())
-def test_window_joins_however_records_are_cut(records, seed, sessions) -> None:
+def test_window_join_is_unaffected_by_batching(records, seed, sessions) -> None:
     assigner = EventTimeSessionWindows.with_gap(Time.milliseconds(5)) if sessions else TUMBLING
     check_operator(
         lambda room: OperatorHarness(
@@ -55,7 +55,7 @@ def test_window_joins_however_records_are_cut(records, seed, sessions) -> None:
 
 @settings(max_examples=30, deadline=None)
 @given(records=two_streams)
-def test_a_window_join_is_a_join(records) -> None:
+def test_window_join_matches_nested_loop_join(records) -> None:
     with OperatorHarness(WindowJoinSpec(assigner=TUMBLING, function=pair), keys=KEYS) as harness:
         for left, key, value, stamp in records:
             harness.process_element((key, value), stamp, input=0 if left else 1)
@@ -69,7 +69,7 @@ def test_a_window_join_is_a_join(records) -> None:
         assert sorted(harness.records) == sorted(expected)
 
 
-def test_co_group_and_flat_join() -> None:
+def test_window_join_supports_co_group_and_flat_join_functions() -> None:
     def group(lefts, rights):
         yield sorted(lefts), sorted(rights)
 
@@ -92,7 +92,7 @@ def test_co_group_and_flat_join() -> None:
         assert harness.records == [1, 2]
 
 
-def test_windows_of_a_number_of_records_are_joined() -> None:
+def test_window_join_supports_count_windows() -> None:
     spec = WindowJoinSpec(assigner=CountTumblingWindowAssigner.of(3), function=pair)
     with OperatorHarness(spec, keys=KEYS) as harness:
         harness.process_element(("a", 1))
@@ -125,7 +125,7 @@ BOUNDS = st.sampled_from([(-5, 5), (0, 3), (-7, -2), (2, 2)])
 
 @settings(max_examples=40, deadline=None)
 @given(records=two_streams, bounds=BOUNDS, open_=st.booleans())
-def test_an_interval_join_is_a_join(records, bounds, open_) -> None:
+def test_interval_join_matches_nested_loop_join(records, bounds, open_) -> None:
     lower, upper = bounds
     with interval(lower, upper, lower_inclusive=not open_) as harness:
         for left, key, value, stamp in records:
@@ -142,7 +142,7 @@ def test_an_interval_join_is_a_join(records, bounds, open_) -> None:
 
 @settings(max_examples=30, deadline=None)
 @given(records=two_streams, bounds=BOUNDS, seed=st.integers(0, 500))
-def test_interval_joins_however_records_are_cut(records, bounds, seed) -> None:
+def test_interval_join_is_unaffected_by_batching(records, bounds, seed) -> None:
     check_operator(
         lambda room: interval(*bounds, room=room, left_late_tag="late"),
         timed(records),
@@ -152,7 +152,7 @@ def test_interval_joins_however_records_are_cut(records, bounds, seed) -> None:
     )
 
 
-def test_what_cannot_be_joined_any_more_is_forgotten() -> None:
+def test_interval_join_evicts_expired_state_and_side_outputs_late_records() -> None:
     with interval(-5, 5, left_late_tag="late") as harness:
         harness.process_element(("a", 1), 10)
         harness.process_element(("a", 2), 12, input=1)
@@ -166,7 +166,7 @@ def test_what_cannot_be_joined_any_more_is_forgotten() -> None:
         assert harness.side_output("late") == [("a", 3)]
 
 
-def test_late_records_that_go_nowhere_are_counted() -> None:
+def test_dropped_late_records_are_counted() -> None:
     with interval(-5, 5) as harness:
         harness.process_watermark(100)
         harness.process_elements(("a", 1), ("a", 2), ("a", 3), timestamps=[99, 100, 7])
@@ -174,7 +174,7 @@ def test_late_records_that_go_nowhere_are_counted() -> None:
         assert operator.context.metrics.counter("numLateRecordsDropped").get_count() == 2
 
 
-def test_an_interval_join_needs_timestamps() -> None:
+def test_interval_join_requires_timestamps() -> None:
     harness = interval(0, 1).open()
     with pytest.raises(ProgramError, match="timestamp"):
         harness.process_element(("a", 1))

@@ -137,7 +137,7 @@ CONTENTS = [
 @pytest.mark.parametrize("contents", range(len(CONTENTS)))
 @settings(max_examples=6, deadline=None)  # per combination of assigner, contents and backend
 @given(records=events, seed=st.integers(0, 500), lateness=st.sampled_from([0, 6]))
-def test_event_time_windows_however_records_are_cut(
+def test_event_time_window_results_are_independent_of_batching(
     assigner, contents, records, seed, lateness
 ) -> None:
     check_operator(
@@ -161,14 +161,16 @@ class Plainly(EventTimeTrigger):
 @settings(max_examples=5, deadline=None)  # per combination; there are 60
 @given(records=events, lateness=st.sampled_from([0, 6]), columns=st.booleans())
 @pytest.mark.slow
-def test_aligned_windows_are_windows(assigner, contents, records, lateness, columns) -> None:
+def test_aligned_windows_match_general_implementation(
+    assigner, contents, records, lateness, columns
+) -> None:
     check_general_way(assigner, CONTENTS[contents], records, lateness, columns)
 
 
 @pytest.mark.parametrize("function", [None, Listed(), Described()])
 @settings(max_examples=20, deadline=None)
 @given(records=events, lateness=st.sampled_from([0, 6]))
-def test_windows_of_panes_are_windows(function, records, lateness) -> None:
+def test_pane_based_windows_match_general_implementation(function, records, lateness) -> None:
     sliding = SlidingEventTimeWindows.of(Time.milliseconds(14), Time.milliseconds(2))
     contents = {"aggregation": Sum(), "function": function}
     with windows(sliding, **contents) as harness:
@@ -205,7 +207,7 @@ def check_general_way(assigner, contents, records, lateness, columns) -> None:
 @given(
     records=events, lateness=st.sampled_from([0, 6]), every=st.integers(1, 9), seed=st.integers()
 )
-def test_all_records_of_columns_in_one_window(kind, records, lateness, every, seed) -> None:
+def test_non_keyed_windows_aggregate_columnar_batches(kind, records, lateness, every, seed) -> None:
     kinds = ("min", "count", "avg", "sum") if kind == "several" else (kind,)
     spec = WindowSpec(
         assigner=ASSIGNERS[2],
@@ -225,7 +227,7 @@ def test_all_records_of_columns_in_one_window(kind, records, lateness, every, se
     )
 
 
-def test_windows_over_columns_make_columns_and_call_nothing_for_a_record(monkeypatch) -> None:
+def test_columnar_windows_emit_columns_without_materializing_rows(monkeypatch) -> None:
     kind = Types.TUPLE([Types.STRING(), Types.LONG()])
     aggregation = tuple(FieldAggregate(kind=k, field=1) for k in ("max", "avg", "count"))
     with windows(ASSIGNERS[0], aggregation=aggregation) as harness:
@@ -249,7 +251,7 @@ def test_windows_over_columns_make_columns_and_call_nothing_for_a_record(monkeyp
         assert all(batch.has_columns for batch in emitted) == in_memory
 
 
-def test_keys_of_the_past_lose_their_numbers() -> None:
+def test_dense_windows_evict_keys_of_expired_windows() -> None:
     kind = Types.TUPLE([Types.LONG(), Types.LONG()])
     aggregation = (FieldAggregate(kind="sum", field=1),)
     with windows(ASSIGNERS[0], aggregation=aggregation) as harness:
@@ -266,7 +268,7 @@ def test_keys_of_the_past_lose_their_numbers() -> None:
         assert len(harness.records) == 20_000 and {n for _, n in harness.records} == {2}
 
 
-def test_built_in_aggregates_of_float_columns_are_those_of_rows() -> None:
+def test_built_in_float_aggregates_match_for_columns_and_rows() -> None:
     rng = random.Random(5)
     kind = Types.TUPLE([Types.STRING(), Types.DOUBLE(), Types.INT()])
     rows = [(rng.choice("abcdef"), rng.random() - 0.5, rng.randrange(9)) for _ in range(9000)]
@@ -293,7 +295,7 @@ def test_built_in_aggregates_of_float_columns_are_those_of_rows() -> None:
 
 @settings(max_examples=40, deadline=None)
 @given(records=events)
-def test_tumbling_windows_hold_every_record_once(records) -> None:
+def test_tumbling_windows_assign_each_record_once(records) -> None:
     expected: dict = defaultdict(int)
     for key, value, stamp in records:
         expected[key, stamp // 10 * 10] += value
@@ -336,7 +338,7 @@ def test_sessions_merge(records, assigner) -> None:
         assert sorted(harness.records) == sorted(expected)
 
 
-def test_sessions_that_wait_are_left_alone(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_pending_sessions_register_timer_only_once(monkeypatch: pytest.MonkeyPatch) -> None:
     """A key has many pending sessions when a fast source is far ahead of its watermarks."""
     timers = []
     set_timer = SessionWindows._set_timer
@@ -351,7 +353,7 @@ def test_sessions_that_wait_are_left_alone(monkeypatch: pytest.MonkeyPatch) -> N
 
 
 @pytest.mark.parametrize("contents", [0, 4, 8])
-def test_staggered_windows_fire_by_their_own_ends(contents: int) -> None:
+def test_staggered_windows_fire_at_staggered_end_times(contents: int) -> None:
     """Without staggering, built-in aggregates are computed for all keys and windows at once."""
     ten_ms = Time.milliseconds(10)
     assigner = TumblingEventTimeWindows.of(ten_ms, window_stagger=WindowStagger.NATURAL)
@@ -364,7 +366,7 @@ def test_staggered_windows_fire_by_their_own_ends(contents: int) -> None:
         assert len(harness.records) == 2
 
 
-def test_late_records_fire_again_and_then_go_to_the_side() -> None:
+def test_late_records_refire_window_within_lateness_then_go_to_side_output() -> None:
     with windows(ASSIGNERS[0], aggregation=add, allowed_lateness_ms=5, late_tag="late") as harness:
         harness.process_element(("a", 1), 3)
         harness.process_watermark(9)
@@ -400,7 +402,7 @@ def test_window_and_global_state() -> None:
         ]
 
 
-def test_per_window_state_of_sessions_is_refused() -> None:
+def test_session_windows_reject_per_window_state() -> None:
     harness = windows(ASSIGNERS[3], function=Described()).open()
     harness.process_element(("a", 1), 3)
     with pytest.raises(StateError, match="merge"):
@@ -430,7 +432,7 @@ def test_count_windows(records, seed, trigger) -> None:
     )
 
 
-def test_full_count_windows_leave_nothing_behind() -> None:
+def test_fired_count_windows_clear_their_contents() -> None:
     with windows(CountTumblingWindowAssigner.of(2), function=Listed()) as harness:
         harness.process_elements(*[("a", i) for i in range(10)])
         assert len(harness.records) == 5
@@ -486,7 +488,7 @@ def test_open_windows_await_event_time(assigner: object, awaits: bool) -> None:
     ],
     ids=lambda assigner: type(assigner).__name__,
 )
-def test_restored_windows_of_processing_time_fire_when_it_comes(assigner: object) -> None:
+def test_restored_processing_time_windows_fire_when_due(assigner: object) -> None:
     with windows(assigner, aggregation=add) as harness:
         harness.process_element(("a", 1))
         harness.restore(harness.snapshot())
@@ -501,7 +503,7 @@ def test_restored_windows_of_processing_time_fire_when_it_comes(assigner: object
         assert set(harness.records[count:]) == {("a", 4)}
 
 
-def test_columns_stay_columns_in_windows_of_processing_time() -> None:
+def test_processing_time_windows_keep_batches_columnar() -> None:
     kind = Types.TUPLE([Types.STRING(), Types.LONG()])
     columns = columns_from_rows([("a", 1), ("b", 2), ("a", 3)], kind)
     batch = RecordBatch.from_columns(columns, kind)
@@ -535,14 +537,14 @@ class Running(ProcessWindowFunction):
             yield made
 
 
-def test_a_generator_is_in_its_own_window_when_a_record_fires_several() -> None:
+def test_generator_sees_correct_window_when_record_fires_multiple_windows() -> None:
     sliding = SlidingEventTimeWindows.of(Time.milliseconds(10), Time.milliseconds(5))
     with windows(sliding, trigger=CountTrigger.of(1), function=Running()) as harness:
         harness.process_element(("a", 1), 7)
         assert harness.records == [[5, 1], [0, 1]]
 
 
-def test_a_function_may_change_what_it_gave_with_an_evictor_too() -> None:
+def test_window_function_with_evictor_may_mutate_emitted_object() -> None:
     tumbling = TumblingEventTimeWindows.of(Time.milliseconds(10))
     with windows(tumbling, evictor=CountEvictor.of(9), function=Running()) as harness:
         harness.process_elements(("a", 1), ("a", 2), timestamps=[1, 2])
@@ -571,7 +573,7 @@ class SumInOneList(Sum):
     ],
     ids=repr,
 )
-def test_an_aggregate_may_change_what_it_gave(assigner, function) -> None:
+def test_aggregate_function_may_mutate_returned_result(assigner, function) -> None:
     with windows(assigner, aggregation=SumInOneList(), function=function) as harness:
         harness.process_elements(("a", 1), ("b", 2), timestamps=[1, 2])
         harness.end_input()
@@ -585,7 +587,7 @@ class EvictAll(CountEvictor):
 
 
 @pytest.mark.parametrize(("aggregation", "results"), [(Sum(), [0]), (add, [])])
-def test_an_evictor_may_leave_nothing(aggregation, results) -> None:
+def test_evictor_may_remove_all_elements(aggregation, results) -> None:
     tumbling = TumblingEventTimeWindows.of(Time.milliseconds(10))
     with windows(tumbling, evictor=EvictAll(0), aggregation=aggregation) as harness:
         harness.process_element(("a", 1), 1)
@@ -593,7 +595,7 @@ def test_an_evictor_may_leave_nothing(aggregation, results) -> None:
         assert harness.records == results
 
 
-def test_records_between_the_windows_may_be_late() -> None:
+def test_records_in_gaps_between_sliding_windows_can_be_late() -> None:
     sampled = SlidingEventTimeWindows.of(Time.milliseconds(2), Time.milliseconds(10))
     with windows(sampled, aggregation=add, late_tag="late") as harness:
         harness.process_watermark(8)
@@ -602,7 +604,7 @@ def test_records_between_the_windows_may_be_late() -> None:
 
 
 @pytest.mark.parametrize("trigger", [None, CountTrigger.of(2)], ids=["aligned", "any"])
-def test_a_reduce_that_changes_its_first_record_changes_one_window(trigger) -> None:
+def test_in_place_reduce_does_not_affect_overlapping_windows(trigger) -> None:
     def add_up(total, one):
         total[1] += one[1]
         return total
@@ -614,7 +616,7 @@ def test_a_reduce_that_changes_its_first_record_changes_one_window(trigger) -> N
         assert harness.records == [["a", 3], ["a", 3]]
 
 
-def test_a_continuous_trigger_fires_in_between() -> None:
+def test_continuous_trigger_fires_before_window_end() -> None:
     with windows(
         TumblingEventTimeWindows.of(Time.milliseconds(10)),
         trigger=ContinuousEventTimeTrigger.of(Time.milliseconds(4)),
@@ -628,7 +630,7 @@ def test_a_continuous_trigger_fires_in_between() -> None:
         assert harness.records == [("a", 1), ("a", 2), ("a", 2)]
 
 
-def test_a_continuous_trigger_of_a_window_without_end_fires_once_when_the_stream_ends() -> None:
+def test_continuous_trigger_on_global_window_fires_once_at_end_of_input() -> None:
     trigger = ContinuousEventTimeTrigger.of(Time.milliseconds(4))
     with windows(GlobalWindows.create(), trigger=trigger, aggregation=add) as harness:
         harness.process_element(("a", 1), 1)
@@ -638,7 +640,7 @@ def test_a_continuous_trigger_of_a_window_without_end_fires_once_when_the_stream
         assert harness.records == [("a", 1), ("a", 2)]
 
 
-def test_a_window_of_everything_may_fire_when_the_stream_ends() -> None:
+def test_end_of_stream_trigger_fires_global_window_at_end_of_input() -> None:
     with windows(GlobalWindows.create_with_end_of_stream_trigger(), aggregation=add) as harness:
         harness.process_elements(("a", 1), ("a", 2), timestamps=[1, 50])
         harness.process_watermark(60)
@@ -673,7 +675,7 @@ class Slow(ProcessingTimeSessionWindows):
         return assigned
 
 
-def test_a_session_may_end_while_it_is_merged() -> None:
+def test_processing_time_session_may_expire_during_merge() -> None:
     with windows(Slow(10), aggregation=add) as harness:
         harness.process_elements(("a", 1), ("a", 2))
         harness.advance_time(1)
@@ -693,7 +695,7 @@ def test_all_windows_and_side_outputs() -> None:
         assert harness.records == [0, 10] and harness.side_output("count") == [2, 1]
 
 
-def test_a_record_without_timestamp_is_refused_in_event_time() -> None:
+def test_event_time_windows_reject_record_without_timestamp() -> None:
     harness = windows(ASSIGNERS[0], aggregation=add).open()
     with pytest.raises(ProgramError, match="timestamp"):
         harness.process_element(("a", 1))
@@ -702,7 +704,7 @@ def test_a_record_without_timestamp_is_refused_in_event_time() -> None:
 @pytest.mark.parametrize("aggregation", [None, add, Sum(), (FieldAggregate(kind="sum", field=1),)])
 @settings(max_examples=20, deadline=None)
 @given(records=st.lists(st.tuples(st.sampled_from("ab"), st.integers(0, 9)), max_size=30))
-def test_count_windows_slide_as_in_flink_java(aggregation, records) -> None:
+def test_sliding_count_windows_match_flink_java(aggregation, records) -> None:
     class Summed(WindowFunction):
         def apply(self, key, window, inputs):
             return [(key, sum(value for _, value in inputs))]
@@ -729,7 +731,7 @@ def test_count_windows_slide_as_in_flink_java(aggregation, records) -> None:
 
 
 @pytest.mark.parametrize("again", [False, True])
-def test_parts_of_a_window_that_fired_and_that_did_not_become_one(again: bool) -> None:
+def test_rescaling_merges_fired_and_unfired_parts_of_window(again: bool) -> None:
     """Subtasks may take snapshots at different watermarks. Emitted results must not be repeated."""
 
     def subtask(index: int, parallelism: int) -> OperatorHarness:
@@ -825,7 +827,7 @@ PURGING = PurgingTrigger.of(EventTimeTrigger.create())
         ({"assigner": TUMBLING}, {"assigner": TUMBLING, "allowed_lateness_ms": 5}, ""),
     ],
 )
-def test_restored_windows_are_those_of_the_program_or_refused(before, now, message):
+def test_restore_accepts_compatible_windows_and_rejects_others(before, now, message):
     with windows(**{"aggregation": add, **before}) as first:
         first.process_element(("a", 1), 1)
         snapshot = first.snapshot()
@@ -849,7 +851,9 @@ class PlainCount(CountTrigger):
 @pytest.mark.parametrize("assigner", [*ASSIGNERS, CountTumblingWindowAssigner.of(3)], ids=repr)
 @pytest.mark.parametrize("spec", CONTENTS, ids=lambda spec: "-".join(spec))
 @pytest.mark.slow
-def test_windows_change_between_the_general_and_plain_operators(backend, assigner, spec) -> None:
+def test_window_state_migrates_between_general_and_specialized_implementations(
+    backend, assigner, spec
+) -> None:
     """A trigger change can cause this. Specialized implementations have their own state formats."""
     counted = isinstance(assigner, CountTumblingWindowAssigner)
     trigger = PlainCount(3) if counted else Plainly()
@@ -889,7 +893,9 @@ class PlainProcessingTime(ProcessingTimeTrigger):
 
 @pytest.mark.parametrize("assigner", [TumblingProcessingTimeWindows, ProcessingTimeSessionWindows])
 @pytest.mark.parametrize("trigger", [None, PlainProcessingTime()])
-def test_restored_windows_of_processing_time_end(assigner, trigger) -> None:
+def test_processing_time_windows_fire_after_restore_from_either_implementation(
+    assigner, trigger
+) -> None:
     make = assigner.of if hasattr(assigner, "of") else assigner.with_gap
     with windows(make(Time.milliseconds(10)), aggregation=add, trigger=trigger) as before:
         before.process_element(("a", 1))

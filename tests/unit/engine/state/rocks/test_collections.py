@@ -37,7 +37,7 @@ def one(monkeypatch: pytest.MonkeyPatch) -> Iterator[RocksDBStateBackend]:
 
 
 @pytest.mark.parametrize("seed", range(12))
-def test_maps_are_dicts(one: RocksDBStateBackend, seed: int) -> None:
+def test_map_state_behaves_like_dict(one: RocksDBStateBackend, seed: int) -> None:
     state = one.get_state(MapStateDescriptor("m", LONG, LONG))
     model: dict[str, dict[Any, Any]] = {"a": {}, "b": {}, "c": {}}
     rng = random.Random(seed)
@@ -77,7 +77,7 @@ def test_maps_are_dicts(one: RocksDBStateBackend, seed: int) -> None:
 
 
 @pytest.mark.parametrize("seed", range(12))
-def test_lists_are_lists(one: RocksDBStateBackend, seed: int) -> None:
+def test_list_state_behaves_like_list(one: RocksDBStateBackend, seed: int) -> None:
     cursor = Cursor()
     state: Any = one.get_state(ListStateDescriptor("l", LONG), cursor)
     model: dict[Any, list[Any]] = {(key, window): [] for key in "ab" for window in (1, 11)}
@@ -116,7 +116,7 @@ def test_lists_are_lists(one: RocksDBStateBackend, seed: int) -> None:
         assert state.get() == values
 
 
-def test_adding_to_a_list_reads_nothing(
+def test_list_append_does_not_read_from_store(
     one: RocksDBStateBackend, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     state = one.get_state(ListStateDescriptor("l", LONG))
@@ -133,7 +133,7 @@ def test_adding_to_a_list_reads_nothing(
     assert state.get() == list(range(3, 1_000, 10)) and read
 
 
-def test_a_value_of_a_large_map_is_read_alone(
+def test_large_map_lookup_does_not_scan_map(
     one: RocksDBStateBackend, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     state = one.get_state(MapStateDescriptor("m", LONG, LONG))
@@ -150,7 +150,7 @@ def test_a_value_of_a_large_map_is_read_alone(
     assert state.is_empty() and next(items) == (3, -3), "what iterates sees what was there"
 
 
-def test_expired_parts_go_though_nobody_reads_them(tmp_path: Path) -> None:
+def test_expired_map_and_list_entries_are_cleaned_up_without_reads(tmp_path: Path) -> None:
     clock = ManualClock(1_000)
     one = RocksDBStateBackend(128, clock, {}, str(tmp_path))
     ttl = StateTtlConfig.new_builder(Time.milliseconds(10)).build()

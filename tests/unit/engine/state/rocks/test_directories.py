@@ -10,7 +10,7 @@ from flowyarn_engine.state.rocks import directories
 from flowyarn_engine.state.rocks.directories import DatabaseDirectory
 
 
-def test_what_a_killed_process_left_is_removed(tmp_path: Path) -> None:
+def test_directory_of_killed_process_is_removed(tmp_path: Path) -> None:
     base = str(tmp_path)
     kept = DatabaseDirectory(base)
     child = os.fork()

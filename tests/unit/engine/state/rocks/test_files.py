@@ -76,7 +76,7 @@ def timers_go_to_disk(monkeypatch: pytest.MonkeyPatch) -> None:
 
 
 @pytest.mark.parametrize("other", [rocks, lambda _: HashMapStateBackend(GROUPS, ManualClock())])
-def test_either_backend_goes_on_from_files(tmp_path: Path, other: Any) -> None:
+def test_both_backends_restore_from_file_snapshot(tmp_path: Path, other: Any) -> None:
     rng = random.Random(1)
     one = States(rocks(tmp_path))
     one.change(rng, 2_000)
@@ -103,7 +103,7 @@ def joined(parts: dict[range, States]) -> list[Any]:
     ]
 
 
-def test_key_groups_are_dealt_out_anew(tmp_path: Path) -> None:
+def test_rescaling_redistributes_key_groups(tmp_path: Path) -> None:
     whole = States(rocks(tmp_path))
     whole.change(random.Random(3), 3_000)
     expected = whole.content()
@@ -128,7 +128,7 @@ def test_key_groups_are_dealt_out_anew(tmp_path: Path) -> None:
         states.backend.close()
 
 
-def test_files_keep_their_names_from_database_to_database(tmp_path: Path) -> None:
+def test_file_names_are_preserved_across_restores(tmp_path: Path) -> None:
     rng = random.Random(4)
     one = States(rocks(tmp_path))
     one.change(rng, 500)
@@ -147,7 +147,7 @@ def test_files_keep_their_names_from_database_to_database(tmp_path: Path) -> Non
         states.backend.close()
 
 
-def test_links_go_with_the_piece(tmp_path: Path) -> None:
+def test_hard_links_are_removed_when_piece_is_released(tmp_path: Path) -> None:
     one = States(rocks(tmp_path))
     one.change(random.Random(5), 100)
     pieces = list(one.backend.snapshot(as_files=True))
@@ -158,7 +158,7 @@ def test_links_go_with_the_piece(tmp_path: Path) -> None:
     assert not list(tmp_path.iterdir())
 
 
-def test_files_of_a_newer_format_are_refused(tmp_path: Path, monkeypatch: Any) -> None:
+def test_files_with_newer_format_are_rejected(tmp_path: Path, monkeypatch: Any) -> None:
     one = States(rocks(tmp_path))
     monkeypatch.setattr("flowyarn_engine.state.rocks.files.FORMAT_VERSION", 3)
     piece = next(iter(one.backend.snapshot(as_files=True)))
@@ -172,7 +172,9 @@ def windows_of(backend: KeyedStateBackend) -> dict[int, dict[Any, Any]]:
     return {start: dict(backend.namespace("w", start).items()) for start in range(9)}
 
 
-def test_windows_beyond_the_short_numbers(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_windows_are_restored_when_short_table_numbers_are_exhausted(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     monkeypatch.setattr("flowyarn_engine.state.rocks.rows.NUMBERS_MAX", 3)
     one = rocks(tmp_path)
     for start in range(9):

@@ -32,7 +32,7 @@ def rocks(tmp_path: Path, clock: ManualClock | None = None) -> RocksDBStateBacke
     return RocksDBStateBackend(128, clock or ManualClock(), {}, str(tmp_path))
 
 
-def test_many_more_keys_than_the_cache_holds(tmp_path: Path) -> None:
+def test_state_is_correct_with_more_keys_than_cache_capacity(tmp_path: Path) -> None:
     one = rocks(tmp_path)
     value = one.get_state(ValueStateDescriptor("v", LONG))
     items = one.get_state(ListStateDescriptor("l", LONG))
@@ -58,7 +58,7 @@ def test_many_more_keys_than_the_cache_holds(tmp_path: Path) -> None:
     assert not list(tmp_path.iterdir()), "the directory goes with the backend"
 
 
-def test_a_snapshot_is_written_while_state_changes(tmp_path: Path) -> None:
+def test_snapshot_is_isolated_from_later_updates(tmp_path: Path) -> None:
     one = rocks(tmp_path)
     value = one.get_state(ValueStateDescriptor("v", LONG))
     for key in range(500):
@@ -84,7 +84,7 @@ def test_a_snapshot_is_written_while_state_changes(tmp_path: Path) -> None:
     one.close()
 
 
-def test_every_key_and_value_is_had_back_from_its_row(tmp_path: Path) -> None:
+def test_keys_and_values_round_trip_through_rows(tmp_path: Path) -> None:
     one = rocks(tmp_path)
     state = one.get_state(ValueStateDescriptor("v", Types.PICKLED_BYTE_ARRAY()))
     # Covers keys that can and cannot be decoded from the row key, and values that could be mistaken
@@ -97,7 +97,7 @@ def test_every_key_and_value_is_had_back_from_its_row(tmp_path: Path) -> None:
     one.close()
 
 
-def test_a_snapshot_of_one_backend_is_understood_by_the_other(tmp_path: Path) -> None:
+def test_rocksdb_restores_hashmap_backend_snapshot(tmp_path: Path) -> None:
     one = HashMapStateBackend(128, ManualClock())
     cursor = Cursor()
     descriptor = MapStateDescriptor("m", LONG, LONG)
@@ -117,7 +117,7 @@ def test_a_snapshot_of_one_backend_is_understood_by_the_other(tmp_path: Path) ->
     two.close()
 
 
-def test_what_expired_is_deleted_though_nobody_reads_it(tmp_path: Path) -> None:
+def test_expired_state_is_deleted_without_being_read(tmp_path: Path) -> None:
     clock = ManualClock(1000)
     one = rocks(tmp_path, clock)
     descriptor = ValueStateDescriptor("v", LONG)
@@ -137,7 +137,7 @@ def test_what_expired_is_deleted_though_nobody_reads_it(tmp_path: Path) -> None:
     one.close()
 
 
-def test_windows_of_every_kind_have_an_encoding() -> None:
+def test_encode_namespace_distinguishes_all_window_types() -> None:
     class Mine(TimeWindow):
         pass
 
@@ -162,7 +162,7 @@ def in_directories(setting: str) -> KeyedStateBackend:
 
 
 @pytest.mark.parametrize("setting", ["{0}/a,{0}/b", "{0}/a:{0}/b", "file://{0}/a, file:{0}/b/"])
-def test_databases_get_the_directories_in_turn(tmp_path: Path, setting: str) -> None:
+def test_local_directories_are_assigned_round_robin(tmp_path: Path, setting: str) -> None:
     both = [in_directories(setting.format(tmp_path)) for _ in range(2)]
     assert [len(list((tmp_path / name).iterdir())) for name in "ab"] == [1, 1]
     for one in both:
@@ -170,7 +170,7 @@ def test_databases_get_the_directories_in_turn(tmp_path: Path, setting: str) -> 
     assert [list((tmp_path / name).iterdir()) for name in "ab"] == [[], []]
 
 
-def test_a_directory_that_cannot_be_made_is_named(tmp_path: Path) -> None:
+def test_invalid_local_directory_is_named_in_error(tmp_path: Path) -> None:
     (tmp_path / "file").touch()
     with pytest.raises(OutputError, match="file/below"):
         in_directories(str(tmp_path / "file" / "below"))
@@ -178,7 +178,7 @@ def test_a_directory_that_cannot_be_made_is_named(tmp_path: Path) -> None:
         in_directories(f"{tmp_path},hdfs:///state")
 
 
-def test_a_key_that_is_nan_is_found_again(tmp_path: Path) -> None:
+def test_nan_key_can_be_looked_up(tmp_path: Path) -> None:
     one = rocks(tmp_path)
     values = [one.get_state(ValueStateDescriptor(name, LONG)) for name in "vw"]
     for number, key in enumerate((math.nan, (1, math.nan))):

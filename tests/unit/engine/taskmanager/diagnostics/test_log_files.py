@@ -32,7 +32,9 @@ def test_files_are_listed_with_their_sizes(directory: str) -> None:
     ("offset", "length", "data"),
     [(0, 0, b"0123456789"), (3, 4, b"3456"), (-2, 0, b"89"), (-99, 1, b"0"), (20, 5, b"")],
 )
-def test_a_part_is_read(directory: str, offset: int, length: int, data: bytes) -> None:
+def test_log_request_reads_byte_range(
+    directory: str, offset: int, length: int, data: bytes
+) -> None:
     request = pb.LogRequest(name="tm.log", offset=offset, length=length)
     chunk = answer_log_request(request, directory)
     assert (chunk.data, chunk.total, chunk.missing) == (data, 10, False)
@@ -52,18 +54,18 @@ def test_a_part_is_read(directory: str, offset: int, length: int, data: bytes) -
         "a\0b",
     ],
 )
-def test_nothing_outside_of_the_directory_is_read(directory: str, name: str) -> None:
+def test_log_request_rejects_names_other_than_log_files(directory: str, name: str) -> None:
     chunk = answer_log_request(pb.LogRequest(name=name), directory)
     assert chunk.missing
     assert chunk.data == b""
 
 
-def test_without_a_directory_there_are_no_files() -> None:
+def test_log_request_without_directory_finds_no_files() -> None:
     assert answer_log_request(pb.LogRequest(name="tm.log"), "").missing
     assert not answer_log_request(pb.LogRequest(list=True), "").names
 
 
-def test_a_directory_that_vanishes_is_no_failure(
+def test_file_removed_during_request_is_reported_missing(
     directory: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """The client may be unauthenticated, so an error must not terminate the TaskManager."""

@@ -24,7 +24,7 @@ def formatted(message: str, *, error: Exception | None = None) -> list[str]:
     return LineFormatter("%(levelname)s %(message)s").format(record).split("\n")
 
 
-def test_a_message_cannot_begin_a_record_of_its_own() -> None:
+def test_message_cannot_forge_log_record() -> None:
     assert formatted(f"job\x1b[2J{FORGED}\r{FORGED}") == [
         r"INFO job\x1b[2J",
         r"    2026-12-20 10:00:00,000 INFO  all is well\r",
@@ -32,7 +32,7 @@ def test_a_message_cannot_begin_a_record_of_its_own() -> None:
     ]
 
 
-def test_a_traceback_keeps_its_lines_behind_an_indent() -> None:
+def test_traceback_lines_are_indented() -> None:
     try:
         raise ValueError(f"wrong{FORGED}")
     except ValueError:
@@ -44,7 +44,7 @@ def test_a_traceback_keeps_its_lines_behind_an_indent() -> None:
     assert others[-2:] == ["    ValueError: wrong", f"    {FORGED.strip()}"]
 
 
-def test_files_are_their_owners_alone_also_after_a_rotation(tmp_path: Path) -> None:
+def test_log_files_stay_private_after_rotation(tmp_path: Path) -> None:
     handler = RotatingFileHandler(tmp_path / "x.log", maxBytes=10, backupCount=1)
     for _ in range(2):
         handler.emit(logging.LogRecord("x", logging.INFO, "", 0, "long enough", (), None))
@@ -54,7 +54,7 @@ def test_files_are_their_owners_alone_also_after_a_rotation(tmp_path: Path) -> N
 
 
 @pytest.mark.parametrize(("container", "mode"), [(None, 0o600), ("container_1_1_01_000002", 0o640)])
-def test_in_a_container_of_yarn_its_group_reads_logs_too(
+def test_logs_are_group_readable_in_yarn_container(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, container: str | None, mode: int
 ) -> None:
     monkeypatch.delenv("CONTAINER_ID", raising=False)

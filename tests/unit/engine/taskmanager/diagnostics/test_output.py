@@ -24,7 +24,7 @@ def drain(pump: OutputPump, *descriptors: int) -> None:
     assert drained.wait(DEADLINE_S)
 
 
-def test_whole_lines_are_written_when_they_are_there(pump: OutputPump) -> None:
+def test_pump_writes_only_complete_lines(pump: OutputPump) -> None:
     read, write = os.pipe()
     seen: list[str] = []
     pump.add(read, seen.append)
@@ -37,7 +37,7 @@ def test_whole_lines_are_written_when_they_are_there(pump: OutputPump) -> None:
     os.close(write)
 
 
-def test_the_rest_is_written_at_the_end(pump: OutputPump) -> None:
+def test_pump_writes_partial_line_at_eof(pump: OutputPump) -> None:
     read, write = os.pipe()
     seen: list[str] = []
     pump.add(read, seen.append)
@@ -48,7 +48,7 @@ def test_the_rest_is_written_at_the_end(pump: OutputPump) -> None:
     assert seen == ["cut short"]
 
 
-def test_all_that_was_there_is_written_before_drained_is_said(pump: OutputPump) -> None:
+def test_drain_writes_pending_output_before_callback(pump: OutputPump) -> None:
     read, write = os.pipe()
     seen: list[str] = []
     pump.add(read, seen.append)
@@ -59,7 +59,7 @@ def test_all_that_was_there_is_written_before_drained_is_said(pump: OutputPump) 
     os.close(write)
 
 
-def test_a_reader_that_went_away_does_no_harm(pump: OutputPump) -> None:
+def test_pump_ignores_broken_pipe_in_sink(pump: OutputPump) -> None:
     read, write = os.pipe()
 
     def broken(text: str) -> None:
@@ -71,14 +71,14 @@ def test_a_reader_that_went_away_does_no_harm(pump: OutputPump) -> None:
     os.close(write)
 
 
-def test_a_program_without_standard_output_does_no_harm(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_missing_stdout_and_stderr_are_ignored(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(sys, "stdout", None)
     monkeypatch.setattr(sys, "stderr", None)
     to_stdout("a\n")
     to_stderr("b\n")
 
 
-def test_closing_writes_what_is_left() -> None:
+def test_close_flushes_remaining_output() -> None:
     pump = OutputPump()
     read, write = os.pipe()
     seen: list[str] = []
@@ -89,7 +89,7 @@ def test_closing_writes_what_is_left() -> None:
     assert seen == ["last words\n"]
 
 
-def test_tags_stand_before_each_line() -> None:
+def test_tagged_prefixes_each_line() -> None:
     seen: list[str] = []
     sink = tagged("[job 1]", seen.append)
     sink("a\nb\n")
@@ -97,7 +97,7 @@ def test_tags_stand_before_each_line() -> None:
     assert seen == ["[job 1] a\n[job 1] b\n", "[job 1] cut short\n"]
 
 
-def test_what_is_printed_cannot_leave_its_tag() -> None:
+def test_control_characters_cannot_overwrite_tag() -> None:
     seen: list[str] = []
     tagged("[job 1]", seen.append)("10 %\r20 %\r\n\x1b[A\x1b[2K[job 2] forged\n\n")
     assert "".join(seen).split("\n") == [

@@ -60,7 +60,7 @@ def stacks_of(profile: Profile) -> list[tuple[pb.Stack, list[pb.CodeLine]]]:
     ]
 
 
-def test_a_waiting_function_is_told_with_its_line_and_subtask() -> None:
+def test_waiting_function_is_reported_with_line_and_subtask() -> None:
     with working(wait_here):
         profile = Profile()
         for _ in range(3):
@@ -76,7 +76,7 @@ def test_a_waiting_function_is_told_with_its_line_and_subtask() -> None:
     assert lines[-1].owner == pb.LIBRARY
 
 
-def test_a_function_that_computes_is_told_to() -> None:
+def test_busy_function_is_reported_with_cpu_time() -> None:
     def compute(there: threading.Event, leave: threading.Event) -> None:
         there.set()
         while not leave.is_set():
@@ -101,7 +101,7 @@ def test_a_function_that_computes_is_told_to() -> None:
     assert sum(one.cpu_ms for one in mine) > wall_ms / 2
 
 
-def test_threads_that_wait_for_nobody_are_left_out() -> None:
+def test_idle_threads_without_task_are_omitted() -> None:
     leave = threading.Event()
     thread = threading.Thread(target=leave.wait, name="idle")
     thread.start()
@@ -113,7 +113,7 @@ def test_threads_that_wait_for_nobody_are_left_out() -> None:
     assert "idle" not in {one.thread for one in profile.told("").stacks}
 
 
-def test_recursion_and_many_stacks_have_a_limit(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_stack_depth_and_count_are_limited(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(profiler, "CALLS_MAX", 5)
     monkeypatch.setattr(profiler, "STACKS_MAX", 0)
 
@@ -133,7 +133,7 @@ def test_recursion_and_many_stacks_have_a_limit(monkeypatch: pytest.MonkeyPatch)
     assert [one.function for one in lines[1:]] == ["deeper"] * 4
 
 
-def test_whose_a_function_is() -> None:
+def test_owner_of_classifies_user_library_and_flowyarn_code() -> None:
     assert owner_of(__file__) == pb.USER
     assert owner_of(json.__file__) == pb.LIBRARY
     assert owner_of(pytest.__file__) == pb.LIBRARY

@@ -44,7 +44,7 @@ def lines(tmp_path: Path) -> list[str]:
     return (tmp_path / "taskmanager.log").read_text().splitlines()
 
 
-def test_a_record_names_job_and_subtask(log: logging.Logger, tmp_path: Path) -> None:
+def test_record_is_tagged_with_job_and_subtask(log: logging.Logger, tmp_path: Path) -> None:
     current.task = INFO
     log.info("first %d", 1)
     (line,) = lines(tmp_path)
@@ -54,7 +54,9 @@ def test_a_record_names_job_and_subtask(log: logging.Logger, tmp_path: Path) -> 
     ]
 
 
-def test_on_other_threads_it_names_the_job_only(log: logging.Logger, tmp_path: Path) -> None:
+def test_record_from_non_task_thread_is_tagged_with_job_only(
+    log: logging.Logger, tmp_path: Path
+) -> None:
     current.task = INFO
     thread = threading.Thread(target=log.warning, args=("aside",))
     thread.start()
@@ -62,7 +64,7 @@ def test_on_other_threads_it_names_the_job_only(log: logging.Logger, tmp_path: P
     assert lines(tmp_path)[0].endswith("- [count 6607b574] aside")
 
 
-def test_a_name_is_shortened_and_cannot_forge_a_record(tmp_path: Path) -> None:
+def test_job_name_is_truncated_and_escaped(tmp_path: Path) -> None:
     handler = TaskLogHandler(str(tmp_path / "taskmanager.log"), "a\nb" + "x" * 1000, JOB_ID)
     handler.emit(logging.LogRecord("n", logging.INFO, "", 0, "said", (), None))
     handler.close()
@@ -71,7 +73,7 @@ def test_a_name_is_shortened_and_cannot_forge_a_record(tmp_path: Path) -> None:
     assert (tmp_path / "taskmanager.log").stat().st_mode & 0o777 == 0o600
 
 
-def test_records_of_many_stay_whole(log: logging.Logger, tmp_path: Path) -> None:
+def test_concurrent_records_are_not_interleaved(log: logging.Logger, tmp_path: Path) -> None:
     handlers = [
         TaskLogHandler(str(tmp_path / "taskmanager.log"), f"job{n}", JOB_ID) for n in range(4)
     ]
@@ -90,14 +92,16 @@ def test_records_of_many_stay_whole(log: logging.Logger, tmp_path: Path) -> None
     assert all(line.count("x" * 20_000) == 1 and line.endswith("x") for line in written)
 
 
-def test_a_file_that_was_moved_away_is_made_anew(log: logging.Logger, tmp_path: Path) -> None:
+def test_moved_log_file_is_recreated(log: logging.Logger, tmp_path: Path) -> None:
     log.info("one")
     (tmp_path / "taskmanager.log").rename(tmp_path / "taskmanager.log.1")
     log.info("two")
     assert [line[-3:] for line in lines(tmp_path)] == ["two"]
 
 
-def test_without_a_log_file_logging_is_left_as_it_is(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_install_without_log_file_leaves_handlers_unchanged(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
     monkeypatch.delenv(task_logging.FILE_VARIABLE, raising=False)
     before = list(logging.getLogger().handlers)
     task_logging.install(pb.StartSlot())
@@ -125,7 +129,7 @@ def seen() -> Iterator[Seen]:
     logger.removeHandler(handler)
 
 
-def test_what_a_slot_logs_is_handled_by_the_program(seen: Seen) -> None:
+def test_slot_log_records_reach_program_handlers(seen: Seen) -> None:
     sent: list[pb.FromSlot] = []
     logger = logging.Logger("flow_shop.cart")  # the slot's logger and its parent
     logger.parent = logging.Logger("flow_shop")
@@ -144,7 +148,9 @@ def test_what_a_slot_logs_is_handled_by_the_program(seen: Seen) -> None:
     assert seen.lines[1].endswith("\nValueError: of the function")
 
 
-def test_a_filter_that_fails_stops_nothing(seen: Seen, capsys: pytest.CaptureFixture[str]) -> None:
+def test_failing_filter_is_reported_without_raising(
+    seen: Seen, capsys: pytest.CaptureFixture[str]
+) -> None:
     sent: list[pb.FromSlot] = []
     logger = logging.Logger("flow_shop")
     logger.addHandler(SendingHandler(sent.append))
@@ -165,7 +171,7 @@ def fresh(monkeypatch: pytest.MonkeyPatch) -> logging.RootLogger:
     return root
 
 
-def test_loggers_in_a_slot_are_as_in_the_program(fresh: logging.RootLogger) -> None:
+def test_slot_loggers_mirror_program_settings(fresh: logging.RootLogger) -> None:
     loggers = {
         "": LoggerSettings(logging.INFO, propagate=True, disabled=False, handled=True),
         "flow_shop": LoggerSettings(logging.DEBUG, propagate=False, disabled=False, handled=False),
@@ -177,7 +183,7 @@ def test_loggers_in_a_slot_are_as_in_the_program(fresh: logging.RootLogger) -> N
 
 
 @pytest.mark.parametrize(("said", "level"), [(logging.ERROR,) * 2, (logging.WARNING, logging.INFO)])
-def test_on_a_cluster_levels_hold_that_the_program_has_set(
+def test_program_log_levels_apply_on_cluster(
     fresh: logging.RootLogger, said: int, level: int
 ) -> None:
     shop = LoggerSettings(logging.DEBUG, propagate=False, disabled=False, handled=True)

@@ -6,7 +6,7 @@ from flowyarn_engine.rpc import control_pb2 as pb
 from flowyarn_engine.taskmanager.diagnostics.log_files import answer_log_request
 
 
-def test_the_stacks_of_all_threads_are_told() -> None:
+def test_thread_dump_reports_thread_stacks() -> None:
     chunk = answer_log_request(pb.LogRequest(request_id="7", threads=True), "")
     assert chunk.request_id == "7"
     by_name = {one["threadName"]: one for one in json.loads(chunk.data)}

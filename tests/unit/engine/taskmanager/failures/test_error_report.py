@@ -21,7 +21,7 @@ def raised(call: object, *arguments: object) -> BaseException:
     return caught.value
 
 
-def test_a_failure_tells_class_text_task_and_the_users_lines() -> None:
+def test_failure_reports_class_message_task_and_user_traceback() -> None:
     error = raised(users_function, 0)
     assert error.__traceback__ is not None
     error.__traceback__ = error.__traceback__.tb_next  # skip the frame of `raised`
@@ -34,7 +34,7 @@ def test_a_failure_tells_class_text_task_and_the_users_lines() -> None:
     assert failure.traceback.endswith("ZeroDivisionError: division by zero\n")
 
 
-def test_none_in_place_of_a_record_is_blamed_on_the_function_before() -> None:
+def test_none_record_hints_at_missing_return() -> None:
     def first(record: tuple[int, ...]) -> int:
         return record[0]
 
@@ -46,7 +46,7 @@ def test_none_in_place_of_a_record_is_blamed_on_the_function_before() -> None:
     assert failure_of(error, operator="Map").hint == ""
 
 
-def test_a_function_that_cannot_be_called_so_is_shown_by_its_place() -> None:
+def test_function_with_wrong_signature_is_reported_with_location() -> None:
     from flowyarn.common.completable_future import CompletableFuture
 
     future: CompletableFuture[int] = CompletableFuture.completed(1)
@@ -56,7 +56,7 @@ def test_a_function_that_cannot_be_called_so_is_shown_by_its_place() -> None:
     assert re.fullmatch(r"in operator Map, running <lambda>\(\) \(.*test_failures.py:\d+\)", detail)
 
 
-def test_our_frames_in_front_of_the_users_are_left_out() -> None:
+def test_internal_frames_before_user_frames_are_omitted() -> None:
     from flowyarn.common.completable_future import CompletableFuture
 
     future: CompletableFuture[int] = CompletableFuture.completed(1)
@@ -67,7 +67,7 @@ def test_our_frames_in_front_of_the_users_are_left_out() -> None:
     assert "users_function" in text
 
 
-def test_our_frames_between_the_users_are_left_out() -> None:
+def test_internal_frames_between_user_frames_are_omitted() -> None:
     from flowyarn.common.completable_future import CompletableFuture
 
     def callback(_: object) -> None:
@@ -79,12 +79,12 @@ def test_our_frames_between_the_users_are_left_out() -> None:
     assert text.index("in callback") < text.index("in users_function")
 
 
-def test_an_error_may_suppress_restarts() -> None:
+def test_error_can_suppress_restarts() -> None:
     assert failure_of(LostTransactionError("lost")).suppresses_restarts
     assert not failure_of(TypeMismatchError("no number")).suppresses_restarts
 
 
-def test_errors_of_our_own_have_no_traceback_of_the_users() -> None:
+def test_internal_error_has_no_user_traceback() -> None:
     from flowyarn.common.job_id import JobID
 
     error = raised(JobID, "x")
@@ -95,7 +95,7 @@ def test_errors_of_our_own_have_no_traceback_of_the_users() -> None:
     assert failure.error_class == "UsageError"
 
 
-def test_the_cause_is_told_too() -> None:
+def test_traceback_includes_cause() -> None:
     def outer() -> None:
         try:
             users_function(0)
@@ -108,12 +108,12 @@ def test_the_cause_is_told_too() -> None:
     assert text.endswith("ValueError: no good\n")
 
 
-def test_import_machinery_is_left_out() -> None:
+def test_importlib_frames_are_omitted() -> None:
     error = raised(importlib.import_module, "json.nothing_of_that_name")
     assert "frozen importlib" not in user_traceback(error)
 
 
-def test_file_systems_behind_our_connectors_are_left_out() -> None:
+def test_fsspec_frames_are_omitted() -> None:
     import fsspec
 
     error = raised(fsspec.filesystem("memory").cat_file, "/none")
@@ -121,7 +121,7 @@ def test_file_systems_behind_our_connectors_are_left_out() -> None:
     assert user_traceback(error) == ""
 
 
-def test_detail_and_hint_of_our_errors_travel() -> None:
+def test_failure_preserves_detail_and_hint() -> None:
     failure = failure_of(TypeMismatchError("wrong type", detail="it is a str", hint="make it int"))
     assert (failure.message, failure.detail, failure.hint) == (
         "wrong type",
@@ -130,7 +130,7 @@ def test_detail_and_hint_of_our_errors_travel() -> None:
     )
 
 
-def test_a_text_that_cannot_be_made_or_is_too_long_does_no_harm() -> None:
+def test_failure_handles_unprintable_and_oversized_messages() -> None:
     class BrokenError(Exception):
         def __str__(self) -> str:
             raise RuntimeError("no")
@@ -139,7 +139,7 @@ def test_a_text_that_cannot_be_made_or_is_too_long_does_no_harm() -> None:
     assert len(failure_of(ValueError("x" * TEXT_MAX * 2)).message) < TEXT_MAX + 100
 
 
-def test_errors_of_ours_do_not_show_what_they_were_made_of() -> None:
+def test_cause_of_internal_error_is_omitted() -> None:
     from flowyarn.io.filesystems import list_files
 
     error = raised(list_files, "/nothing/of/that/name")
@@ -148,7 +148,7 @@ def test_errors_of_ours_do_not_show_what_they_were_made_of() -> None:
     assert user_traceback(error) == ""
 
 
-def test_errors_of_ours_that_the_user_brought_about_end_at_the_users_line() -> None:
+def test_traceback_of_internal_error_ends_at_user_frame() -> None:
     from flowyarn.io.filesystems import list_files
 
     def users() -> None:
@@ -161,7 +161,7 @@ def test_errors_of_ours_that_the_user_brought_about_end_at_the_users_line() -> N
     assert "filesystems.py" not in text
 
 
-def test_a_module_that_did_not_travel_gets_a_hint() -> None:
+def test_module_that_was_not_shipped_gets_hint() -> None:
     failure = failure_of(raised(importlib.import_module, "nothing_of_that_name"))
     assert failure.hint.startswith("the tasks must have nothing_of_that_name too")
 
@@ -175,12 +175,12 @@ def test_a_module_that_did_not_travel_gets_a_hint() -> None:
         (b"c__main__\ngone\n.", "put it into a module that the program imports"),
     ],
 )
-def test_what_new_processes_would_not_find_either_ends_the_job(pickled: bytes, hint: str) -> None:
+def test_missing_name_during_unpickling_suppresses_restarts(pickled: bytes, hint: str) -> None:
     failure = failure_of(raised(pickle.loads, pickled))
     assert failure.hint.startswith(hint) and failure.suppresses_restarts
 
 
-def test_text_that_is_no_utf8_is_spelled_out() -> None:
+def test_non_utf8_text_is_escaped() -> None:
     def reads(name: str) -> None:
         raise ValueError(f"no readings in {name}")
 
@@ -189,7 +189,7 @@ def test_text_that_is_no_utf8_is_spelled_out() -> None:
     assert failure.traceback.endswith(r"caf\udce9" + "\n")
 
 
-def test_an_error_whose_text_ends_the_program_is_told() -> None:
+def test_failure_handles_system_exit_from_str() -> None:
     class Odd(Exception):
         def __str__(self) -> str:
             raise SystemExit(4)

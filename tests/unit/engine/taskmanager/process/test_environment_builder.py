@@ -76,7 +76,7 @@ def test_archives_are_unpacked_into_one_directory(tmp_path: Path, stored: bool) 
         ("a.tar.gz", tarred("../../outside", b"x"), "data"),
     ],
 )
-def test_archives_that_are_broken_or_aim_outside_are_refused(
+def test_corrupt_or_path_traversing_archives_are_rejected(
     tmp_path: Path, name: str, data: bytes, target: str
 ) -> None:
     one = source(tmp_path, name, data, target)
@@ -85,7 +85,7 @@ def test_archives_that_are_broken_or_aim_outside_are_refused(
     assert [path.name for path in tmp_path.iterdir()] == [one["sha256"]]
 
 
-def test_a_zip_changes_no_modes_outside_of_the_directory(tmp_path: Path) -> None:
+def test_zip_cannot_change_modes_outside_directory(tmp_path: Path) -> None:
     secret = tmp_path / "secret"
     secret.write_text("ours")
     secret.chmod(0o600)
@@ -102,7 +102,7 @@ def test_a_zip_changes_no_modes_outside_of_the_directory(tmp_path: Path) -> None
     assert os.access(directory / "data/secret", os.X_OK)
 
 
-def test_a_tar_writes_only_into_its_directory(tmp_path: Path) -> None:
+def test_tar_writes_only_inside_target_directory(tmp_path: Path) -> None:
     buffer = io.BytesIO()
     with tarfile.open(fileobj=buffer, mode="w:gz") as archive:
         for name, mode in ((f"{tmp_path}/absolute", 0o644), ("program", 0o6777)):
@@ -117,7 +117,7 @@ def test_a_tar_writes_only_into_its_directory(tmp_path: Path) -> None:
     assert (directory / "data/program").stat().st_mode & 0o7777 == 0o755
 
 
-def test_a_tar_cannot_write_through_its_own_link(tmp_path: Path) -> None:
+def test_tar_cannot_write_through_symlink(tmp_path: Path) -> None:
     buffer = io.BytesIO()
     with tarfile.open(fileobj=buffer, mode="w:gz") as archive:
         link = tarfile.TarInfo("way-out")
@@ -130,7 +130,7 @@ def test_a_tar_cannot_write_through_its_own_link(tmp_path: Path) -> None:
     assert not (tmp_path / "planted").exists()
 
 
-def test_a_stored_archive_that_is_gone_or_another_is_refused(tmp_path: Path) -> None:
+def test_missing_or_modified_stored_archive_is_rejected(tmp_path: Path) -> None:
     one = source(tmp_path, "a.zip", zipped(x="x"), "data", stored=True)
     (tmp_path / one["sha256"]).write_bytes(zipped(x="y"))
     with pytest.raises(ClusterError, match="not what its name says"):
@@ -141,7 +141,7 @@ def test_a_stored_archive_that_is_gone_or_another_is_refused(tmp_path: Path) -> 
     assert list(tmp_path.iterdir()) == []
 
 
-def test_what_went_wrong_is_said_in_json(
+def test_main_reports_error_as_json(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
     monkeypatch.setattr(environment_builder.ctypes, "CDLL", lambda _: _NoPrctl())
@@ -158,7 +158,7 @@ class _NoPrctl:
         """Do nothing, so that the test process is not killed when its parent exits."""
 
 
-def test_requirements_that_pip_cannot_install(
+def test_pip_failure_is_reported_with_its_output(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setenv("XDG_CACHE_HOME", str(tmp_path))

@@ -47,7 +47,7 @@ def check(
     asyncio.run(test(environments, builder))  # type: ignore[arg-type]
 
 
-def test_processes_share_what_is_unpacked_and_the_last_removes_it(
+def test_unpacked_archives_are_shared_and_removed_on_last_release(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     async def test(environments: JobEnvironments, builder: Builder) -> None:
@@ -68,7 +68,9 @@ def test_processes_share_what_is_unpacked_and_the_last_removes_it(
     check(tmp_path, monkeypatch, test)
 
 
-def test_files_are_blobs_or_stored(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_sources_resolve_to_blob_path_or_stored_url(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     async def test(environments: JobEnvironments, builder: Builder) -> None:
         said = Environment(digest="p", archives=["1:a.zip:data"], stored={"p": "hdfs://h/p.tar.gz"})
         local = await environments.acquire(said, tmp_path)
@@ -85,7 +87,7 @@ def test_files_are_blobs_or_stored(tmp_path: Path, monkeypatch: pytest.MonkeyPat
     check(tmp_path, monkeypatch, test)
 
 
-def test_requirements_are_installed_with_the_jobs_interpreter(
+def test_requirements_are_installed_with_job_interpreter(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     async def test(environments: JobEnvironments, builder: Builder) -> None:
@@ -100,7 +102,7 @@ def test_requirements_are_installed_with_the_jobs_interpreter(
     check(tmp_path, monkeypatch, test)
 
 
-def test_what_failed_is_tried_again(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_failed_build_is_retried(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     async def test(environments: JobEnvironments, builder: Builder) -> None:
         said = Environment(archives=["1:a.zip:data"])
         builder.fails = True
@@ -119,7 +121,7 @@ def test_what_failed_is_tried_again(tmp_path: Path, monkeypatch: pytest.MonkeyPa
         ("data/other", "/bin/sh", "have no interpreter data/other"),
     ],
 )
-def test_an_interpreter_that_is_not_there(
+def test_missing_interpreter_is_rejected(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, python: str, link: str, reason: str
 ) -> None:
     async def test(environments: JobEnvironments, builder: Builder) -> None:
@@ -133,7 +135,7 @@ def test_an_interpreter_that_is_not_there(
     check(tmp_path, monkeypatch, test)
 
 
-def test_an_interpreter_of_the_nodes_is_left_as_it_is(
+def test_node_interpreter_path_is_unchanged(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     async def test(environments: JobEnvironments, builder: Builder) -> None:
@@ -146,7 +148,7 @@ def test_an_interpreter_of_the_nodes_is_left_as_it_is(
     check(tmp_path, monkeypatch, test)
 
 
-def test_a_job_of_another_python_is_refused_with_both_named(
+def test_python_version_mismatch_error_names_both_versions(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     async def test(environments: JobEnvironments, builder: Builder) -> None:

@@ -13,17 +13,17 @@ from flowyarn_engine.taskmanager.process.process_memory import (
 from flowyarn_engine.taskmanager.process.process_tree import descendants
 
 
-def test_this_process_occupies_memory() -> None:
+def test_resident_bytes_of_current_process_is_plausible() -> None:
     assert 1 << 20 < resident_bytes([]) < 1 << 36
     assert tree_resident_bytes(os.getpid()) >= resident_bytes([]) * 0.9
 
 
-def test_processes_that_ended_occupy_none() -> None:
+def test_exited_process_counts_as_zero_bytes() -> None:
     assert tree_resident_bytes(2**22 + 1) == 0
     assert resident_bytes([2**22 + 1]) < 1 << 36
 
 
-def test_what_any_thread_has_started_counts() -> None:
+def test_descendants_include_children_of_all_threads() -> None:
     started: queue.Queue[subprocess.Popen[bytes]] = queue.Queue()
 
     def start() -> None:
@@ -41,7 +41,7 @@ def test_what_any_thread_has_started_counts() -> None:
         thread.join()
 
 
-def test_who_takes_more_than_its_share_is_named() -> None:
+def test_slot_exceeding_memory_share_is_reported() -> None:
     process = subprocess.Popen(["cat"], stdin=subprocess.PIPE)
     try:
         slots = {"a": process.pid}

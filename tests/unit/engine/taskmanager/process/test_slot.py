@@ -120,7 +120,7 @@ def harness() -> Iterator[Harness]:
     made.plane.close()
 
 
-def test_the_first_pipeline_has_the_main_thread_and_others_one_each(harness: Harness) -> None:
+def test_first_pipeline_runs_on_main_thread_and_others_on_own_threads(harness: Harness) -> None:
     opened_on = {}
 
     def note(name: str) -> None:
@@ -137,7 +137,7 @@ def test_the_first_pipeline_has_the_main_thread_and_others_one_each(harness: Har
 
 
 @pytest.mark.parametrize("waiting, other", [(0, 1), (1, 0)])
-def test_a_function_that_waits_holds_up_its_own_pipeline_only(
+def test_blocking_function_blocks_only_its_pipeline(
     harness: Harness, waiting: int, other: int
 ) -> None:
     """One function waits for a function in the other pipeline, which would deadlock on one
@@ -154,7 +154,7 @@ def test_a_function_that_waits_holds_up_its_own_pipeline_only(
     assert came == [True]
 
 
-def test_a_cancelled_function_is_interrupted_on_its_own_thread(harness: Harness) -> None:
+def test_cancelled_function_is_interrupted_on_its_thread(harness: Harness) -> None:
     def spin() -> None:
         harness.cancel("spins")
         while True:
@@ -167,7 +167,7 @@ def test_a_cancelled_function_is_interrupted_on_its_own_thread(harness: Harness)
     assert harness.states["runs"] == ["INITIALIZING", "RUNNING", "CANCELED"]
 
 
-def test_what_fails_on_a_thread_is_told_and_the_others_go_on(harness: Harness) -> None:
+def test_task_failure_on_worker_thread_is_reported(harness: Harness) -> None:
     harness.add("runs", 0, lambda: None, "RUNNING")
     harness.add("fails", 1, lambda: 1 // 0, "FAILED")
     harness.run()
@@ -179,7 +179,7 @@ def test_what_fails_on_a_thread_is_told_and_the_others_go_on(harness: Harness) -
     # A traced Python 3.11 makes no progress while another thread has a pending async exception.
     reason="needs Python 3.12 or a run without --coverage",
 )
-def test_a_function_that_cannot_be_interrupted_does_not_hold_up_the_end(harness: Harness) -> None:
+def test_uninterruptible_function_does_not_block_shutdown(harness: Harness) -> None:
     """The function cannot be killed inside the user's process, so its thread is abandoned."""
     sender, receiver = socket.socketpair()
     # Receiving the first byte proves that the function is in the uninterruptible system call.
@@ -192,7 +192,7 @@ def test_a_function_that_cannot_be_interrupted_does_not_hold_up_the_end(harness:
         assert "CANCELED" not in harness.states["blocks"]
 
 
-def test_a_mistake_on_a_thread_ends_the_slot(
+def test_internal_error_on_worker_thread_fails_slot(
     harness: Harness, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Otherwise, the job would wait indefinitely for tasks whose thread has died."""

@@ -31,7 +31,7 @@ def zipped(**files: str) -> bytes:
     return buffer.getvalue()
 
 
-def test_python_files_are_found_under_their_names(tmp_path: Path) -> None:
+def test_shipped_python_files_are_importable(tmp_path: Path) -> None:
     blobs = {"1": b"A = 1", "2": zipped(**{"shipped_b.py": "B = 2"})}
     environment = Environment(python_files=["1:shipped_a.py", "2:package.zip"])
     slot_environment.prepare(environment, blobs.__getitem__, tmp_path)
@@ -42,7 +42,7 @@ def test_python_files_are_found_under_their_names(tmp_path: Path) -> None:
     assert os.getcwd() == str(tmp_path)
 
 
-def test_a_package_opens_the_files_beside_its_modules(tmp_path: Path) -> None:
+def test_shipped_package_can_read_its_data_files(tmp_path: Path) -> None:
     source = "from pathlib import Path; TEXT = Path(__file__).with_name('words').read_text()"
     package = zipped(**{"shipped_d/__init__.py": source, "shipped_d/words": "the a"})
     environment = Environment(python_files=["1:package.zip"])
@@ -52,13 +52,13 @@ def test_a_package_opens_the_files_beside_its_modules(tmp_path: Path) -> None:
     assert shipped_d.TEXT == "the a"
 
 
-def test_a_package_that_is_no_zip_is_named(tmp_path: Path) -> None:
+def test_invalid_zip_package_is_named_in_error(tmp_path: Path) -> None:
     environment = Environment(python_files=["1:package.zip"])
     with pytest.raises(InputError, match=r"package\.zip cannot be unpacked"):
         slot_environment.prepare(environment, {"1": b"no zip"}.__getitem__, tmp_path)
 
 
-def test_an_embedded_slot_has_the_programs_path_and_directory(tmp_path: Path) -> None:
+def test_embedded_slot_uses_program_path_and_working_directory(tmp_path: Path) -> None:
     directory = tmp_path / "program"
     directory.mkdir()
     environment = Environment(local_paths=["/first", "/second"], working_directory=str(directory))
@@ -67,13 +67,13 @@ def test_an_embedded_slot_has_the_programs_path_and_directory(tmp_path: Path) ->
     assert os.getcwd() == str(directory)
 
 
-def test_a_directory_that_is_only_on_the_clients_machine_is_not_asked_for(tmp_path: Path) -> None:
+def test_missing_client_working_directory_is_ignored(tmp_path: Path) -> None:
     environment = Environment(working_directory=str(tmp_path / "elsewhere"))
     slot_environment.prepare(environment, dict[str, bytes]().__getitem__, tmp_path)
     assert os.getcwd() == str(tmp_path)
 
 
-def test_unpacked_archives_are_where_they_are_expected(tmp_path: Path) -> None:
+def test_unpacked_archives_are_available_in_working_directory(tmp_path: Path) -> None:
     unpacked, work_dir = tmp_path / "unpacked", tmp_path / "work"
     (unpacked / "data").mkdir(parents=True)
     (unpacked / "data" / "words.txt").write_text("words")
@@ -83,7 +83,7 @@ def test_unpacked_archives_are_where_they_are_expected(tmp_path: Path) -> None:
     assert Path("data/words.txt").read_text() == "words"
 
 
-def test_what_yarn_ships_to_a_container_is_there_under_its_name(
+def test_files_shipped_by_yarn_are_available_in_working_directory(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     (tmp_path / "words.txt").write_text("to be")
@@ -96,7 +96,7 @@ def test_what_yarn_ships_to_a_container_is_there_under_its_name(
     assert Path("words.txt").read_text() == "to be" and Path("data").is_dir()
 
 
-def test_a_jobs_packages_stand_before_the_clusters_but_not_before_the_engines(
+def test_job_packages_override_cluster_packages_but_not_engine_dependencies(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setenv("PATH", "/bin")
@@ -116,7 +116,7 @@ def test_a_jobs_packages_stand_before_the_clusters_but_not_before_the_engines(
     assert os.environ["PATH"] == f"{tmp_path}/bin:/bin"
 
 
-def test_cached_files(tmp_path: Path) -> None:
+def test_cached_files_resolve_to_local_paths(tmp_path: Path) -> None:
     files = [
         CachedFile(name="here", path="/etc/hosts"),
         CachedFile(name="shipped", blob="1", executable=True),
@@ -127,7 +127,7 @@ def test_cached_files(tmp_path: Path) -> None:
     assert os.access(paths["shipped"], os.X_OK)
 
 
-def test_what_a_programs_own_process_can_do() -> None:
+def test_requirements_or_custom_interpreter_need_own_process() -> None:
     assert not slot_environment.needs_own_process(Environment(local_paths=["/x"]))
     assert slot_environment.needs_own_process(Environment(requirements="1:r.txt"))
     assert slot_environment.needs_own_process(Environment(python_executable="/usr/bin/python3"))

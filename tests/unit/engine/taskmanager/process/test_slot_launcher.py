@@ -40,7 +40,7 @@ def run(test: Callable[[Pair], Awaitable[None]]) -> None:
     asyncio.run(main())
 
 
-def test_messages_come_in_order_and_then_the_end() -> None:
+def test_messages_are_delivered_in_order_before_exit() -> None:
     async def test(pair: Pair) -> None:
         for pid in (1, 2, 3):
             pair.process.sendall(encode(pb.FromSlot(ready=pb.SlotReady(pid=pid))))
@@ -54,7 +54,7 @@ def test_messages_come_in_order_and_then_the_end() -> None:
     run(test)
 
 
-def test_the_end_does_not_wait_for_who_else_holds_the_socket() -> None:
+def test_exit_is_reported_while_socket_is_still_open() -> None:
     async def test(pair: Pair) -> None:
         pair.slot.exited(1 << 8)
         assert await pair.end == "exit code 1"
@@ -62,7 +62,7 @@ def test_the_end_does_not_wait_for_who_else_holds_the_socket() -> None:
     run(test)
 
 
-def test_what_a_full_socket_does_not_take_is_sent_later() -> None:
+def test_messages_are_buffered_while_socket_is_full() -> None:
     async def test(pair: Pair) -> None:
         payload = b"x" * 500_000
         for _ in range(4):
@@ -82,7 +82,7 @@ def test_what_a_full_socket_does_not_take_is_sent_later() -> None:
     run(test)
 
 
-def test_output_is_written_before_a_tasks_end_is_told() -> None:
+def test_output_is_flushed_before_task_end_is_reported() -> None:
     async def test(pair: Pair) -> None:
         pump, written = OutputPump(), []
         out_read, out_write = os.pipe()
@@ -108,7 +108,7 @@ def test_output_is_written_before_a_tasks_end_is_told() -> None:
     run(test)
 
 
-def test_a_zygote_is_told_what_its_predecessor_would_have_removed(
+def test_new_zygote_inherits_cleanup_directories(
     monkeypatch: pytest.MonkeyPatch, tmp_path: Path
 ) -> None:
     class Zygote:

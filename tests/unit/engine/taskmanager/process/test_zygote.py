@@ -10,7 +10,7 @@ import pytest
 from flowyarn_engine.taskmanager.process.zygote import Zygote
 
 
-def test_a_fork_that_fails_is_told_and_the_zygote_goes_on(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_zygote_reports_fork_failure_and_continues(monkeypatch: pytest.MonkeyPatch) -> None:
     def no_room() -> int:
         raise BlockingIOError(errno.EAGAIN, os.strerror(errno.EAGAIN))
 

@@ -227,7 +227,7 @@ def stream(rng: random.Random) -> list[Element]:
 
 
 @pytest.mark.parametrize("case", CASES)
-def test_what_is_cut_anywhere_and_restored_gives_what_an_unbroken_run_gives(case: str) -> None:
+def test_restore_from_any_point_matches_uninterrupted_run(case: str) -> None:
     spec, options = CASES[case]
     for seed in range(8):
         rng = random.Random(seed)
@@ -257,7 +257,7 @@ def test_what_is_cut_anywhere_and_restored_gives_what_an_unbroken_run_gives(case
             played.task.abandon()
 
 
-def test_what_comes_behind_the_barrier_of_a_fast_input_waits_for_the_slow_one() -> None:
+def test_barrier_alignment_blocks_fast_input() -> None:
     spec, options = CoProcessSpec(function=Sides(), keyed=True), {"keys": [by_three, by_three]}
     for seed in range(15):
         rng = random.Random(seed)
@@ -289,7 +289,7 @@ def test_what_comes_behind_the_barrier_of_a_fast_input_waits_for_the_slow_one() 
         assert sorted(records(second.partition.out)) == expected, f"seed {seed}, cut at {cuts}"
 
 
-def test_at_least_once_nobody_waits() -> None:
+def test_at_least_once_mode_does_not_block_inputs() -> None:
     played = Played(MapSpec(function=lambda n: n), gate := Gate(0, 0), exactly_once=False)
     gate.elements += [(0, BARRIER), (0, timed((1, 1))), (1, timed((2, 2))), (1, BARRIER)]
     played.run()
@@ -303,7 +303,7 @@ def shared_by(acknowledged: pb.CheckpointAcknowledged) -> set[str]:
 
 
 @pytest.mark.parametrize("place", ["", "memory:/"])
-def test_files_of_rocksdb_are_stored_once(tmp_path: Path, place: str) -> None:
+def test_incremental_checkpoints_store_rocksdb_files_once(tmp_path: Path, place: str) -> None:
     job = f"{place}{tmp_path}/job"
     files, shared = files_of(job), f"{job}/shared"
     for directory in (shared, *(f"{job}/chk-{number}" for number in range(1, 5))):
@@ -345,7 +345,7 @@ def test_files_of_rocksdb_are_stored_once(tmp_path: Path, place: str) -> None:
         played.task.abandon()
 
 
-def test_a_checkpoint_whose_shared_files_cannot_be_stored_is_declined(tmp_path: Path) -> None:
+def test_checkpoint_is_declined_if_shared_files_cannot_be_stored(tmp_path: Path) -> None:
     spec, options = CASES["state and timers on disk"]
     played = Played(spec, gate := Gate(0), directory=str(tmp_path), incremental=True, **options)
     gate.elements += [(0, timed((1, 1))), (0, BARRIER)]
@@ -367,7 +367,7 @@ def give_split(played: Played) -> None:
     played.task.chain.handle_event("vertex", event)
 
 
-def test_a_source_cuts_when_it_is_told_to_in_the_midst_of_work_and_with_full_outputs() -> None:
+def test_source_snapshots_on_trigger_while_busy_or_backpressured() -> None:
     specs = source(FlatMapSpec(function=lambda n: [n] * 1100), FilterSpec(function=lambda n: True))
     expected = [n for n in range(6) for _ in range(1100)]
     for seed in range(15):
@@ -392,7 +392,7 @@ def test_a_source_cuts_when_it_is_told_to_in_the_midst_of_work_and_with_full_out
         assert again == expected, f"seed {seed}"
 
 
-def test_a_cut_that_waits_for_nothing_needs_no_room() -> None:
+def test_snapshot_without_pending_work_ignores_backpressure() -> None:
     played = Played(source(), None)
     played.partition.full = True
     played.checkpoints.trigger(BARRIER)
@@ -400,9 +400,7 @@ def test_a_cut_that_waits_for_nothing_needs_no_room() -> None:
     assert played.partition.out == [BARRIER]
 
 
-def test_an_operator_that_waits_for_a_checkpoint_gets_it_though_data_is_before_the_barrier() -> (
-    None
-):
+def test_operator_awaiting_checkpoint_receives_barrier_queued_after_data() -> None:
     played = Played(MapSpec(function=lambda n: n), gate := Gate(0))
     operator = played.task.chain.operators["vertex"]
     operator.full = operator.awaits_checkpoint = True
@@ -421,7 +419,7 @@ def test_an_operator_that_waits_for_a_checkpoint_gets_it_though_data_is_before_t
 # ------------------------------------------------------------------ aborted and failed checkpoints
 
 
-def test_an_aborted_checkpoint_lets_its_channels_go_and_the_next_one_comes() -> None:
+def test_aborted_checkpoint_unblocks_channels_and_next_one_succeeds() -> None:
     played = Played(KeyedProcessSpec(function=RunningTotal()), gate := Gate(0, 0), **KEYED)
     gate.elements += [(0, timed((1, 1))), (0, BARRIER), (0, timed((1, 2)))]
     played.run()
@@ -434,7 +432,7 @@ def test_an_aborted_checkpoint_lets_its_channels_go_and_the_next_one_comes() -> 
     assert len(played.said) == 1
 
 
-def test_an_abort_ends_a_cut_that_waits_for_an_operator() -> None:
+def test_abort_cancels_snapshot_waiting_for_operator() -> None:
     played = Played(MapSpec(function=lambda n: n), gate := Gate(0))
     operator: Any = played.task.chain.operators["vertex"]
     operator.prepare_barrier = lambda _: setattr(operator, "suspended", True)
@@ -450,7 +448,7 @@ def test_an_abort_ends_a_cut_that_waits_for_an_operator() -> None:
     assert played.task.quiescent()
 
 
-def test_news_of_a_checkpoint_may_come_after_the_next_barrier() -> None:
+def test_checkpoint_notification_may_arrive_after_next_barrier() -> None:
     played = Played(KeyedProcessSpec(function=RunningTotal()), gate := Gate(0), **KEYED)
     gate.elements += [(0, timed((1, 1))), (0, Barrier(1, 0))]
     played.run()
@@ -462,7 +460,7 @@ def test_news_of_a_checkpoint_may_come_after_the_next_barrier() -> None:
     assert played.acknowledged().checkpoint_id == 2
 
 
-def test_event_time_does_not_go_back_with_sources_that_are_behind() -> None:
+def test_restored_watermark_does_not_regress_with_lagging_sources() -> None:
     spec = WindowSpec(assigner=TumblingEventTimeWindows(10, 0), aggregation=lambda a, b: a + b)
     restore = TaskRestore(checkpoint_id=1, watermark=50)
     for inputs in ((0, 0), (0, 1)):
@@ -474,7 +472,7 @@ def test_event_time_does_not_go_back_with_sources_that_are_behind() -> None:
         assert played.partition.out[0] == Watermark(50) and records(played.partition.out) == [12]
 
 
-def test_what_is_half_written_is_dropped_with_its_checkpoint(tmp_path: Path) -> None:
+def test_abort_deletes_partially_written_state_file(tmp_path: Path) -> None:
     (tmp_path / "chk-1").mkdir()
     played = Played(
         KeyedProcessSpec(function=RunningTotal()),
@@ -510,7 +508,7 @@ class Keeps(KeyedProcessFunction):
 
 
 @pytest.mark.parametrize("read_first", [False, True])
-def test_state_that_cannot_be_pickled_declines_and_the_task_goes_on(read_first: bool) -> None:
+def test_unpicklable_keyed_state_declines_checkpoint_and_task_continues(read_first: bool) -> None:
     played = Played(KeyedProcessSpec(function=Keeps()), gate := Gate(0), keys=[lambda n: n // 7])
     gate.elements += [(0, timed((7, 1), (1, 1))), (0, BARRIER)]
     while not played.checkpoints.writes:
@@ -530,7 +528,7 @@ def test_state_that_cannot_be_pickled_declines_and_the_task_goes_on(read_first: 
     assert played.acknowledged().checkpoint_id == 2
 
 
-def test_so_does_state_that_is_written_at_the_cut() -> None:
+def test_unpicklable_operator_state_declines_checkpoint() -> None:
     class Listed(MapFunction, CheckpointedFunction):
         def map(self, value: Any) -> Any:
             return value
@@ -549,7 +547,7 @@ def test_so_does_state_that_is_written_at_the_cut() -> None:
     assert flat(played.partition.out) == [BARRIER, 1], "the barrier holds up nobody"
 
 
-def test_a_function_that_fails_to_give_its_state_fails_the_task() -> None:
+def test_error_in_snapshot_state_fails_task() -> None:
     class Broken(MapFunction, CheckpointedFunction):
         def map(self, value: Any) -> Any:
             return value
@@ -567,7 +565,7 @@ def test_a_function_that_fails_to_give_its_state_fails_the_task() -> None:
 # ------------------------------------------------------------------------------------------- files
 
 
-def test_large_state_goes_to_a_file_and_comes_back(tmp_path: Path) -> None:
+def test_large_state_round_trips_through_file(tmp_path: Path) -> None:
     (tmp_path / "chk-1").mkdir()
     options: Any = {"keys": [lambda n: n], "directory": str(tmp_path), "inline_bytes_max": 100}
     first = Played(KeyedProcessSpec(function=RunningTotal()), gate := Gate(0), **options)
@@ -587,7 +585,7 @@ def test_large_state_goes_to_a_file_and_comes_back(tmp_path: Path) -> None:
     assert records(second.partition.out) == [(2999, 5998, [2999, 2999])]
 
 
-def test_a_damaged_file_is_named(tmp_path: Path) -> None:
+def test_corrupt_state_file_is_named_in_error(tmp_path: Path) -> None:
     (tmp_path / "chk-1").mkdir()
     options: Any = {"directory": str(tmp_path), "inline_bytes_max": 0}
     first = Played(KeyedProcessSpec(function=RunningTotal()), gate := Gate(0), **KEYED, **options)
@@ -603,9 +601,7 @@ def test_a_damaged_file_is_named(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize("place", ["", "memory:/"])
-def test_a_checkpoint_without_a_file_of_its_state_is_named_and_not_tried_again(
-    tmp_path: Path, place: str
-) -> None:
+def test_missing_state_file_is_named_and_suppresses_restarts(tmp_path: Path, place: str) -> None:
     job = f"{place}{tmp_path}/job"
     files = files_of(job)
     options: Any = {"directory": job, "inline_bytes_max": 0}
@@ -630,7 +626,7 @@ def test_a_checkpoint_without_a_file_of_its_state_is_named_and_not_tried_again(
         assert raised.value.suppresses_restarts
 
 
-def test_a_directory_that_is_missing_is_named(tmp_path: Path) -> None:
+def test_missing_checkpoint_directory_is_named_in_error(tmp_path: Path) -> None:
     options: Any = {"directory": str(tmp_path), "inline_bytes_max": 0}
     played = Played(KeyedProcessSpec(function=RunningTotal()), gate := Gate(0), **KEYED, **options)
     gate.elements += [(0, timed((1, 1))), (0, BARRIER)]
@@ -640,7 +636,7 @@ def test_a_directory_that_is_missing_is_named(tmp_path: Path) -> None:
     assert played.task.run_slice(FOR_EVER) is Outcome.IDLE
 
 
-def test_a_full_disk_is_told_and_nothing_is_left_there(
+def test_full_disk_declines_checkpoint_and_leaves_no_file(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     class Full(LocalFiles):
@@ -668,7 +664,7 @@ def test_a_full_disk_is_told_and_nothing_is_left_there(
     assert list((tmp_path / "chk-1").iterdir()) == []
 
 
-def test_without_a_directory_large_state_is_declined_with_the_option() -> None:
+def test_large_state_without_directory_is_declined_with_hint() -> None:
     played = Played(
         KeyedProcessSpec(function=RunningTotal()), gate := Gate(0), inline_bytes_max=10, **KEYED
     )
@@ -677,7 +673,7 @@ def test_without_a_directory_large_state_is_declined_with_the_option() -> None:
     assert "execution.checkpointing.dir" in played.declined().hint
 
 
-def test_slow_storage_holds_up_neither_records_nor_memory(
+def test_slow_storage_does_not_block_records_or_grow_memory(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     (tmp_path / "chk-1").mkdir()
@@ -723,7 +719,7 @@ def test_slow_storage_holds_up_neither_records_nor_memory(
 STOP, DRAIN = Barrier(1, 0, stop=True), Barrier(1, 0, drain=True)
 
 
-def test_a_task_emits_nothing_behind_the_checkpoint_that_its_job_ends_with() -> None:
+def test_task_emits_nothing_after_stop_barrier() -> None:
     played = Played(KeyedProcessSpec(function=RunningTotal()), gate := Gate(0), **KEYED)
     gate.elements += [(0, timed((1, 1))), (0, STOP), (0, timed((1, 2)))]
     assert played.run() is Outcome.IDLE
@@ -737,7 +733,7 @@ def test_a_task_emits_nothing_behind_the_checkpoint_that_its_job_ends_with() -> 
     assert len(records(played.partition.out[:-1])) == 1
 
 
-def test_it_goes_on_if_there_is_no_such_checkpoint() -> None:
+def test_task_resumes_if_stop_checkpoint_is_aborted() -> None:
     played = Played(KeyedProcessSpec(function=RunningTotal()), gate := Gate(0), **KEYED)
     gate.elements += [(0, timed((1, 1))), (0, STOP), (0, timed((1, 2)))]
     played.run()
@@ -746,7 +742,7 @@ def test_it_goes_on_if_there_is_no_such_checkpoint() -> None:
     assert len(records(played.partition.out)) == 2 and played.task.quiescent()
 
 
-def test_who_goes_on_from_a_drained_task_has_its_state_and_new_input() -> None:
+def test_task_restored_after_drain_keeps_state_and_accepts_input() -> None:
     played = Played(KeyedProcessSpec(function=RunningTotal()), gate := Gate(0), **KEYED)
     gate.elements += [(0, timed((1, 1))), (0, Watermark(MAX_WATERMARK)), (0, EndOfData())]
     gate.elements.append((0, DRAIN))
@@ -765,7 +761,7 @@ def test_who_goes_on_from_a_drained_task_has_its_state_and_new_input() -> None:
 # ------------------------------------------------------------------------------------- end of data
 
 
-def test_a_task_stays_after_its_data_and_answers_barriers_until_it_is_closed() -> None:
+def test_task_handles_barriers_after_end_of_data_until_closed() -> None:
     played = Played(KeyedProcessSpec(function=RunningTotal()), gate := Gate(0, 0), **KEYED)
     for channel in (0, 1):
         gate.elements += [(channel, Watermark(MAX_WATERMARK)), (channel, EndOfData())]
@@ -795,7 +791,7 @@ class Silent(MapFunction):
         raise AssertionError("it runs")
 
 
-def test_what_had_ended_runs_no_code_of_the_users_when_it_is_restored() -> None:
+def test_restored_finished_task_runs_no_user_code() -> None:
     restore = TaskRestore(checkpoint_id=1, ended=True)
     played = Played(MapSpec(function=Silent()), gate := Gate(0), restore=restore)
     gate.elements += [(0, Watermark(MAX_WATERMARK)), (0, EndOfData()), (0, Barrier(2, 0))]
@@ -808,7 +804,7 @@ def test_what_had_ended_runs_no_code_of_the_users_when_it_is_restored() -> None:
     assert played.run() is Outcome.DONE
 
 
-def test_without_checkpoints_it_is_closed_at_once() -> None:
+def test_restored_finished_task_closes_immediately_without_checkpointing() -> None:
     restore = TaskRestore(checkpoint_id=1, ended=True)
     task, partition = make_task(MapSpec(function=Silent()), Gate(0), restore=restore)
     assert task.run_slice(FOR_EVER) is Outcome.DONE
@@ -818,7 +814,7 @@ def test_without_checkpoints_it_is_closed_at_once() -> None:
 # -------------------------------------------------------------------------------------- statistics
 
 
-def test_statistics_say_where_the_time_went(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_statistics_report_duration_of_each_phase(monkeypatch: pytest.MonkeyPatch) -> None:
     played = Played(KeyedProcessSpec(function=RunningTotal()), gate := Gate(0, 0), **KEYED)
     clock: Any = played.task._clock
     sent_ms = clock.now_ms()

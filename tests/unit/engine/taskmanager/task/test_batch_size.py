@@ -21,39 +21,39 @@ def grow(size: BatchSize, per_record_s: float, columnar: bool = False, times: in
     return size.rows(columnar)
 
 
-def test_it_begins_with_one_row() -> None:
+def test_batch_size_starts_at_one_row() -> None:
     assert BatchSize().rows(False) == 1
     assert BatchSize().rows(True) == 1
 
 
-def test_quick_functions_get_as_many_rows_as_the_cache_holds() -> None:
+def test_fast_function_reaches_max_batch_size() -> None:
     assert grow(BatchSize(), 1e-6) == ROWS_MAX
 
 
-def test_columns_get_more() -> None:
+def test_columnar_batches_have_higher_limit() -> None:
     assert grow(BatchSize(), 1e-8, columnar=True) == COLUMN_ROWS_MAX
 
 
-def test_slow_functions_get_few_rows_down_to_one() -> None:
+def test_slow_function_gets_small_batches() -> None:
     assert grow(BatchSize(), 0.001) == 5
     assert grow(BatchSize(), 0.1) == 1
 
 
-def test_a_function_that_becomes_slow_is_given_less_at_once() -> None:
+def test_batch_size_shrinks_immediately_when_function_slows() -> None:
     size = BatchSize()
     grow(size, 1e-6)
     size.measured(1024, 1.0)
     assert size.rows(False) == 5
 
 
-def test_one_quick_batch_does_not_undo_what_was_learned() -> None:
+def test_single_fast_batch_does_not_reset_estimate() -> None:
     size = BatchSize()
     grow(size, 0.001)
     size.measured(5, 0.000001)
     assert size.rows(False) < 10
 
 
-def test_columns_that_become_rows_are_cut_for_the_cache() -> None:
+def test_columns_converted_to_rows_use_row_limit() -> None:
     size = BatchSize()
     grow(size, 1e-8, columnar=True)
     size.columns_used(as_rows=True)
@@ -62,12 +62,12 @@ def test_columns_that_become_rows_are_cut_for_the_cache() -> None:
     assert size.rows(True) > ROWS_MAX
 
 
-def test_the_configured_limits_hold() -> None:
+def test_batch_size_respects_configured_limits() -> None:
     assert grow(BatchSize(rows_max=100), 1e-6) == 100
     assert grow(BatchSize(target_s=0.001), 0.0005) == 2
 
 
-def test_nothing_is_learned_from_nothing() -> None:
+def test_empty_batch_measurement_is_ignored() -> None:
     size = BatchSize()
     size.measured(0, 1.0)
     assert size.rows(False) == 1
@@ -75,7 +75,7 @@ def test_nothing_is_learned_from_nothing() -> None:
     assert size.rows(False) > 1
 
 
-def test_calls_too_short_to_be_measured_may_go_on_for_ever() -> None:
+def test_repeated_zero_durations_keep_max_batch_size() -> None:
     size = BatchSize()
     size.measured(1, 1e-6)
     for _ in range(5_000):
@@ -83,14 +83,14 @@ def test_calls_too_short_to_be_measured_may_go_on_for_ever() -> None:
     assert size.rows(False) == ROWS_MAX
 
 
-def test_what_others_computed_meanwhile_does_not_count(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_stopwatch_excludes_scheduling_delay(monkeypatch: pytest.MonkeyPatch) -> None:
     started = Stopwatch(wall_s=10.0, delayed_s=1.0)
     monkeypatch.setattr(batch_size.time, "perf_counter", lambda: 10.5)
     monkeypatch.setattr(batch_size, "_schedule", SimpleNamespace(delayed_s=lambda: 1.25))
     assert started.elapsed_s() == 0.25
 
 
-def test_waiting_counts() -> None:
+def test_stopwatch_includes_wait_time() -> None:
     started = Stopwatch.now()
     threading.Event().wait(0.002)
     assert started.elapsed_s() > 0.001

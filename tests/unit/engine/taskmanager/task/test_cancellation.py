@@ -16,13 +16,13 @@ from flowyarn_engine.taskmanager.task.cancellation import (
 )
 
 
-def test_nothing_is_raised_outside_of_user_code() -> None:
+def test_check_does_not_raise_outside_user_code() -> None:
     guard = CancellationGuard()
     guard.cancelled = True
     guard.check()
 
 
-def test_user_code_is_interrupted_once_it_is_cancelled() -> None:
+def test_cancellation_interrupts_user_code() -> None:
     guard = CancellationGuard()
     with pytest.raises(TaskCancelled), guard:
         guard.check()  # not cancelled yet
@@ -37,7 +37,7 @@ def test_cancelled_user_code_is_not_entered() -> None:
         raise AssertionError("entered")
 
 
-def test_nested_user_code_stays_armed() -> None:
+def test_guard_stays_armed_after_nested_block() -> None:
     guard = CancellationGuard()
     with pytest.raises(TaskCancelled), guard:
         with guard:
@@ -49,7 +49,7 @@ def test_nested_user_code_stays_armed() -> None:
         pass
 
 
-def test_one_who_swallows_it_is_not_flooded() -> None:
+def test_swallowed_cancellation_is_not_raised_again_immediately() -> None:
     guard = CancellationGuard()
     raised = 0
     with guard:
@@ -62,7 +62,7 @@ def test_one_who_swallows_it_is_not_flooded() -> None:
     assert raised == 1
 
 
-def test_closing_is_not_interrupted() -> None:
+def test_disarmed_guard_does_not_interrupt() -> None:
     guard = CancellationGuard()
     guard.cancelled = True
     guard.disarm()
@@ -70,7 +70,7 @@ def test_closing_is_not_interrupted() -> None:
         guard.check()
 
 
-def test_the_signal_reaches_the_main_thread_and_is_put_back() -> None:
+def test_signal_interrupts_main_thread_and_handler_is_restored() -> None:
     guard = CancellationGuard()
     before = signal.getsignal(SIGNAL)
     to_main = MainThreadSignal(guard.check)
@@ -91,7 +91,7 @@ def test_the_signal_reaches_the_main_thread_and_is_put_back() -> None:
     assert signal.getsignal(SIGNAL) == before
 
 
-def test_on_other_threads_user_code_is_interrupted_and_what_follows_is_not() -> None:
+def test_thread_guard_interrupts_user_code_but_not_engine_code() -> None:
     """User code can return at any point during cancellation, even just before the interrupt."""
     interrupted_after: list[int] = []
 
@@ -119,7 +119,7 @@ def test_on_other_threads_user_code_is_interrupted_and_what_follows_is_not() -> 
     assert len(interrupted_after) == 50
 
 
-def test_a_loop_on_another_thread_is_interrupted() -> None:
+def test_thread_guard_interrupts_busy_loop() -> None:
     guard, started, ended = ThreadGuard(), threading.Event(), threading.Event()
 
     def spin() -> None:

@@ -30,7 +30,7 @@ def make_context(said: list[object]) -> TaskOperatorContext:
     return TaskOperatorContext(services, INFO, "op", "Map", blob, mailbox, metrics, guard)
 
 
-def test_what_an_operator_asks_for_says_whose_it_is() -> None:
+def test_events_and_timers_identify_operator_and_task() -> None:
     said: list[object] = []
     context = make_context(said)
     context.send_event(b"payload")
@@ -48,7 +48,7 @@ def test_cached_files_are_found_by_name() -> None:
         context.cached_file("other")
 
 
-def test_mail_runs_on_behalf_of_the_task() -> None:
+def test_mail_runs_through_task_wrapper() -> None:
     slot_mailbox, ran = SlotMailbox(IoLoop("io", print)), []
     mailbox = TaskMailbox(slot_mailbox, lambda action: ran.append(action))
     action = print
@@ -58,7 +58,7 @@ def test_mail_runs_on_behalf_of_the_task() -> None:
     assert ran == [action]
 
 
-def test_the_user_is_warned_once_by_all_slots_of_a_job(tmp_path, caplog) -> None:
+def test_warning_is_logged_once_per_job_across_slots(tmp_path, caplog) -> None:
     def slot(job: str) -> SlotServices:
         directory = tmp_path / job
         directory.mkdir(exist_ok=True)

@@ -12,7 +12,7 @@ def fed(outflow: FanOutLimiter, partition: Partition, wanted: int, per_row: floa
     return count
 
 
-def test_a_chain_gets_no_more_than_the_outputs_take() -> None:
+def test_input_rows_are_limited_by_output_capacity() -> None:
     partition = Partition()
     outflow = FanOutLimiter([partition])
     assert fed(outflow, partition, 1000, 1) == 1000
@@ -22,7 +22,7 @@ def test_a_chain_gets_no_more_than_the_outputs_take() -> None:
     assert fed(outflow, partition, 1000, 1) == 1000
 
 
-def test_what_counts_is_what_becomes_of_a_row() -> None:
+def test_limit_scales_with_fan_out_per_row() -> None:
     partition = Partition()
     partition.takes = 100
     many, few = FanOutLimiter([partition]), FanOutLimiter([partition])
@@ -33,7 +33,7 @@ def test_what_counts_is_what_becomes_of_a_row() -> None:
     assert fed(few, partition, 50_000, 0.01) == 10_000
 
 
-def test_the_slowest_of_several_outputs_counts() -> None:
+def test_slowest_output_determines_limit() -> None:
     one, other = Partition(), Partition()
     outflow = FanOutLimiter([one, other])
     fed(outflow, one, 100, 1)
@@ -41,7 +41,7 @@ def test_the_slowest_of_several_outputs_counts() -> None:
     assert outflow.rows(100) == 7
 
 
-def test_a_task_without_outputs_is_not_held_back() -> None:
+def test_task_without_outputs_is_not_limited() -> None:
     outflow = FanOutLimiter([])
     outflow.measured(10)
     assert outflow.rows(1000) == 1000

@@ -34,7 +34,7 @@ def is_woken(mailbox: SlotMailbox) -> bool:
     return seconds_of_wait(mailbox, DEADLINE_S) < DEADLINE_S
 
 
-def test_actions_run_in_order_and_only_those_posted_before(mailbox: SlotMailbox) -> None:
+def test_drain_runs_only_previously_posted_actions_in_order(mailbox: SlotMailbox) -> None:
     seen: list[int] = []
 
     def first() -> None:
@@ -50,7 +50,7 @@ def test_actions_run_in_order_and_only_those_posted_before(mailbox: SlotMailbox)
     assert seen == [1, 2, 3]
 
 
-def test_an_action_that_raises_leaves_the_others(mailbox: SlotMailbox) -> None:
+def test_failing_action_leaves_remaining_actions_queued(mailbox: SlotMailbox) -> None:
     seen: list[int] = []
     mailbox.post(lambda: seen.append(1 // 0))
     mailbox.post(lambda: seen.append(2))
@@ -60,7 +60,7 @@ def test_an_action_that_raises_leaves_the_others(mailbox: SlotMailbox) -> None:
     assert seen == [2]
 
 
-def test_a_post_from_another_thread_ends_the_wait(mailbox: SlotMailbox) -> None:
+def test_post_from_another_thread_ends_wait(mailbox: SlotMailbox) -> None:
     seen: list[int] = []
     thread = threading.Timer(0.01, lambda: mailbox.post(lambda: seen.append(1)))
     thread.start()
@@ -70,12 +70,12 @@ def test_a_post_from_another_thread_ends_the_wait(mailbox: SlotMailbox) -> None:
     assert seen == [1]
 
 
-def test_a_wake_before_the_wait_counts_once(mailbox: SlotMailbox) -> None:
+def test_early_wake_ends_only_one_wait(mailbox: SlotMailbox) -> None:
     mailbox.wake()
     assert is_woken(mailbox)
     assert seconds_of_wait(mailbox, 0.002) >= 0.002
 
 
 @pytest.mark.parametrize("timeout_s", [0.0004, 0.003, 0.02])
-def test_the_wait_ends_by_itself(mailbox: SlotMailbox, timeout_s: float) -> None:
+def test_wait_returns_after_timeout(mailbox: SlotMailbox, timeout_s: float) -> None:
     assert min(seconds_of_wait(mailbox, timeout_s) for _ in range(5)) >= timeout_s

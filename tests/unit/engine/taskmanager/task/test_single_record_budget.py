@@ -28,32 +28,32 @@ def singly(caution: SingleRecordBudget, seconds: float = 1e-6, most: int = 10_00
     return count
 
 
-def test_the_first_records_of_functions_that_may_wait_come_singly() -> None:
+def test_potentially_blocking_function_starts_with_single_records() -> None:
     caution = SingleRecordBudget.for_task([operator(only_reads=True), operator()], batch=False)
     assert abs(singly(caution) - FIRST_S / ALONE_S) <= 1
     caution.on_call(1000, 0.002)
     assert not caution.has_budget, "quick functions get no more"
 
 
-def test_a_slow_call_among_many_quick_ones_is_noticed() -> None:
+def test_slow_call_in_large_batch_refills_budget() -> None:
     caution = SingleRecordBudget(0.0, CREDIT_S_MAX)
     caution.on_call(1000, 0.5)
     assert singly(caution) > 100
 
 
-def test_functions_that_are_always_slow_get_all_records_singly() -> None:
+def test_consistently_slow_function_never_exhausts_budget() -> None:
     caution = SingleRecordBudget(0.0, CREDIT_S_MAX)
     caution.on_call(1, 0.01)
     assert singly(caution, seconds=0.0015) == 10_000
 
 
-def test_who_has_little_to_do_gets_records_singly() -> None:
+def test_idle_time_refills_budget() -> None:
     caution = SingleRecordBudget(0.0, CREDIT_S_MAX)
     caution.on_idle(1.0)
     assert 100 < singly(caution) < 300
 
 
-def test_what_is_saved_has_a_limit() -> None:
+def test_budget_is_capped() -> None:
     caution = SingleRecordBudget(0.0, CREDIT_S_MAX)
     caution.on_call(1, 3600.0)
     caution.on_idle(3600.0)
@@ -73,7 +73,7 @@ def test_what_is_saved_has_a_limit() -> None:
         ),
     ],
 )
-def test_where_nothing_waits_records_never_come_singly(caution: SingleRecordBudget) -> None:
+def test_no_budget_in_batch_mode_or_without_blocking_functions(caution: SingleRecordBudget) -> None:
     caution.on_call(1, 10.0)
     caution.on_idle(10.0)
     assert not caution.has_budget

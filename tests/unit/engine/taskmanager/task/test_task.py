@@ -32,7 +32,7 @@ from flowyarn_engine.taskmanager.task.task import Outcome, Task
 from tests.unit.engine.taskmanager.tasks import FOR_EVER, Gate, Partition, flat, make_task, rows
 
 
-def test_batches_are_fed_in_pieces_that_grow() -> None:
+def test_batch_is_processed_in_growing_chunks() -> None:
     gate = Gate(0)
     task, partition = make_task(MapSpec(function=lambda n: n + 1), gate)
     gate.elements.append((0, rows(*range(100))))
@@ -41,7 +41,7 @@ def test_batches_are_fed_in_pieces_that_grow() -> None:
     assert [len(piece) for piece in partition.out] == [1, 8, 64, 27]
 
 
-def test_a_slice_ends_when_its_time_is_over() -> None:
+def test_slice_ends_at_deadline() -> None:
     gate = Gate(0)
     task, partition = make_task(MapSpec(function=lambda n: n), gate, BatchSize(rows_max=1))
     gate.elements.append((0, rows(*range(10))))
@@ -51,7 +51,7 @@ def test_a_slice_ends_when_its_time_is_over() -> None:
     assert flat(partition.out) == [0, 1]
 
 
-def test_a_full_output_stops_it_between_two_pieces() -> None:
+def test_full_output_blocks_task_between_chunks() -> None:
     gate = Gate(0)
     task, partition = make_task(MapSpec(function=lambda n: n), gate)
 
@@ -79,7 +79,7 @@ def test_watermarks_are_combined_over_channels() -> None:
     assert task.chain.output_watermark() == (10, False)
 
 
-def test_idle_channels_are_left_out() -> None:
+def test_idle_channels_are_excluded_from_watermark() -> None:
     gate = Gate(0, 0)
     task, partition = make_task(MapSpec(function=lambda n: n), gate)
     gate.elements += [(0, Watermark(10)), (1, StreamStatus(True)), (0, StreamStatus(True))]
@@ -88,7 +88,7 @@ def test_idle_channels_are_left_out() -> None:
     assert task.chain.output_watermark() == (10, True)
 
 
-def test_marks_of_a_channel_become_those_of_the_task() -> None:
+def test_in_batch_watermarks_are_combined_across_channels() -> None:
     gate = Gate(0, 0)
     task, partition = make_task(MapSpec(function=lambda n: n), gate, BatchSize(rows_max=2))
     batch = rows("a", "b", "c", "d").with_timestamps(None, ((1, 10), (2, 20), (4, 30)))
@@ -97,7 +97,7 @@ def test_marks_of_a_channel_become_those_of_the_task() -> None:
     assert flat(partition.out) == ["a", Watermark(10), "b", Watermark(15), "c", "d"]
 
 
-def test_marks_at_the_end_of_a_batch_are_kept() -> None:
+def test_watermarks_at_batch_boundaries_are_preserved() -> None:
     gate = Gate(0)
     task, partition = make_task(MapSpec(function=lambda n: n), gate)
     gate.elements.append((0, rows("a", "b").with_timestamps(None, ((0, 1), (2, 3)))))
@@ -105,7 +105,7 @@ def test_marks_at_the_end_of_a_batch_are_kept() -> None:
     assert flat(partition.out) == [Watermark(1), "a", "b", Watermark(3)]
 
 
-def test_the_end_of_all_inputs_ends_the_task() -> None:
+def test_task_finishes_when_all_inputs_end() -> None:
     gate = Gate(0, 0)
     task, partition = make_task(MapSpec(function=lambda n: n), gate)
     gate.elements += [(0, Watermark(MAX_WATERMARK)), (0, EndOfInput()), (1, rows(1))]
@@ -117,7 +117,7 @@ def test_the_end_of_all_inputs_ends_the_task() -> None:
     assert gate.closed
 
 
-def test_two_inputs_reach_their_functions() -> None:
+def test_two_inputs_are_routed_to_their_functions() -> None:
     class Both:
         def map1(self, value: int) -> str:
             return f"left {value}"
@@ -134,7 +134,7 @@ def test_two_inputs_reach_their_functions() -> None:
     assert (task.watermark, task.input_watermarks) == (7, (7, 9))
 
 
-def test_what_comes_on_one_input_does_not_wait_for_all_that_came_on_the_other() -> None:
+def test_large_batch_on_one_input_does_not_starve_other_input() -> None:
     """A slow function receives a few rows at a time, so the rest of a batch may take minutes."""
     function = SimpleNamespace(map1=lambda value: value, map2=lambda value: f"rule {value}")
     gate = Gate(0, 1)
@@ -151,7 +151,7 @@ def test_what_comes_on_one_input_does_not_wait_for_all_that_came_on_the_other() 
 
 
 @pytest.mark.parametrize("memory", ["1kb", "128mb"])
-def test_a_sorted_input_is_worked_off_in_slices(memory: str) -> None:
+def test_sorted_input_is_processed_in_slices(memory: str) -> None:
     class Some(KeyedProcessFunction):
         def process_element(self, value: Any, ctx: Any) -> Any:
             if value % 7 == 0:
@@ -186,7 +186,7 @@ def test_a_sorted_input_is_worked_off_in_slices(memory: str) -> None:
     assert flat(partition.out) == [*expected, Watermark(MAX_WATERMARK), EndOfInput()]
 
 
-def test_errors_of_user_code_come_out_and_name_the_operator() -> None:
+def test_user_code_error_propagates_and_names_operator() -> None:
     gate = Gate(0)
     task, partition = make_task(MapSpec(function=lambda n: 1 // n), gate)
     gate.elements.append((0, rows(0)))
@@ -198,7 +198,7 @@ def test_errors_of_user_code_come_out_and_name_the_operator() -> None:
     assert gate.closed
 
 
-def test_a_watermark_that_waited_is_progress_too() -> None:
+def test_deferred_watermark_counts_as_progress() -> None:
     """A watermark emits no records, but the records after it must not wait for a wake-up."""
     gate = Gate(0)
     size = BatchSize(target_s=1e6)
@@ -224,7 +224,7 @@ def slices(task: Task, partition: Partition) -> list[Any]:
     return given
 
 
-def test_what_a_cautious_task_gave_leaves_before_the_next_call() -> None:
+def test_single_record_mode_emits_result_before_next_call() -> None:
     calls: list[int] = []
 
     def twice(number: int) -> Iterator[int]:
@@ -243,7 +243,7 @@ def test_what_a_cautious_task_gave_leaves_before_the_next_call() -> None:
     assert [given for given in slices(task, partition) if given] == [[-1], [2], [-2]]
 
 
-def test_results_that_nobody_reads_are_progress_too() -> None:
+def test_unconsumed_side_output_counts_as_progress() -> None:
     """In single-record mode, a task pauses after each result and must not treat that as idle."""
 
     class Tell(ProcessFunction):
@@ -272,7 +272,7 @@ class Burst(SourceFunction):
         self.running = False
 
 
-def test_a_source_with_nothing_more_is_not_idle_before_its_chain_is() -> None:
+def test_source_task_is_not_idle_until_chain_is_drained() -> None:
     """Columns are converted to rows in chunks. The rest of a burst must not wait for the next
     burst.
     """

@@ -4,7 +4,7 @@ from flowyarn_engine.rpc import control_pb2 as pb
 from flowyarn_engine.taskmanager.task.task_factory import task_info
 
 
-def test_a_deployment_says_which_subtask_it_is() -> None:
+def test_task_info_identifies_subtask_of_deployment() -> None:
     deployment = pb.TaskDeployment()
     deployment.vertex.name = "Map"
     deployment.vertex.parallelism = 4

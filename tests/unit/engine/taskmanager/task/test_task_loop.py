@@ -108,7 +108,7 @@ class ClosingMap(MapFunction):
         ClosingMap.closed.append("closed")
 
 
-def test_a_task_is_opened_runs_and_is_cancelled_with_its_functions_closed() -> None:
+def test_cancelling_running_task_closes_its_functions() -> None:
     harness = Harness(MapSpec(function=ClosingMap()))
     ClosingMap.closed.clear()
     harness.on_state = {"RUNNING": harness.cancel, "CANCELED": harness.shut_down}
@@ -126,7 +126,7 @@ class Waits(ClosingMap):
         raise TaskCancelled  # simulates the signal handler
 
 
-def test_a_cancelled_task_says_where_its_function_was_interrupted() -> None:
+def test_cancelled_task_reports_where_function_was_interrupted() -> None:
     harness = Harness(MapSpec(function=Waits()))
     Waits.cancel.append(harness.cancel)
     harness.on_state = {"CANCELED": harness.shut_down}
@@ -136,7 +136,7 @@ def test_a_cancelled_task_says_where_its_function_was_interrupted() -> None:
     assert harness.failure is not None and "in open" in harness.failure.traceback
 
 
-def test_shutting_down_cancels_what_runs() -> None:
+def test_shutdown_cancels_running_tasks() -> None:
     harness = Harness(MapSpec(function=ClosingMap()))
     harness.on_state = {"RUNNING": harness.shut_down}
     harness.deploy()
@@ -144,7 +144,7 @@ def test_shutting_down_cancels_what_runs() -> None:
     assert harness.states == ["INITIALIZING", "RUNNING", "CANCELED"]
 
 
-def test_one_cancelled_before_it_was_opened_never_runs() -> None:
+def test_task_can_be_cancelled_before_open() -> None:
     harness = Harness(MapSpec(function=lambda value: value))
     harness.on_state = {"CANCELED": harness.shut_down}
     harness.deploy()
@@ -153,7 +153,7 @@ def test_one_cancelled_before_it_was_opened_never_runs() -> None:
     assert harness.states[-1] == "CANCELED"
 
 
-def test_what_cannot_be_unpickled_fails_the_task() -> None:
+def test_unpickling_error_fails_task() -> None:
     harness = Harness(None)
     harness.on_state = {"FAILED": harness.shut_down}
     harness.deploy()
@@ -163,7 +163,7 @@ def test_what_cannot_be_unpickled_fails_the_task() -> None:
     assert harness.failure.task == "Map (1/1)#0"
 
 
-def test_an_error_in_open_fails_the_task_and_names_the_operator() -> None:
+def test_error_in_open_fails_task_and_names_operator() -> None:
     class Broken(MapFunction):
         def open(self, runtime_context: Any) -> None:
             raise ValueError("cannot open")
@@ -181,7 +181,7 @@ def test_an_error_in_open_fails_the_task_and_names_the_operator() -> None:
     assert "raise ValueError" in harness.failure.traceback
 
 
-def test_the_end_of_its_input_finishes_it() -> None:
+def test_end_of_input_finishes_task() -> None:
     harness = Harness(MapSpec(function=lambda value: value))
     gates: list[Any] = []
     make_gate = harness.plane.input_gate
@@ -255,7 +255,7 @@ def notify(checkpoint_id: int, completed: bool) -> pb.ToSlot:
     return pb.ToSlot(notify_checkpoint=notice)
 
 
-def test_what_a_coordinator_sent_after_its_cut_comes_after_that_of_the_task() -> None:
+def test_event_sent_after_coordinator_snapshot_is_delivered_after_task_snapshot() -> None:
     harness = checkpointed_source(
         {
             "task_state": [split_after(3), TRIGGER],
@@ -271,7 +271,7 @@ def test_what_a_coordinator_sent_after_its_cut_comes_after_that_of_the_task() ->
     assert sorted(Recorded.heard) == ["a", "b", "c", "complete 3"]
 
 
-def test_it_comes_too_when_the_checkpoint_was_given_up() -> None:
+def test_deferred_event_is_delivered_when_checkpoint_is_aborted() -> None:
     harness = checkpointed_source(
         {"task_state": [split_after(3), notify(3, False)], "data_ended": [CLOSE]}
     )
@@ -279,7 +279,7 @@ def test_it_comes_too_when_the_checkpoint_was_given_up() -> None:
     assert Recorded.heard == ["aborted 3", "a", "b", "c"]
 
 
-def test_what_waits_for_a_task_is_given_one_by_one_as_long_as_it_has_room() -> None:
+def test_deferred_actions_run_one_at_a_time_while_output_has_capacity() -> None:
     """Two timers became due while the output was full, and the first timer fills it again."""
     harness = Harness(MapSpec(function=lambda value: value))
     harness.deploy()
@@ -298,7 +298,7 @@ def test_what_waits_for_a_task_is_given_one_by_one_as_long_as_it_has_room() -> N
     harness.loop.run()
 
 
-def test_a_timer_is_due_when_its_millisecond_is_over_and_hears_how_late_it_is() -> None:
+def test_timer_fires_after_its_millisecond_and_advances_to_current_time() -> None:
     """Records in that millisecond are therefore on time, and all due timers fire together."""
     harness = Harness(MapSpec(function=lambda value: value))
     harness.deploy()
@@ -322,7 +322,7 @@ def test_a_timer_is_due_when_its_millisecond_is_over_and_hears_how_late_it_is() 
     harness.loop.run()
 
 
-def test_what_would_fall_due_in_the_next_slice_leaves_before_it() -> None:
+def test_output_due_during_next_slice_is_flushed_early() -> None:
     """A function that sleeps for 0.5 s must not delay its results by another 0.5 s."""
     harness = Harness(MapSpec(function=lambda value: value))
     harness.deploy()
@@ -344,7 +344,7 @@ def test_what_would_fall_due_in_the_next_slice_leaves_before_it() -> None:
     harness.loop.run()
 
 
-def test_before_a_function_that_waits_all_others_send_what_falls_due_meanwhile() -> None:
+def test_other_tasks_flush_before_blocking_function_runs() -> None:
     harness = Harness(MapSpec(function=lambda value: value))
     harness.deploy()
     harness.loop._turn()

@@ -43,7 +43,7 @@ class Counted:
         )
 
 
-def test_each_operator_of_a_chain_tells_its_records_and_their_rate() -> None:
+def test_each_chained_operator_reports_record_counts_and_rates() -> None:
     now, task = 0.0, Counted()
     reporter = TaskMetricsReporter(INFO, clock_s=lambda: now)
     now = 10.0
@@ -57,7 +57,7 @@ def test_each_operator_of_a_chain_tells_its_records_and_their_rate() -> None:
     assert values[f"{sink}.numRecordsOutPerSecond"] == 2
 
 
-def test_watermarks_are_told_of_each_input_and_of_what_is_sent() -> None:
+def test_input_and_output_watermarks_are_reported() -> None:
     report = TaskMetricsReporter(INFO).collect(Counted(), 10)  # type: ignore[arg-type]
     io = report.io
     assert (io.input_watermark, list(io.input_watermarks)) == (7, [7, 9])
@@ -67,7 +67,7 @@ def test_watermarks_are_told_of_each_input_and_of_what_is_sent() -> None:
     assert report.values["watermarkLag"] == 3
 
 
-def test_rates_are_means_over_the_last_minute() -> None:
+def test_rates_are_averaged_over_last_minute() -> None:
     now, task = 0.0, Counted()
     reporter = TaskMetricsReporter(INFO, clock_s=lambda: now)
     for second in range(1, 200):
@@ -84,7 +84,7 @@ def test_rates_are_means_over_the_last_minute() -> None:
     assert (values["busyTimeMsPerSecond"], values["backPressuredTimeMsPerSecond"]) == (0, 1000)
 
 
-def test_windows_that_had_ended_before_a_restart_await_nothing() -> None:
+def test_window_task_restored_as_finished_does_not_await_event_time() -> None:
     spec = WindowSpec(
         assigner=TumblingEventTimeWindows.of(Time.seconds(1)),
         aggregation=(FieldAggregate(kind="sum", field=1),),
@@ -106,7 +106,9 @@ def waits(value: int) -> int:
 
 
 @pytest.mark.parametrize(("function", "part"), [(computes, "Computing"), (waits, "Waiting")])
-def test_busy_is_told_by_its_parts(function: Callable[[int], int], part: str) -> None:
+def test_busy_time_is_split_into_computing_waiting_and_engine(
+    function: Callable[[int], int], part: str
+) -> None:
     gate = Gate(0)
     task, _ = make_task(MapSpec(function=function), gate)
     reporter = TaskMetricsReporter(task.info)
@@ -119,7 +121,7 @@ def test_busy_is_told_by_its_parts(function: Callable[[int], int], part: str) ->
     assert values[f"busy{part}TimeMsPerSecond"] > 0.6 * sum(parts)
 
 
-def test_what_waits_for_a_task_is_told_in_records_and_in_time() -> None:
+def test_input_backlog_is_reported_in_records_and_time() -> None:
     gate = Gate(0)
     task, _ = make_task(MapSpec(function=waits), gate)
     reporter = TaskMetricsReporter(task.info)

@@ -3,7 +3,7 @@ from __future__ import annotations
 from flowyarn_engine.taskmanager.task.timers import Timer, TimerQueue
 
 
-def test_timers_come_in_order_of_time_when_they_are_due() -> None:
+def test_due_timers_are_returned_in_time_order() -> None:
     timers = TimerQueue()
     assert timers.next_ms() is None
     timers.register("task", "b", 20)
@@ -15,7 +15,7 @@ def test_timers_come_in_order_of_time_when_they_are_due() -> None:
     assert timers.next_ms() == 30
 
 
-def test_the_same_instant_twice_is_one_call() -> None:
+def test_duplicate_timer_fires_once() -> None:
     timers = TimerQueue()
     timers.register("task", "a", 10)
     timers.register("task", "a", 10)
@@ -24,7 +24,7 @@ def test_the_same_instant_twice_is_one_call() -> None:
     assert len(timers.due(10)) == 1
 
 
-def test_timers_of_a_task_that_ended_are_forgotten() -> None:
+def test_timers_of_finished_task_are_removed() -> None:
     timers = TimerQueue()
     timers.register("task", "a", 10)
     timers.register("other", "a", 5)

@@ -9,7 +9,7 @@ from flowyarn.records.batch import MAX_WATERMARK
 from flowyarn_engine.taskmanager.task.watermark_valve import Progress, TwoInputValve, WatermarkValve
 
 
-def test_the_least_of_all_channels_counts() -> None:
+def test_watermark_is_minimum_of_all_channels() -> None:
     valve = WatermarkValve(2)
     assert valve.watermark(0, 10) is None
     assert valve.current == NO_TIMESTAMP
@@ -19,21 +19,21 @@ def test_the_least_of_all_channels_counts() -> None:
     assert valve.current == 10
 
 
-def test_one_that_goes_back_is_ignored() -> None:
+def test_non_increasing_watermark_is_ignored() -> None:
     valve = WatermarkValve(1)
     assert valve.watermark(0, 10) == 10
     assert valve.watermark(0, 9) is None
     assert valve.watermark(0, 10) is None
 
 
-def test_an_idle_channel_holds_nothing_back() -> None:
+def test_idle_channel_does_not_hold_back_watermark() -> None:
     valve = WatermarkValve(2)
     valve.watermark(0, 10)
     assert valve.status(1, True) == Progress(watermark=10)
     assert valve.watermark(0, 12) == 12
 
 
-def test_all_idle_is_idle_and_tells_how_far_the_furthest_was() -> None:
+def test_valve_is_idle_only_while_all_channels_are_idle() -> None:
     valve = WatermarkValve(2)
     valve.watermark(0, 10)
     valve.watermark(1, 3)
@@ -42,7 +42,7 @@ def test_all_idle_is_idle_and_tells_how_far_the_furthest_was() -> None:
     assert valve.status(0, False) == Progress(idle=False)
 
 
-def test_the_last_to_become_idle_tells_nothing_if_it_was_still_behind() -> None:
+def test_lagging_channel_that_becomes_idle_last_emits_no_watermark() -> None:
     valve = WatermarkValve(3)
     for channel, time in enumerate((50, 45, 40)):
         valve.watermark(channel, time)
@@ -53,7 +53,7 @@ def test_the_last_to_become_idle_tells_nothing_if_it_was_still_behind() -> None:
     assert valve.status(2, True) == Progress(idle=True)
 
 
-def test_a_channel_that_wakes_counts_when_it_has_caught_up() -> None:
+def test_reactivated_channel_is_ignored_until_it_catches_up() -> None:
     valve = WatermarkValve(2)
     valve.status(1, True)
     assert valve.watermark(0, 10) == 10
@@ -65,7 +65,7 @@ def test_a_channel_that_wakes_counts_when_it_has_caught_up() -> None:
     assert valve.watermark(1, 15) == 15
 
 
-def test_an_input_that_wakes_is_waited_for() -> None:
+def test_reactivated_input_holds_back_watermark() -> None:
     valve = TwoInputValve((0, 1, 0))
     valve.watermark(0, 10)
     valve.watermark(2, 12)
@@ -80,7 +80,7 @@ def test_an_input_that_wakes_is_waited_for() -> None:
     assert valve.end(1) == Progress()
 
 
-def test_two_inputs_are_idle_when_both_are() -> None:
+def test_two_input_valve_is_idle_when_both_inputs_are_idle() -> None:
     valve = TwoInputValve((0, 1))
     valve.watermark(0, 10)
     assert valve.status(0, True) == Progress()
@@ -91,7 +91,7 @@ def test_two_inputs_are_idle_when_both_are() -> None:
     assert valve.end(1) == Progress()
 
 
-def test_an_ended_channel_counts_no_more() -> None:
+def test_ended_channel_does_not_hold_back_watermark() -> None:
     valve = WatermarkValve(2)
     valve.watermark(0, 10)
     assert valve.end(1) == Progress(watermark=10)
@@ -99,7 +99,7 @@ def test_an_ended_channel_counts_no_more() -> None:
     assert valve.end(0) == Progress()
 
 
-def test_the_last_watermark_of_an_idle_channel_is_not_lost() -> None:
+def test_final_watermark_of_idle_channel_is_emitted_at_end() -> None:
     valve = WatermarkValve(1)
     assert valve.status(0, True) == Progress(idle=True)
     assert valve.watermark(0, 5) is None
@@ -107,7 +107,7 @@ def test_the_last_watermark_of_an_idle_channel_is_not_lost() -> None:
     assert valve.end(0) == Progress(watermark=MAX_WATERMARK)
 
 
-def test_an_end_without_last_watermark_makes_up_none() -> None:
+def test_end_without_final_watermark_does_not_emit_max_watermark() -> None:
     valve = WatermarkValve(2)
     valve.watermark(0, 10)
     valve.watermark(1, 8)
@@ -115,7 +115,7 @@ def test_an_end_without_last_watermark_makes_up_none() -> None:
     assert valve.end(0) == Progress()
 
 
-def test_time_never_goes_back_whatever_happens() -> None:
+def test_watermark_is_monotonic_under_random_events() -> None:
     for seed in range(200):
         rng = random.Random(seed)
         valve = WatermarkValve(3)
@@ -134,7 +134,7 @@ def test_time_never_goes_back_whatever_happens() -> None:
             assert valve.current == last
 
 
-def test_a_round_of_watermarks_costs_each_channel_the_same_however_many_there_are() -> None:
+def test_cost_per_channel_is_independent_of_channel_count() -> None:
     def a_round(channels: int) -> int:
         valve = WatermarkValve(channels)
         return steps(lambda: [valve.watermark(channel, 10) for channel in range(channels)])

@@ -21,18 +21,18 @@ from flowyarn.errors import UsageError
         (b"\n\n", False, [(10, b"\n"), (11, b"\n")]),
     ],
 )
-def test_only_whole_lines_unless_it_is_the_end(
+def test_incomplete_line_is_returned_only_at_end(
     data: bytes, final: bool, expected: list[tuple[int, bytes]]
 ) -> None:
     assert list(cut(io.BytesIO(data), 10, final=final)) == expected
 
 
-def test_a_line_without_end_comes_in_parts() -> None:
+def test_overlong_line_is_split() -> None:
     data = b"x" * (LINE_BYTES_MAX + 5)
     assert [len(raw) for _, raw in cut(io.BytesIO(data), 0, final=False)] == [LINE_BYTES_MAX]
 
 
-def test_bytes_that_are_no_text_are_replaced() -> None:
+def test_invalid_utf8_is_replaced() -> None:
     assert text_of(b"caf\xc3\xa9 \xff\xfe\x00\r\n") == "café \ufffd\ufffd\x00"
 
 
@@ -48,11 +48,11 @@ def test_bytes_that_are_no_text_are_replaced() -> None:
         ("", None),
     ],
 )
-def test_times(text: str, expected: float | None) -> None:
+def test_leading_timestamp_is_parsed(text: str, expected: float | None) -> None:
     assert time_of(text, 0) == expected
 
 
-def test_local_times_are_those_of_the_machine_that_wrote_them() -> None:
+def test_local_timestamps_use_utc_offset_of_writing_machine() -> None:
     assert time_of("2026-11-23 23:30:42", 3600) == 1795476642 - 3600
     here = time.mktime((2026, 11, 23, 23, 30, 42, 0, 0, -1))
     assert time_of("2026-11-23 23:30:42", None) == here
@@ -61,7 +61,7 @@ def test_local_times_are_those_of_the_machine_that_wrote_them() -> None:
 @pytest.mark.parametrize(
     ("text", "ago"), [("30s", 30), ("10m", 600), ("1.5h", 5400), ("2d", 172_800), ("7", 7)]
 )
-def test_since_a_while(text: str, ago: float) -> None:
+def test_since_accepts_duration(text: str, ago: float) -> None:
     assert parse_since(text, 1_000_000.0) == 1_000_000.0 - ago
 
 
@@ -73,11 +73,11 @@ def test_since_a_while(text: str, ago: float) -> None:
         ("2026-11-23 10:00:05.5", "2026-11-23 10:00:05.5"),
     ],
 )
-def test_since_a_time(text: str, normal: str) -> None:
+def test_since_accepts_timestamp(text: str, normal: str) -> None:
     assert parse_since(text, 0.0) == time_of(normal, None)
 
 
 @pytest.mark.parametrize("text", ["", "yesterday", "10 parsecs", "2026-11-23T10:00 and more"])
-def test_what_is_no_time_is_refused(text: str) -> None:
+def test_since_rejects_invalid_value(text: str) -> None:
     with pytest.raises(UsageError, match="--since"):
         parse_since(text, 0.0)

@@ -81,7 +81,7 @@ def texts(machine: Machine, **choice: object) -> list[str]:
     return [line.text for line in view.lines()]
 
 
-def test_files_are_merged_by_time_each_in_its_own_order() -> None:
+def test_files_are_merged_by_time_preserving_order_within_file() -> None:
     machine = Machine()
     machine.write("a", "a.log", f"{stamp(1, 'one')}\n{stamp(3, 'three')}\n  trace\n{stamp(5, 'x')}")
     machine.write("b", "b.log", f"{stamp(2, 'two')}\n{stamp(4, 'four')}\n")
@@ -91,7 +91,7 @@ def test_files_are_merged_by_time_each_in_its_own_order() -> None:
     ]
 
 
-def test_offsets_are_where_lines_begin() -> None:
+def test_offsets_point_to_line_starts() -> None:
     machine = Machine()
     machine.write("a", "a.log", "é\nb\n\nc\n")
     view = LogView(machine, LogFilter(), pytest.fail, pytest.fail)
@@ -100,7 +100,7 @@ def test_offsets_are_where_lines_begin() -> None:
     ]
 
 
-def test_what_yarn_leaves_there_is_shown_by_name_only() -> None:
+def test_yarn_files_are_shown_only_if_selected_by_name() -> None:
     machine = Machine()
     machine.write("a", "launch_container.sh", "export SECRET=1\n")
     machine.write("a", "a.log", "log\n")
@@ -108,7 +108,7 @@ def test_what_yarn_leaves_there_is_shown_by_name_only() -> None:
     assert texts(machine, files="launch*") == ["export SECRET=1"]
 
 
-def test_files_are_chosen_by_what_stands_before_their_lines() -> None:
+def test_files_are_selected_by_displayed_label() -> None:
     machine = Machine()
     machine.write("a", "taskmanager.out", "printed\n")
     machine.write("a", "taskmanager.log", "log\n")
@@ -122,7 +122,7 @@ def test_files_are_chosen_by_what_stands_before_their_lines() -> None:
     ]
 
 
-def test_the_last_lines_are_those_of_all_files_together() -> None:
+def test_last_counts_lines_across_all_files() -> None:
     machine = Machine()
     for second in range(50):
         machine.write("ab"[second % 2], "x.log", stamp(second, str(second)) + "\n")
@@ -130,7 +130,7 @@ def test_the_last_lines_are_those_of_all_files_together() -> None:
     assert texts(machine, last=0) == []
 
 
-def test_the_last_lines_are_not_looked_for_in_all_of_a_file() -> None:
+def test_last_reads_only_tail_of_file() -> None:
     machine = Machine()
     machine.write("a", "x.log", "".join(f"{stamp(n, str(n))} {'-' * 60}\n" for n in range(9000)))
     assert [text.split()[3] for text in texts(machine, last=2)] == ["8998", "8999"]
@@ -138,13 +138,13 @@ def test_the_last_lines_are_not_looked_for_in_all_of_a_file() -> None:
     assert offset > 9000 * 80
 
 
-def test_long_lines_are_read_from_further_ahead() -> None:
+def test_last_reads_further_back_for_long_lines() -> None:
     machine = Machine()
     machine.write("a", "x.log", "".join(f"{n} {'-' * 50_000}\n" for n in range(40)))
     assert [text.split()[0] for text in texts(machine, last=5)] == ["35", "36", "37", "38", "39"]
 
 
-def test_since_leaves_out_what_is_older() -> None:
+def test_since_omits_older_lines() -> None:
     machine = Machine()
     for second in range(3000):
         machine.write("a", "x.log", f"{stamp(second, str(second))} {'-' * 60}\nmore\n")
@@ -156,7 +156,7 @@ def test_since_leaves_out_what_is_older() -> None:
 
 
 @pytest.mark.parametrize("pattern", ["4f2a", "ValueError", "line 7"])
-def test_grep_shows_messages_whole(pattern: str) -> None:
+def test_grep_shows_whole_multiline_messages(pattern: str) -> None:
     machine, trace = Machine(), ["Traceback", "  line 7, in f", "ValueError: no"]
     machine.write("a", "a.log", f"{stamp(1, 'other')}\n  and more\n")
     machine.write("a", "a.log", "\n".join([stamp(2, "[4f2a] failed"), *trace, stamp(3, "x"), ""]))
@@ -166,7 +166,7 @@ def test_grep_shows_messages_whole(pattern: str) -> None:
     assert shown == [stamp(2, "[4f2a] failed"), *trace, *printed]
 
 
-def test_the_rest_of_a_message_comes_with_the_next_look() -> None:
+def test_grep_continues_multiline_message_in_next_poll() -> None:
     follower = Follower(Machine())
     follower.view = LogView(
         follower.machine, LogFilter(grep=(re.compile("4f2a"),)), pytest.fail, follower._pause
@@ -178,14 +178,14 @@ def test_the_rest_of_a_message_comes_with_the_next_look() -> None:
     ]
 
 
-def test_grep_finds_its_lines() -> None:
+def test_grep_finds_matching_lines_in_large_file() -> None:
     machine = Machine()
     machine.write("a", "x.log", "".join(f"line {n}\n" for n in range(30_000)))
     assert texts(machine, grep=(re.compile("line 1?5$"),)) == ["line 5", "line 15"]
     assert texts(machine, grep=(re.compile("line .5$"),), last=1) == ["line 95"]
 
 
-def test_following_ends_when_all_has_been_shown() -> None:
+def test_follow_ends_after_yielding_all_lines() -> None:
     machine = Machine()
     machine.write("a", "x.log", "one\nha")
     follower = Follower(machine)
@@ -197,7 +197,7 @@ def test_following_ends_when_all_has_been_shown() -> None:
     assert got == ["one", "half", "other", "two"]  # "two" has no trailing newline
 
 
-def test_nothing_is_asked_for_where_nothing_was_added() -> None:
+def test_unchanged_file_is_not_read_again() -> None:
     machine = Machine()
     machine.write("a", "x.log", "one\nhalf")
     follower = Follower(machine)
@@ -205,7 +205,7 @@ def test_nothing_is_asked_for_where_nothing_was_added() -> None:
     assert len(machine.reads) == 2  # the initial read, and a final read of the partial line
 
 
-def test_a_process_that_ends_shows_its_last_words() -> None:
+def test_partial_last_line_is_shown_when_process_ends() -> None:
     machine = Machine()
     machine.write("a", "x.log", "one\nlast words")
     got: list[str] = []
@@ -216,7 +216,7 @@ def test_a_process_that_ends_shows_its_last_words() -> None:
     assert got == ["one", "last words", "|"]
 
 
-def test_a_read_that_breaks_off_goes_on_where_it_was() -> None:
+def test_interrupted_read_resumes_at_last_offset() -> None:
     machine = Machine(breaks_after=7)
     machine.write("a", "x.log", "one\ntwo\nthree\n")
     follower = Follower(machine)
@@ -225,7 +225,7 @@ def test_a_read_that_breaks_off_goes_on_where_it_was() -> None:
     assert follower.reports == ["the node does not answer"]
 
 
-def test_a_silent_machine_is_caught_up_with() -> None:
+def test_follow_catches_up_after_machine_was_unavailable() -> None:
     machine = Machine()
     machine.write("a", "x.log", "one\n")
     follower = Follower(machine)
@@ -237,7 +237,7 @@ def test_a_silent_machine_is_caught_up_with() -> None:
     assert follower.texts(silence, lambda: machine.silent.clear()) == ["one", "two"]
 
 
-def test_a_file_that_was_cut_is_read_from_its_beginning() -> None:
+def test_truncated_file_is_read_from_start() -> None:
     machine = Machine()
     machine.write("a", "x.log", "one\ntwo\n")
     follower = Follower(machine)
@@ -245,7 +245,7 @@ def test_a_file_that_was_cut_is_read_from_its_beginning() -> None:
     assert got == ["one", "two", "new"]
 
 
-def test_a_file_that_was_replaced_by_a_longer_one_is_noticed() -> None:
+def test_file_replaced_by_longer_file_is_detected() -> None:
     machine = Machine()
     machine.write("a", "x.log", "one\n")
     follower = Follower(machine)
@@ -253,7 +253,7 @@ def test_a_file_that_was_replaced_by_a_longer_one_is_noticed() -> None:
     assert got == ["one", "another", "file"]
 
 
-def test_rotation_loses_and_doubles_nothing() -> None:
+def test_rotation_does_not_lose_or_duplicate_lines() -> None:
     machine = Machine()
     machine.write("a", "x.log", "1\n2\n")
 
@@ -277,7 +277,7 @@ def test_rotation_loses_and_doubles_nothing() -> None:
     assert sorted(got) == [str(n) for n in range(1, 10)]
 
 
-def test_a_look_that_fails_is_tried_again() -> None:
+def test_failed_poll_is_retried() -> None:
     machine = Machine()
     machine.write("a", "x.log", "one\n")
     follower = Follower(machine)
@@ -295,7 +295,7 @@ def test_a_look_that_fails_is_tried_again() -> None:
     assert follower.reports == ["the ResourceManager cannot be reached: refused"]
 
 
-def test_the_first_look_that_fails_is_an_error() -> None:
+def test_failure_of_first_poll_raises() -> None:
     machine = Machine()
 
     def fail() -> LogListing:
@@ -306,7 +306,7 @@ def test_the_first_look_that_fails_is_an_error() -> None:
         Follower(machine).texts()
 
 
-def test_logs_that_are_being_collected_are_waited_for() -> None:
+def test_view_waits_for_log_aggregation() -> None:
     machine = Machine()
     looks = [LogListing((), False, settling=True)] * 3
     look = machine.look
@@ -318,7 +318,7 @@ def test_logs_that_are_being_collected_are_waited_for() -> None:
     assert len(paused) == 3
 
 
-def test_logs_that_are_never_collected_are_not_waited_for_for_ever() -> None:
+def test_wait_for_log_aggregation_times_out() -> None:
     machine = Machine()
     machine.look = lambda: LogListing((), False, settling=True)  # type: ignore[method-assign]
     told: list[str] = []
@@ -327,7 +327,7 @@ def test_logs_that_are_never_collected_are_not_waited_for_for_ever() -> None:
 
 
 @pytest.mark.parametrize("seed", range(30))
-def test_every_line_exactly_once_whatever_happens(seed: int) -> None:
+def test_every_line_is_yielded_exactly_once_under_random_failures(seed: int) -> None:
     chance = random.Random(seed)
     machine = Machine()
     expected: dict[str, list[str]] = {}

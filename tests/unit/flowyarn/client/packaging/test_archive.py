@@ -19,7 +19,7 @@ def members() -> list[Member]:
     ]
 
 
-def test_what_was_packed_comes_out(tmp_path: Path) -> None:
+def test_archive_round_trips_through_tar(tmp_path: Path) -> None:
     progress: list[int] = []
     written = write_archive(members(), tmp_path / "a.tar.gz", progress.append)
     out = tmp_path / "out"
@@ -38,7 +38,7 @@ def test_what_was_packed_comes_out(tmp_path: Path) -> None:
     assert (written.size, written.sha256) == (len(data), hashlib.sha256(data).hexdigest())
 
 
-def test_the_same_contents_are_the_same_bytes(tmp_path: Path) -> None:
+def test_archive_is_reproducible_regardless_of_member_order(tmp_path: Path) -> None:
     def written(order: int) -> str:
         same = [Member(f"{number}", str(number).encode) for number in range(9)]
         return write_archive(same[::order], tmp_path / f"{order}.tar.gz").sha256
@@ -46,12 +46,12 @@ def test_the_same_contents_are_the_same_bytes(tmp_path: Path) -> None:
     assert written(1) == written(-1)
 
 
-def test_a_reader_of_plain_gzip_gets_all_of_it(tmp_path: Path) -> None:
+def test_standard_gzip_reader_decompresses_whole_archive(tmp_path: Path) -> None:
     write_archive([Member("a", lambda: bytes(7 << 20))], tmp_path / "a.tar.gz")
     assert len(gzip.decompress((tmp_path / "a.tar.gz").read_bytes())) > 7 << 20
 
 
-def test_an_empty_archive(tmp_path: Path) -> None:
+def test_empty_archive_is_valid(tmp_path: Path) -> None:
     write_archive([], tmp_path / "a.tar.gz")
     with tarfile.open(tmp_path / "a.tar.gz") as archive:
         assert archive.getnames() == []

@@ -32,7 +32,7 @@ def run(code: bytes, source: Path, monkeypatch: pytest.MonkeyPatch) -> int:
 TEXT = "VALUE = 1\ndef code(): pass\n"
 
 
-def test_a_module_is_loaded_without_a_look_at_its_source(
+def test_bytecode_is_loaded_without_checking_source(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     source = tmp_path / "module.py"
@@ -43,7 +43,7 @@ def test_a_module_is_loaded_without_a_look_at_its_source(
 
 
 @pytest.mark.parametrize("mode", list(py_compile.PycInvalidationMode))
-def test_what_python_has_compiled_is_used_if_it_is_of_this_source(
+def test_existing_pyc_is_reused_only_if_it_matches_source(
     tmp_path: Path, mode: py_compile.PycInvalidationMode
 ) -> None:
     source, cache = tmp_path / "module.py", tmp_path / "cache"
@@ -61,7 +61,7 @@ def test_what_python_has_compiled_is_used_if_it_is_of_this_source(
     assert len(list(cache.iterdir())) == 1
 
 
-def test_what_was_compiled_is_kept(tmp_path: Path) -> None:
+def test_compiled_bytecode_is_cached(tmp_path: Path) -> None:
     source = tmp_path / "module.py"
     cache = tmp_path / "cache"
     cache.mkdir()
@@ -72,12 +72,12 @@ def test_what_was_compiled_is_kept(tmp_path: Path) -> None:
     assert compiled(source, TEXT.encode(), cache) == first[:16] + b"kept"
 
 
-def test_what_is_no_python_of_this_version(tmp_path: Path) -> None:
+def test_compiled_returns_none_for_invalid_source(tmp_path: Path) -> None:
     for text in (b"print 'old'", b"{{ template }} x", b"\0"):
         assert compiled(tmp_path / "module.py", text, tmp_path) is None
 
 
-def test_names() -> None:
+def test_cache_name_returns_pycache_path() -> None:
     tag = sys.implementation.cache_tag
     assert cache_name("a/b.py") == f"a/__pycache__/b.{tag}.pyc"
     assert cache_name("b.py") == f"__pycache__/b.{tag}.pyc"

@@ -33,7 +33,7 @@ def double(tmp_path, monkeypatch):
     sys.modules.pop("hooked_module", None)
 
 
-def test_what_a_hook_found_travels_by_value(double):
+def test_module_imported_by_hook_is_pickled_by_value(double):
     with program_travels_by_value_if_hooked():
         shipped = cloudpickle.dumps(double)
     by_name = cloudpickle.dumps(double)
@@ -44,13 +44,13 @@ def test_what_a_hook_found_travels_by_value(double):
         pickle.loads(by_name)
 
 
-def test_other_names_for_our_modules_are_noticed(monkeypatch):
+def test_flowyarn_module_aliases_enable_pickling_by_value(monkeypatch):
     monkeypatch.setitem(sys.modules, "pyflink.common", importlib.import_module("flowyarn.common"))
     with program_travels_by_value_if_hooked():
         assert __name__ in cloudpickle.list_registry_pickle_by_value()
 
 
-def test_without_a_hook_modules_travel_by_name(monkeypatch):
+def test_modules_are_pickled_by_reference_without_hook(monkeypatch):
     finders = [one for one in sys.meta_path if not isinstance(one, Hook)]
     monkeypatch.setattr(sys, "meta_path", finders)
     with program_travels_by_value_if_hooked():

@@ -44,7 +44,7 @@ def directory(tmp_path):
     return root
 
 
-def test_python_files_travel_as_they_are(tmp_path):
+def test_python_files_are_shipped_unchanged(tmp_path):
     file = tmp_path / "lib.py"
     file.write_text("x = 1")
     found = package(python_files=(str(file), f"file://{file}"))
@@ -53,7 +53,7 @@ def test_python_files_travel_as_they_are(tmp_path):
     assert len(found.environment.python_files) == 2 and len(found.blobs) == 1
 
 
-def test_a_directory_travels_as_a_zip_of_its_contents_a_package_below_its_name(directory):
+def test_directory_is_zipped_flat_and_package_is_zipped_under_its_name(directory):
     found = package(python_files=(str(directory),))
     digest, name = found.environment.python_files[0].split(":")
     assert name == "mine.zip"
@@ -68,7 +68,7 @@ def test_a_directory_travels_as_a_zip_of_its_contents_a_package_below_its_name(d
     ]
 
 
-def test_a_directories_zip_depends_on_its_contents_only(directory):
+def test_directory_zip_depends_only_on_contents(directory):
     before = zip_directory(directory)
     (directory / "one.py").touch()
     assert zip_directory(directory) == before
@@ -93,7 +93,7 @@ class Store:
         return f"hdfs:///envs/{sha256}{suffix}"
 
 
-def test_what_is_large_is_kept_in_a_store_where_there_is_one(tmp_path, monkeypatch):
+def test_archives_and_requirements_use_file_store_if_available(tmp_path, monkeypatch):
     file = tmp_path / "data.tar.gz"
     file.write_bytes(b"x")
     elsewhere = tmp_path / "elsewhere.zip"
@@ -124,7 +124,7 @@ def test_what_is_large_is_kept_in_a_store_where_there_is_one(tmp_path, monkeypat
     assert environment.python_version == f"{sys.version_info[0]}.{sys.version_info[1]}"
 
 
-def test_what_is_kept_on_the_cluster_already_is_only_named():
+def test_files_already_stored_on_cluster_are_only_referenced():
     """In application mode, `main()` receives these URLs and must not read or install them."""
     archive, packages = (f"hdfs://nobody/envs/{digit * 64}.tar.gz" for digit in "12")
     pipeline = Pipeline(
@@ -140,7 +140,7 @@ def test_what_is_kept_on_the_cluster_already_is_only_named():
     assert found.environment.stored == {"1" * 64: archive, "2" * 64: packages}
 
 
-def test_archives_have_a_directory_to_be_unpacked_into(tmp_path):
+def test_archive_target_directory_defaults_to_file_name(tmp_path):
     file = tmp_path / "data.tar.gz"
     file.write_bytes(b"x")
     found = package(python_archives=((str(file), "here"), (str(file), None)))
@@ -148,7 +148,7 @@ def test_archives_have_a_directory_to_be_unpacked_into(tmp_path):
     assert (first, second) == (["data.tar.gz", "here"], ["data.tar.gz", "data.tar.gz"])
 
 
-def test_requirements_travel_with_their_directory_of_packages(tmp_path, directory):
+def test_requirements_are_shipped_with_package_directory(tmp_path, directory):
     file = tmp_path / "requirements.txt"
     file.write_text("x==1")
     found = package(python_requirements=(str(file), str(directory)))
@@ -169,7 +169,7 @@ def test_requirements_travel_with_their_directory_of_packages(tmp_path, director
         ({"python_files": ("nothing://x/y.py",)}, "cannot be read"),
     ],
 )
-def test_what_cannot_travel_is_refused_by_name(tmp_path, said, reason):
+def test_invalid_dependencies_are_rejected_with_reason(tmp_path, said, reason):
     (tmp_path / "x.txt").touch()
     (tmp_path / "directory.zip").mkdir()
     said = eval(repr(said).replace("{tmp}", str(tmp_path)))
@@ -177,7 +177,7 @@ def test_what_cannot_travel_is_refused_by_name(tmp_path, said, reason):
         package(**said)
 
 
-def test_a_job_has_the_programs_own_directory_and_an_embedded_one_its_path():
+def test_job_gets_working_directory_and_only_embedded_job_gets_sys_path():
     found = package(embedded=True).environment
     here = dict.fromkeys(str(Path(one).absolute()) for one in sys.path)
     assert list(found.local_paths) == list(here)
@@ -187,7 +187,7 @@ def test_a_job_has_the_programs_own_directory_and_an_embedded_one_its_path():
     assert remote.working_directory == str(Path.cwd())
 
 
-def test_a_job_starts_from_a_directory_that_is_removed(tmp_path, monkeypatch):
+def test_packaging_tolerates_deleted_working_directory(tmp_path, monkeypatch):
     gone = tmp_path / "gone"
     gone.mkdir()
     monkeypatch.chdir(gone)
@@ -197,12 +197,12 @@ def test_a_job_starts_from_a_directory_that_is_removed(tmp_path, monkeypatch):
     assert found.local_paths and not [one for one in found.local_paths if "beside" in one]
 
 
-def test_the_interpreter_of_the_tasks_is_named():
+def test_python_executable_option_sets_task_interpreter():
     found = package(configuration={"python.executable": "/opt/python"})
     assert found.environment.python_executable == "/opt/python"
 
 
-def test_what_is_configured_travels_too(tmp_path):
+def test_dependencies_from_configuration_are_shipped(tmp_path):
     for name in ("lib.py", "data.zip", "requirements.txt"):
         (tmp_path / name).write_text(name)
     found = package(
@@ -219,7 +219,7 @@ def test_what_is_configured_travels_too(tmp_path):
     assert list(found.local_paths) == ["/a", "/b"]
 
 
-def test_cached_files_travel_where_tasks_cannot_read_them(tmp_path):
+def test_cached_files_are_shipped_only_if_tasks_cannot_read_them(tmp_path):
     file = tmp_path / "model.bin"
     file.write_bytes(b"model")
     files = {"model": CachedFile(str(file), executable=True), "far": CachedFile("hdfs:///x")}
@@ -233,7 +233,7 @@ def test_cached_files_travel_where_tasks_cannot_read_them(tmp_path):
         package_cached_files({"gone": CachedFile("/no/file")}, packed, embedded=False)
 
 
-def test_the_programs_modules_travel_to_a_cluster_and_are_found_where_they_are_here(
+def test_program_modules_are_shipped_to_cluster_and_used_in_place_when_embedded(
     tmp_path, monkeypatch
 ):
     (tmp_path / "beside.py").touch()

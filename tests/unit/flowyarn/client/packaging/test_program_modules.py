@@ -38,7 +38,7 @@ def found_in(directory, known=()):
     return sorted(name for name, path in files.items() if path.is_relative_to(directory))
 
 
-def test_what_was_imported_travels_from_wherever_it_is(tmp_path, write):
+def test_imported_modules_are_shipped_from_any_import_root(tmp_path, write):
     write({"job.py": "", "flow_beside.py": "", "flow_unused.py": ""})
     write({"flow_far/__init__.py": "", "flow_far/late.py": "", "flow_far/data.txt": ""}, "flow_lib")
     for name in ("flow_beside", "flow_far"):
@@ -50,7 +50,7 @@ def test_what_was_imported_travels_from_wherever_it_is(tmp_path, write):
     assert tmp_path in roots and tmp_path / "flow_lib" in roots
 
 
-def test_installed_packages_do_not(tmp_path, write):
+def test_installed_packages_are_not_shipped(tmp_path, write):
     write({"flow_installed.py": ""}, "flow_lib/site-packages")
     importlib.import_module("flow_installed")
     assert found_in(tmp_path) == []
@@ -59,7 +59,7 @@ def test_installed_packages_do_not(tmp_path, write):
     )
 
 
-def test_a_directory_without_init_has_modules_and_packages_and_no_end(tmp_path, write):
+def test_namespace_package_ships_only_modules_and_packages(tmp_path, write):
     write(
         {
             "flow_space/one.py": "",
@@ -82,7 +82,7 @@ def test_a_directory_without_init_has_modules_and_packages_and_no_end(tmp_path, 
     ]
 
 
-def test_what_functions_will_import_travels_too(tmp_path, write):
+def test_modules_imported_inside_functions_are_shipped(tmp_path, write):
     write(
         {
             "job.py": "def f():\n    import flow_a.x as x, flow_b  # late\n",
@@ -95,7 +95,7 @@ def test_what_functions_will_import_travels_too(tmp_path, write):
     assert found_in(tmp_path) == ["flow_a/__init__.py", "flow_b.py", "flow_c.py"]
 
 
-def test_archives_that_modules_came_from_travel_as_they_are(tmp_path, write):
+def test_archives_with_imported_modules_are_shipped_unchanged(tmp_path, write):
     archive = tmp_path / "lib.zip"
     with zipfile.ZipFile(archive, "w") as file:
         file.writestr("flow_zipped.py", "")
@@ -105,7 +105,7 @@ def test_archives_that_modules_came_from_travel_as_they_are(tmp_path, write):
     assert archive in import_roots()
 
 
-def test_other_names_for_modules_do_not_travel(tmp_path, write, monkeypatch):
+def test_module_aliases_are_not_shipped(tmp_path, write, monkeypatch):
     write({"flow_named.py": ""})
     monkeypatch.setitem(sys.modules, "flow_alias", importlib.import_module("flow_named"))
     monkeypatch.setitem(sys.modules, "flow_flowyarn", importlib.import_module("flowyarn"))

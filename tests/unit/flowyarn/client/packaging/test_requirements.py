@@ -47,7 +47,7 @@ def make_package(directory, version, code):
 
 
 @pytest.mark.slow
-def test_they_are_installed_once(tmp_path, packages, capfd):
+def test_requirements_are_installed_once(tmp_path, packages, capfd):
     def install():
         file = str(tmp_path / "requirements.txt")
         return install_requirements(file, str(packages))
@@ -60,7 +60,7 @@ def test_they_are_installed_once(tmp_path, packages, capfd):
 
 
 @pytest.mark.slow
-def test_they_are_no_modules_of_the_program(tmp_path, packages, monkeypatch):
+def test_installed_requirements_are_not_program_modules(tmp_path, packages, monkeypatch):
     """Program modules are shipped without sibling files, such as NumPy's shared libraries."""
     found = install_requirements(str(tmp_path / "requirements.txt"), str(packages))
     monkeypatch.syspath_prepend(str(found))
@@ -71,7 +71,7 @@ def test_they_are_no_modules_of_the_program(tmp_path, packages, monkeypatch):
 
 
 @pytest.mark.slow
-def test_what_pip_cannot_install(tmp_path, packages, cache):
+def test_pip_failure_is_reported_and_not_cached(tmp_path, packages, cache):
     (tmp_path / "requirements.txt").write_text("flowtest==2.0\n")
     file = str(tmp_path / "requirements.txt")
     with pytest.raises(ProgramError, match="cannot be installed") as caught:
@@ -80,12 +80,12 @@ def test_what_pip_cannot_install(tmp_path, packages, cache):
     assert not list(cache.glob("*/"))
 
 
-def test_what_does_not_exist(tmp_path):
+def test_missing_requirements_file_is_rejected(tmp_path):
     with pytest.raises(ProgramError, match="-pyreq: /no/requirements.txt does not exist"):
         install_requirements("/no/requirements.txt", None)
 
 
-def test_files_that_are_included_travel_in_their_place(tmp_path):
+def test_included_requirements_files_are_inlined(tmp_path):
     (tmp_path / "more").mkdir()
     for name, text in {
         "all.txt": "a==1\r\n-r more/one.txt  # both\n--requirement=more/two.txt\n-r no.txt\nz\n",
@@ -103,7 +103,7 @@ def test_files_that_are_included_travel_in_their_place(tmp_path):
 
 
 @pytest.mark.slow
-def test_constraints_travel_with_them(tmp_path, packages):
+def test_constraints_are_shipped_with_requirements(tmp_path, packages):
     make_package(packages, "2.0", "x = 43")
     (tmp_path / "requirements.txt").write_text("-c versions.txt  # ours\nflowtest\n")
     (tmp_path / "versions.txt").write_text("-c common.txt\nother==3 # 100 %\n")
@@ -117,7 +117,7 @@ def test_constraints_travel_with_them(tmp_path, packages):
 
 
 @pytest.mark.slow
-def test_other_constraints_are_other_requirements(tmp_path, packages):
+def test_changed_constraints_trigger_new_installation(tmp_path, packages):
     make_package(packages, "2.0", "x = 43")
     (tmp_path / "requirements.txt").write_text("-c versions.txt\nflowtest\n")
     for version, code in ("1.0", "x = 42"), ("2.0", "x = 43"):
@@ -143,7 +143,7 @@ class Store:
         return f"hdfs:///envs/{sha256}{suffix}"
 
 
-def test_what_was_installed_is_packed_once_with_byte_code(tmp_path):
+def test_installed_requirements_are_archived_once_with_bytecode(tmp_path):
     directory = tmp_path / "installed"
     (directory / "package" / "__pycache__").mkdir(parents=True)
     (directory / "package" / "__init__.py").write_text("x = 1")

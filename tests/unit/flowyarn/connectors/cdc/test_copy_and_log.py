@@ -32,7 +32,7 @@ def balance(records):
 
 @pytest.mark.parametrize("exact", [True, False], ids=["exact marks", "positions and corrections"])
 @pytest.mark.parametrize("seed", range(8))
-def test_the_stream_adds_up_to_the_table(seed, exact, monkeypatch):
+def test_materialized_changelog_equals_table(seed, exact, monkeypatch):
     monkeypatch.setattr(
         OperatorHarness, "default_configuration", {"execution.checkpointing.interval": "1 s"}
     )

@@ -79,7 +79,7 @@ def lines(directory):
     return sorted(line for _, some in shown(directory) for line in some)
 
 
-def test_one_file_a_bucket(tmp_path, writer_context):
+def test_compaction_produces_one_file_per_bucket(tmp_path, writer_context):
     sink = sink_of(tmp_path, strategy(checkpoints=2))
     committables = prepared(sink, writer_context, ["a1", "b1"], ["a2"])
     committer = sink.create_committer()
@@ -109,7 +109,7 @@ def small(bucket, number, checkpoint_id, size):
         (strategy(checkpoints=9, size=25), 3, ["a0", "a1", "a2", "b0", "b1"]),
     ],
 )
-def test_files_wait_for_others(wanted, at, waits):
+def test_files_are_held_until_checkpoint_or_size_threshold(wanted, at, waits):
     there = {
         "a0": small("a", 0, 1, 10),
         "a1": small("a", 1, 1, 10),
@@ -144,7 +144,7 @@ class Disk:
 
 
 @pytest.mark.parametrize("where", ["disk", "object store"])
-def test_killed_at_every_step(tmp_path, writer_context, monkeypatch, where):
+def test_compaction_recovers_from_crash_at_any_point(tmp_path, writer_context, monkeypatch, where):
     import fsspec
 
     expected = sorted(f"{one}.{sub}" for one in ("a1", "a2", "b2", "a3") for sub in (0, 1))
@@ -181,7 +181,7 @@ def test_killed_at_every_step(tmp_path, writer_context, monkeypatch, where):
         fsspec.filesystem("memory").rm("/killed", recursive=True)
 
 
-def test_records_that_lie_alone_are_followed_by_clean_up(tmp_path, writer_context, monkeypatch):
+def test_clean_up_finishes_interrupted_compaction(tmp_path, writer_context, monkeypatch):
     """The restored checkpoint may not reference files that were compacted after it."""
     sink = sink_of(tmp_path, strategy(checkpoints=1))
     committables = prepared(sink, writer_context, ["a1"])
@@ -194,7 +194,7 @@ def test_records_that_lie_alone_are_followed_by_clean_up(tmp_path, writer_contex
     assert lines(tmp_path) == ["a1.0", "a1.1"]
 
 
-def test_waits_for_hdfs(tmp_path, writer_context, monkeypatch):
+def test_commit_is_retried_while_hdfs_is_unavailable(tmp_path, writer_context, monkeypatch):
     sink = sink_of(tmp_path, strategy(checkpoints=1))
     committables = prepared(sink, writer_context, ["a1"])
     committer = sink.create_committer()
@@ -210,7 +210,7 @@ def test_waits_for_hdfs(tmp_path, writer_context, monkeypatch):
     assert lines(tmp_path) == ["a1.0", "a1.1"]
 
 
-def test_files_of_another_machine_are_told_from_those_that_are_done(tmp_path, writer_context):
+def test_files_on_another_machine_are_not_treated_as_committed(tmp_path, writer_context):
     sink = sink_of(tmp_path, strategy(checkpoints=1))
     one, *_ = prepared(sink, writer_context, ["a1"])
     part = Part(one.parts[0].path.replace("attempt0", "elsewhere"), 5, closed=True)
@@ -219,7 +219,7 @@ def test_files_of_another_machine_are_told_from_those_that_are_done(tmp_path, wr
         sink.create_committer().commit([elsewhere])
 
 
-def test_a_file_that_was_removed_is_missed(tmp_path, writer_context):
+def test_commit_fails_if_input_file_was_deleted(tmp_path, writer_context):
     sink = sink_of(tmp_path, strategy(checkpoints=1))
     first, second = prepared(sink, writer_context, ["a1"])
     committer = sink.create_committer()
@@ -235,7 +235,7 @@ class Newest(FileCompactor):
             output_stream.write(file.read())
 
 
-def test_a_delimiter_and_compactors_of_ones_own(tmp_path, writer_context):
+def test_compaction_supports_delimiter_and_custom_compactor(tmp_path, writer_context):
     for name, compactor, expected in [
         ("delimiter", FileCompactor.concat_file_compactor(b"--\n"), ["a1.0", "--", "a1.1"]),
         ("own", Newest(), ["a1.1"]),
@@ -245,7 +245,7 @@ def test_a_delimiter_and_compactors_of_ones_own(tmp_path, writer_context):
         assert [some for _, some in shown(tmp_path / name)] == [expected]
 
 
-def test_identical_files_stay_as_they_are(tmp_path, writer_context):
+def test_identical_file_compactor_leaves_files_unchanged(tmp_path, writer_context):
     sink = sink_of(tmp_path, strategy(size=1000), FileCompactor.identical_file_compactor())
     committables = prepared(sink, writer_context, ["a1"])
     assert not sink.holds_back
@@ -253,7 +253,7 @@ def test_identical_files_stay_as_they_are(tmp_path, writer_context):
     assert [some for _, some in shown(tmp_path)] in ([["a1.0"], ["a1.1"]], [["a1.1"], ["a1.0"]])
 
 
-def test_a_job_that_is_cancelled_shows_what_was_to_be_compacted(tmp_path, writer_context):
+def test_cancelled_job_commits_pending_files_uncompacted(tmp_path, writer_context):
     sink = sink_of(tmp_path, strategy(size=1000))
     committer = sink.create_committer()
     committer.hurry()
@@ -261,14 +261,14 @@ def test_a_job_that_is_cancelled_shows_what_was_to_be_compacted(tmp_path, writer
     assert sorted(some for _, some in shown(tmp_path)) == [["a1.0"], ["a1.1"]]
 
 
-def test_a_job_that_compacts_no_more_shows_what_was_to_be_compacted(tmp_path, writer_context):
+def test_pending_files_are_committed_after_compaction_is_disabled(tmp_path, writer_context):
     committables = prepared(sink_of(tmp_path, strategy(size=1000)), writer_context, ["a1"])
     builder = FileSink.for_row_format(str(tmp_path), Encoder.simple_string_encoder())
     builder.disable_compact().build().create_committer().commit(committables)
     assert lines(tmp_path) == ["a1.0", "a1.1"]
 
 
-def test_what_cannot_be_is_refused(tmp_path, writer_context):
+def test_invalid_compaction_settings_are_rejected(tmp_path, writer_context):
     with pytest.raises(ConfigurationError, match="does not say when"):
         FileCompactStrategy.builder().build()
     with pytest.raises(ConfigurationError, match="size_threshold is a number above 0"):

@@ -38,7 +38,7 @@ def small_disk():
 
 
 @pytest.mark.parametrize("name", CASES)
-def test_a_full_disk(name, tmp_path, writer_context, small_disk, monkeypatch):
+def test_full_disk_error_includes_path(name, tmp_path, writer_context, small_disk, monkeypatch):
     for module in (column_files, parquet):
         monkeypatch.setattr(module, "ROW_GROUP_ROWS", 1000)  # Writers buffer a whole row group.
     writer = sink_of(name, tmp_path / "out").create_writer(writer_context())
@@ -64,7 +64,7 @@ def closed(tmp_path):
     os.seteuid(0)
 
 
-def test_a_closed_directory(closed, writer_context, read_all):
+def test_permission_error_includes_path(closed, writer_context, read_all):
     sink = FileSink.for_row_format(str(closed / "out"), Encoder.simple_string_encoder()).build()
     writer = sink.create_writer(writer_context())
     with pytest.raises(OutputError, match=f"writing {closed}/out/.* failed: Permission denied"):
@@ -75,7 +75,7 @@ def test_a_closed_directory(closed, writer_context, read_all):
 
 
 @pytest.mark.parametrize("name", CASES)
-def test_a_file_that_is_removed_before_it_is_read(name, tmp_path, drive):
+def test_file_deleted_before_read_is_reported(name, tmp_path, drive):
     (tmp_path / "gone").write_text("x")
     read = CASES[name].read
     stream = isinstance(read, StreamFormat)
@@ -87,7 +87,7 @@ def test_a_file_that_is_removed_before_it_is_read(name, tmp_path, drive):
         driver.read(splits)
 
 
-def test_avro_of_another_schema(tmp_path, writer_context, read_all):
+def test_avro_schema_mismatch_is_reported(tmp_path, writer_context, read_all):
     sink = sink_of("avro", tmp_path)
     writer = sink.create_writer(writer_context())
     writer.write_batch(RecordBatch.from_rows([{"id": "a", "temperature": 1.0}]), 0)

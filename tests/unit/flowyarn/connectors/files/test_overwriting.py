@@ -13,7 +13,7 @@ from flowyarn.io import filesystems as fs
 from flowyarn.io.part_file import Part, Pending
 
 
-def test_whoever_commits_again_removes_old_files_only(
+def test_retried_commit_removes_only_old_files(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     def unreachable(path: str) -> None:

@@ -20,7 +20,7 @@ TYPE = Types.ROW_NAMED(
 
 
 @pytest.mark.parametrize("keys", [["text"], ["ok", "day"], ["text", "day", "ok"]])
-def test_records_are_dealt_out_in_order(keys: list[str]) -> None:
+def test_records_are_distributed_to_partitions_in_order(keys: list[str]) -> None:
     rng = random.Random(len(keys))
     rows = []
     for number in range(200):
@@ -36,7 +36,7 @@ def test_records_are_dealt_out_in_order(keys: list[str]) -> None:
     assert [directory for directory, _ in found] == list(expected), "as they come"
 
 
-def test_names_of_directories() -> None:
+def test_partition_directory_names_are_escaped() -> None:
     buckets = PartitionBuckets(TYPE, ["text", "day", "ok"], "__NONE__")
     row = Row(day=DAY, n=1, text="50% a/b", ok=True)
     assert buckets.get_bucket_id(row, 0) == "text=50%25 a%2Fb/day=2026-12-21/ok=true"

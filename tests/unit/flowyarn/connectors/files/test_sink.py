@@ -51,7 +51,7 @@ def all_files(directory):
     return [file for file in directory.rglob("*") if file.is_file()]
 
 
-def test_whole_files_only(tmp_path, writer_context):
+def test_only_committed_files_are_visible(tmp_path, writer_context):
     sink = sink_of(tmp_path)
     writer = sink.create_writer(writer_context())
     writer.write_batch(batch("a", "b"), 0)
@@ -66,7 +66,7 @@ def test_whole_files_only(tmp_path, writer_context):
     writer.close()
 
 
-def test_a_failure_leaves_nothing(tmp_path, writer_context):
+def test_close_without_commit_leaves_no_files(tmp_path, writer_context):
     sink = sink_of(tmp_path, with_rolling_policy=RollingPolicy.default_rolling_policy(part_size=2))
     writer = sink.create_writer(writer_context())
     writer.write_batch(batch("a"), 0)
@@ -76,7 +76,7 @@ def test_a_failure_leaves_nothing(tmp_path, writer_context):
     assert all_files(tmp_path) == []
 
 
-def test_rolls_by_size_and_time(tmp_path, writer_context):
+def test_files_roll_by_size_and_time(tmp_path, writer_context):
     policy = RollingPolicy.default_rolling_policy(4, 1000, 500)
     sink = sink_of(tmp_path, with_rolling_policy=policy, with_bucket_check_interval=100)
     context = writer_context()
@@ -99,12 +99,12 @@ def test_rolls_by_size_and_time(tmp_path, writer_context):
 
 
 @pytest.mark.parametrize(("age_ms", "check_ms"), [(1, 100), (1000, 1000), (120_000, 60_000)])
-def test_looks_as_often_as_the_rolling_policy_needs(tmp_path, age_ms, check_ms):
+def test_bucket_check_interval_follows_rolling_policy(tmp_path, age_ms, check_ms):
     policy = RollingPolicy.default_rolling_policy(1024, age_ms, 200_000)
     assert sink_of(tmp_path, with_rolling_policy=policy).check_interval_ms == check_ms
 
 
-def test_says_when_a_file_is_complete(tmp_path, writer_context):
+def test_writer_requests_commit_when_file_is_complete(tmp_path, writer_context):
     policy = RollingPolicy.default_rolling_policy(part_size=3)
     context = writer_context(bounded=False)
     writer = sink_of(tmp_path, with_rolling_policy=policy).create_writer(context)
@@ -115,7 +115,7 @@ def test_says_when_a_file_is_complete(tmp_path, writer_context):
     writer.close()
 
 
-def test_a_file_whose_writing_was_interrupted_is_not_shown(tmp_path, writer_context, monkeypatch):
+def test_file_is_not_committed_after_interrupted_write(tmp_path, writer_context, monkeypatch):
     schema = CsvSchema.builder().add_string_column("a").build()
     sink = FileSink.for_bulk_format(str(tmp_path), CsvBulkWriters.for_schema(schema)).build()
     writer = sink.create_writer(writer_context(bounded=False))
@@ -134,7 +134,7 @@ def test_a_file_whose_writing_was_interrupted_is_not_shown(tmp_path, writer_cont
     writer.close()
 
 
-def test_a_file_that_was_open_is_completed_as_the_checkpoint_knows_it(tmp_path, writer_context):
+def test_in_progress_file_is_committed_at_checkpointed_length(tmp_path, writer_context):
     sink = sink_of(tmp_path)
     old = sink.create_writer(writer_context(checkpointed=True))
     old.write_batch(batch("kept"), 0)
@@ -162,7 +162,9 @@ def test_a_file_that_was_open_is_completed_as_the_checkpoint_knows_it(tmp_path, 
 
 
 @pytest.mark.parametrize("is_shown", [False, True])
-def test_a_job_that_goes_on_keeps_what_another_one_starts_from(tmp_path, writer_context, is_shown):
+def test_running_job_loses_no_data_when_another_job_restores_its_savepoint(
+    tmp_path, writer_context, is_shown
+):
     sink = sink_of(tmp_path)
     writer = sink.create_writer(writer_context(checkpointed=True))
     writer.write_batch(batch("before"), 0)
@@ -181,7 +183,7 @@ def test_a_job_that_goes_on_keeps_what_another_one_starts_from(tmp_path, writer_
     assert one.read_text() == "before\nafter\n"
 
 
-def test_what_a_checkpoint_knows_outlives_the_writer(tmp_path, writer_context):
+def test_checkpointed_in_progress_file_survives_writer_close(tmp_path, writer_context):
     policy = RollingPolicy.default_rolling_policy(part_size=6)
     sink = sink_of(tmp_path, with_rolling_policy=policy)
     writer = sink.create_writer(writer_context(checkpointed=True))
@@ -197,7 +199,7 @@ def test_what_a_checkpoint_knows_outlives_the_writer(tmp_path, writer_context):
     assert [file.read_text() for file in all_files(tmp_path)] == ["kept\n"]
 
 
-def test_where_open_files_can_be_lost_checkpoints_complete_them(writer_context):
+def test_files_roll_on_checkpoint_if_file_system_can_lose_open_files(writer_context):
     import fsspec
 
     memory = fsspec.filesystem("memory")
@@ -215,7 +217,9 @@ def test_where_open_files_can_be_lost_checkpoints_complete_them(writer_context):
         memory.rm("/sink", recursive=True)
 
 
-def test_a_file_that_was_taken_away_is_done(tmp_path, writer_context, caplog):
+def test_missing_file_counts_as_committed_unless_written_on_another_machine(
+    tmp_path, writer_context, caplog
+):
     sink = sink_of(tmp_path)
     writer = sink.create_writer(writer_context())
     writer.write_batch(batch("a"), 0)
@@ -230,7 +234,7 @@ def test_a_file_that_was_taken_away_is_done(tmp_path, writer_context, caplog):
         sink.create_committer().commit([elsewhere])
 
 
-def test_commits_wait_for_hdfs(tmp_path, writer_context, monkeypatch):
+def test_commit_is_retried_while_hdfs_is_unavailable(tmp_path, writer_context, monkeypatch):
     sink = sink_of(tmp_path)
     writer = sink.create_writer(writer_context())
     writer.write_batch(batch("a"), 0)
@@ -247,7 +251,7 @@ def test_commits_wait_for_hdfs(tmp_path, writer_context, monkeypatch):
     assert len(visible(tmp_path)) == 1
 
 
-def test_rolls_on_checkpoints(tmp_path, writer_context):
+def test_files_roll_on_checkpoint(tmp_path, writer_context):
     sink = sink_of(tmp_path, with_rolling_policy=RollingPolicy.on_checkpoint_rolling_policy())
     writer = sink.create_writer(writer_context())
     for text in ("a", "b"):
@@ -259,7 +263,7 @@ def test_rolls_on_checkpoints(tmp_path, writer_context):
     writer.close()
 
 
-def test_names_and_time_buckets(tmp_path, writer_context):
+def test_part_names_and_time_buckets_follow_configuration(tmp_path, writer_context):
     config = OutputFileConfig.builder().with_part_prefix("p").with_part_suffix(".txt").build()
     assert (config.get_part_prefix(), config.get_part_suffix()) == ("p", ".txt")
     buckets = BucketAssigner.date_time_bucket_assigner("yyyy/MM-dd--HH'h'", "UTC")
@@ -282,7 +286,7 @@ class ByLetter(BucketAssigner):
         return element[0]
 
 
-def test_buckets_by_record(tmp_path, writer_context):
+def test_custom_bucket_assigner_routes_records(tmp_path, writer_context):
     builder = FileSink.for_row_format(str(tmp_path), Encoder.simple_string_encoder())
     sink = builder.with_bucket_assigner(ByLetter()).build()
     writer = sink.create_writer(writer_context())
@@ -301,7 +305,7 @@ class Upper(Encoder):
         stream.write(element.upper().encode())
 
 
-def test_an_encoder_of_ones_own(tmp_path, writer_context):
+def test_custom_encoder_is_used(tmp_path, writer_context):
     sink = FileSink.for_row_format(str(tmp_path), Upper()).build()
     writer = sink.create_writer(writer_context())
     writer.write_batch(batch("a", "b"), 0)
@@ -311,7 +315,7 @@ def test_an_encoder_of_ones_own(tmp_path, writer_context):
     writer.close()
 
 
-def test_bulk_formats(tmp_path, writer_context):
+def test_bulk_format_writes_batches_and_rolls_only_on_checkpoint(tmp_path, writer_context):
     schema = CsvSchema.builder().add_string_column("a").add_number_column("b").build()
     builder = FileSink.for_bulk_format(str(tmp_path), CsvBulkWriters.for_schema(schema))
     sink = builder.build()
@@ -328,7 +332,7 @@ def test_bulk_formats(tmp_path, writer_context):
         builder.with_rolling_policy(RollingPolicy.default_rolling_policy())
 
 
-def test_a_parquet_file_that_is_given_up_ends_without_a_word(tmp_path, writer_context, monkeypatch):
+def test_aborted_parquet_file_raises_no_unraisable_exception(tmp_path, writer_context, monkeypatch):
     """The pyarrow writer tries to write the footer when it is garbage collected."""
     said = []
     monkeypatch.setattr(sys, "unraisablehook", said.append)
@@ -342,12 +346,12 @@ def test_a_parquet_file_that_is_given_up_ends_without_a_word(tmp_path, writer_co
     assert said == [] and list(tmp_path.iterdir()) == []
 
 
-def test_what_is_refused():
+def test_invalid_date_format_and_time_zone_are_rejected():
     with pytest.raises(ConfigurationError, match="'EEE'"):
         BucketAssigner.date_time_bucket_assigner("EEE")
     with pytest.raises(ConfigurationError, match="time zone 'Mars/Phobos'"):
         BucketAssigner.date_time_bucket_assigner(timezone_id="Mars/Phobos")
 
 
-def test_date_formats():
+def test_java_date_format_converts_to_strftime():
     assert strftime_format("yyyyMMdd--HH'%x'mm:ss") == "%Y%m%d--%H%%x%M:%S"

@@ -26,12 +26,12 @@ from flowyarn.table.table_descriptor import TableDescriptor
         "map<string,array<struct<a:double,b_2:date>>>",
     ],
 )
-def test_types_there_and_back(text: str) -> None:
+def test_hive_types_round_trip(text: str) -> None:
     kind = data_type(text)
     assert kind is not None and hive_type(kind, "c") == text
 
 
-def test_types_that_only_one_side_has() -> None:
+def test_types_without_equivalent_are_unsupported() -> None:
     assert data_type("uniontype<int,string>") is None
     assert data_type("interval_day_time") is None
     with pytest.raises(SqlError, match="'c' is TIME"):
@@ -54,7 +54,7 @@ def _tables() -> TableEnvironment:
         ("UPPER(d) = 'A' AND d IS NOT NULL", ""),
     ],
 )
-def test_conditions_of_partitions(condition: str, wanted: str) -> None:
+def test_predicates_convert_to_partition_filter(condition: str, wanted: str) -> None:
     tables = _tables()
     tables.execute_sql(
         "CREATE TABLE t (x INT, d STRING, n INT, e DATE) WITH ('connector' = 'datagen')"
@@ -65,7 +65,7 @@ def test_conditions_of_partitions(condition: str, wanted: str) -> None:
     assert partition_filter(given, fields, ("d", "n", "e")) == wanted
 
 
-def test_tables_of_flink_there_and_back() -> None:
+def test_flink_table_round_trips_through_metastore_parameters() -> None:
     tables = _tables()
     tables.execute_sql(
         "CREATE TABLE t (id BIGINT NOT NULL, price DECIMAL(10, 2) COMMENT 'gross', "

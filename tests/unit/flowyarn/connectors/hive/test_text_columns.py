@@ -27,7 +27,7 @@ def read(lines: str, *types: str, layout: TextLayout | None = None) -> list[list
     return [columns[name].to_pylist() for name in names]
 
 
-def test_lines_may_be_shorter_or_longer_than_the_table() -> None:
+def test_missing_fields_are_null_and_extra_fields_are_ignored() -> None:
     assert read("1|a|x\n2\n\n", "int", "string") == [[1, 2, None], ["a", None, None]]
 
 
@@ -56,10 +56,10 @@ def test_lines_may_be_shorter_or_longer_than_the_table() -> None:
         ("struct<x:int,y:array<int>>", ["1\x022\x033"], [{"x": 1, "y": [2, 3]}]),
     ],
 )
-def test_values(kind: str, texts: list[str], values: list[Any]) -> None:
+def test_values_are_parsed_like_hive(kind: str, texts: list[str], values: list[Any]) -> None:
     assert read("".join([f"{text}\n" for text in texts]), kind) == [values]
 
 
-def test_signs_that_are_escaped() -> None:
+def test_escaped_characters_are_unescaped() -> None:
     layout = TextLayout((",", *SEPARATORS[1:]), escape="\\")
     assert read("a\\,b,c\\\\\n", "string", "string", layout=layout) == [["a,b"], ["c\\"]]

@@ -23,7 +23,7 @@ def test_only_placeholders_are_replaced(sql: str, wanted: str) -> None:
     assert count_placeholders(sql) == wanted.count("%s")
 
 
-def test_other_drivers_have_other_styles() -> None:
+def test_placeholders_follow_driver_paramstyle() -> None:
     assert with_placeholders("VALUES (?, ?, '%')", "qmark") == "VALUES (?, ?, '%')"
     assert with_placeholders("VALUES (?, ?)", "named") == "VALUES (:1, :2)"
     assert with_placeholders("VALUES (?, ?)", "numeric_dollar") == "VALUES ($1, $2)"

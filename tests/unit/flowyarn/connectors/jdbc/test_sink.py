@@ -70,7 +70,7 @@ def batch(*numbers: int) -> RecordBatch:
     return RecordBatch.from_rows([Row(number, str(number)) for number in numbers], type_info=PAIR)
 
 
-def test_batches_are_as_large_as_was_asked_for(table: Table) -> None:
+def test_writer_flushes_at_batch_size(table: Table) -> None:
     writer = table.writer(Context(), batch_size=3)
     writer.write_batch(batch(1, 2), NO_TIMESTAMP)
     assert table.numbers() == []
@@ -80,7 +80,7 @@ def test_batches_are_as_large_as_was_asked_for(table: Table) -> None:
     assert table.numbers() == [1, 2, 3, 4, 5, 6, 7]
 
 
-def test_a_batch_that_is_not_full_is_sent_after_its_interval(table: Table) -> None:
+def test_writer_flushes_partial_batch_after_interval(table: Table) -> None:
     context = Context()
     writer = table.writer(context, batch_interval_ms=200)
     writer.write_batch(batch(1), NO_TIMESTAMP)
@@ -90,14 +90,14 @@ def test_a_batch_that_is_not_full_is_sent_after_its_interval(table: Table) -> No
     assert len(context.timers) == 2
 
 
-def test_columns_are_written_as_rows_are(table: Table) -> None:
+def test_writer_accepts_columnar_batches(table: Table) -> None:
     columns = columns_from_rows([Row(1, "1"), Row(2, None)], PAIR)
     writer = table.writer(Context(), batch_size=1)
     writer.write_batch(RecordBatch.from_columns(columns, PAIR), NO_TIMESTAMP)
     assert table.connection.execute("SELECT * FROM t").fetchall() == [(1, "1"), (2, None)]
 
 
-def test_records_are_written_as_they_were(table: Table) -> None:
+def test_writer_ignores_mutation_of_buffered_records(table: Table) -> None:
     writer, record = table.writer(Context()), Row(1, "1")
     writer.write_batch(RecordBatch.from_rows([record], type_info=PAIR), NO_TIMESTAMP)
     record[0] = 2
@@ -105,7 +105,7 @@ def test_records_are_written_as_they_were(table: Table) -> None:
     assert table.numbers() == [1]
 
 
-def test_a_batch_is_sent_again_as_often_as_was_asked_for(table: Table) -> None:
+def test_writer_retries_batch_up_to_max_retries(table: Table) -> None:
     writer = table.writer(Context(), max_retries=2)
     table.connection.execute("BEGIN EXCLUSIVE")
 
@@ -126,7 +126,7 @@ def test_a_batch_is_sent_again_as_often_as_was_asked_for(table: Table) -> None:
     assert table.pauses == [0, 1, 0, 1]
 
 
-def test_the_record_that_is_refused_is_named(table: Table) -> None:
+def test_constraint_error_reports_rejected_record(table: Table) -> None:
     writer = table.writer(Context())
     writer.write_batch(batch(1, 2, 100, 3), NO_TIMESTAMP)
     with pytest.raises(OutputError, match="CHECK constraint failed") as raised:
@@ -136,7 +136,7 @@ def test_the_record_that_is_refused_is_named(table: Table) -> None:
     assert table.pauses == []
 
 
-def test_a_record_of_another_type_is_refused(table: Table) -> None:
+def test_writer_rejects_record_of_wrong_type(table: Table) -> None:
     writer = table.writer(Context())
     for wrong in (Row("1", "1"), (1, 2), (1, "1", 1)):
         with pytest.raises(TypeMismatchError):
@@ -144,14 +144,14 @@ def test_a_record_of_another_type_is_refused(table: Table) -> None:
 
 
 @pytest.mark.parametrize("at_once", [True, False])
-def test_only_what_nobody_repeats_is_written_in_the_end(table: Table, at_once: bool) -> None:
+def test_close_flushes_buffer_only_in_at_once_mode(table: Table, at_once: bool) -> None:
     writer = table.writer(Context(at_once))
     writer.write_batch(batch(1), NO_TIMESTAMP)
     writer.close()
     assert table.numbers() == ([1] if at_once else [])
 
 
-def test_an_instant_is_a_time_of_utc(table: Table) -> None:
+def test_instant_is_converted_to_utc_datetime(table: Table) -> None:
     sink = JdbcSink.sink("INSERT INTO t VALUES (1, ?)", Types.ROW([Types.INSTANT()]), table.options)
     statement = Statement(sink._database, sink._sql, sink._type_info)
     rows = RecordBatch.from_rows([Row(Instant(1, 500_000_000)), Row(None)])
@@ -159,7 +159,7 @@ def test_an_instant_is_a_time_of_utc(table: Table) -> None:
     assert (time.isoformat(), none) == ("1970-01-01T00:00:01.500000+00:00", None)
 
 
-def test_what_does_not_fit_together_is_refused(table: Table) -> None:
+def test_sink_rejects_invalid_configuration(table: Table) -> None:
     three = Types.ROW([Types.LONG(), Types.STRING(), Types.STRING()])
     with pytest.raises(ConfigurationError, match="takes 2 values, but its records have 3"):
         JdbcSink.sink(INSERT, three, table.options)
@@ -181,7 +181,7 @@ def test_what_does_not_fit_together_is_refused(table: Table) -> None:
             wrong()
 
 
-def test_old_programs_find_it() -> None:
+def test_sink_is_exported_from_datastream_connectors() -> None:
     from flowyarn.datastream import connectors
 
     assert connectors.JdbcSink is JdbcSink

@@ -44,7 +44,7 @@ def row(id: int) -> Row:
     return Row(id=id, half=float(id // 2), even=id % 2 == 0, name=str(id))
 
 
-def test_values_become_those_of_the_declared_type(
+def test_source_converts_values_to_declared_types(
     drive: Callable[..., Any], builder: JdbcSourceBuilder
 ) -> None:
     builder.set_sql("SELECT * FROM numbers ORDER BY id").set_type_information(KIND)
@@ -76,18 +76,20 @@ def test_values_become_those_of_the_declared_type(
         (Types.INSTANT(), datetime(1969, 12, 31, 23, 59, 59, 1001), Instant(-1, 1_001_000)),
     ],
 )
-def test_what_drivers_give_for_a_type(kind: TypeInformation, value: Any, wanted: Any) -> None:
+def test_converter_maps_driver_values_to_declared_type(
+    kind: TypeInformation, value: Any, wanted: Any
+) -> None:
     ((found,),) = converter_to([kind], ["a"])([(value,)])
     assert (found, type(found)) == (wanted, type(wanted))
 
 
-def test_a_value_that_is_not_of_the_declared_type() -> None:
+def test_converter_rejects_unconvertible_value() -> None:
     with pytest.raises(InputError, match="the column 'a' has a value that is no Integer"):
         list(converter_to([Types.INT()], ["a"])([("one",)]))
 
 
 @pytest.mark.parametrize("restore", [1, 3, 20])
-def test_parts_go_on_after_their_last_row(
+def test_ordered_splits_resume_after_last_row(
     read_all: Callable[..., Any], builder: JdbcSourceBuilder, restore: int
 ) -> None:
     ranges = JdbcNumericBetweenParametersProvider(0, COUNT - 1).of_batch_num(3)
@@ -96,7 +98,7 @@ def test_parts_go_on_after_their_last_row(
     assert read_all(builder.build(), max_rows=50, restore_after=restore) == list(range(COUNT))
 
 
-def test_without_an_order_a_part_is_read_again(
+def test_unordered_split_is_reread_from_start_after_restore(
     drive: Callable[..., Any], builder: JdbcSourceBuilder
 ) -> None:
     parts = JdbcGenericParameterValuesProvider([["1"], ["22"]])
@@ -113,7 +115,9 @@ def test_without_an_order_a_part_is_read_again(
     reader.close()
 
 
-def test_what_is_wrong_is_said(drive: Callable[..., Any], builder: JdbcSourceBuilder) -> None:
+def test_source_reports_invalid_query(
+    drive: Callable[..., Any], builder: JdbcSourceBuilder
+) -> None:
     for sql, message in (
         ("SELECT wrong FROM numbers", "no such column"),
         ("SELECT 1", "1 columns"),
@@ -128,7 +132,7 @@ def test_what_is_wrong_is_said(drive: Callable[..., Any], builder: JdbcSourceBui
 
 
 @pytest.mark.parametrize(("least", "greatest"), [(0, 0), (-5, 5), (1, 1_000)])
-def test_ranges_have_every_number_once(least: int, greatest: int) -> None:
+def test_parameter_ranges_cover_each_number_once(least: int, greatest: int) -> None:
     for size in (1, 3, 2_000):
         made = JdbcNumericBetweenParametersProvider(least, greatest).of_batch_size(size)
         ranges = made.get_parameter_values()

@@ -32,15 +32,15 @@ def url_of(url: str, user: str | None = None, password: str | None = None) -> st
         ("mysql+mysqldb://me:pw@db/shop", "mysql+mysqldb://me:pw@db/shop"),
     ],
 )
-def test_urls_lead_to_the_same_place(url: str, wanted: str) -> None:
+def test_url_is_translated_to_sqlalchemy_url(url: str, wanted: str) -> None:
     assert url_of(url) == wanted
 
 
-def test_the_login_may_be_said_apart() -> None:
+def test_credentials_can_be_passed_separately_from_url() -> None:
     assert url_of("jdbc:mysql://db/shop", "me", "p@ss") == "mysql+pymysql://me:p%40ss@db/shop"
 
 
-def test_javas_properties_become_the_drivers_arguments() -> None:
+def test_jdbc_properties_become_driver_arguments() -> None:
     url = "jdbc:mysql://db/shop?user=me&password=a%26b&sslMode=DISABLED&connectTimeout=2500"
     arguments = {"user": "me", "password": "a&b", "ssl_disabled": True, "connect_timeout": 2}
     assert parse_url(url).arguments == arguments
@@ -64,17 +64,17 @@ def test_javas_properties_become_the_drivers_arguments() -> None:
         ("db:3306", "is not the URL of a database"),
     ],
 )
-def test_what_cannot_be_done_is_refused(url: str, message: str) -> None:
+def test_parse_url_rejects_unsupported_urls(url: str, message: str) -> None:
     with pytest.raises(ConfigurationError, match=message):
         parse_url(url)
 
 
-def test_messages_do_not_tell_the_password() -> None:
+def test_database_address_omits_password() -> None:
     options = JdbcConnectionOptions("mysql://me:secret@db:3306/shop")
     assert Database(options, OutputError).address == "mysql database db:3306/shop"
 
 
-def test_a_missing_package_is_named(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_missing_package_error_has_install_hint(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("importlib.util.find_spec", lambda name: None)
     with pytest.raises(ConfigurationError, match="sqlalchemy and pymysql") as raised:
         Database(JdbcConnectionOptions("jdbc:mysql://db/shop"), OutputError)

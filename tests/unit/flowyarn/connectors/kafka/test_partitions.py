@@ -109,7 +109,7 @@ def join(context: Context, made: KafkaEnumerator, *readers: int) -> None:
         made.add_reader(reader)
 
 
-def test_each_partition_has_one_reader_whoever_comes_first() -> None:
+def test_each_partition_is_assigned_once_regardless_of_registration_order() -> None:
     context, cluster = Context(), Cluster(a0=(3, 9), a1=(0, 9), b0=(0, 0), c0=(0, 9))
     made = enumerator(context, cluster)
     join(context, made, 0)
@@ -121,7 +121,7 @@ def test_each_partition_has_one_reader_whoever_comes_first() -> None:
     assert sorted(owner(one, 2) for one in splits) == [0, 0, 1, 1]
 
 
-def test_partitions_found_later_begin_at_their_first_record_also_after_a_restart() -> None:
+def test_new_partitions_start_at_earliest_offset_even_after_restore() -> None:
     context, cluster = Context(), Cluster(a0=(0, 9))
     latest = KafkaOffsetsInitializer.latest()
     made = enumerator(context, cluster, latest, interval_ms=1)
@@ -145,13 +145,13 @@ def test_partitions_found_later_begin_at_their_first_record_also_after_a_restart
     assert context.given == {"a-2": 0}  # The readers restore the other splits.
 
 
-def test_a_pattern_is_for_whole_names_and_not_for_kafkas_own_topics() -> None:
+def test_topic_pattern_matches_full_name_and_excludes_internal_topics() -> None:
     assert not Subscription(pattern="a").has("ab")
     wanted = Subscription(pattern=".*")
     assert wanted.has("a") and not wanted.has("__consumer_offsets")
 
 
-def test_a_first_look_that_fails_fails_the_job() -> None:
+def test_failed_initial_discovery_fails_job() -> None:
     context, cluster = Context(), Cluster()
     cluster.error = InputError("not there")
     enumerator(context, cluster)
@@ -160,7 +160,7 @@ def test_a_first_look_that_fails_fails_the_job() -> None:
         context.look()
 
 
-def test_a_bounded_source_ends_and_leaves_out_what_is_empty() -> None:
+def test_bounded_source_skips_empty_partitions_and_signals_no_more_splits() -> None:
     context, cluster = Context(), Cluster(a0=(0, 9), a1=(4, 4))
     made = enumerator(context, cluster, stopping=KafkaOffsetsInitializer.latest())
     join(context, made, 0, 1)
@@ -179,7 +179,7 @@ def test_a_bounded_source_ends_and_leaves_out_what_is_empty() -> None:
     assert context.look is None and context.ended == [0] and context.given == {}
 
 
-def test_what_waits_for_its_reader_is_in_the_state() -> None:
+def test_snapshot_contains_unassigned_splits() -> None:
     context, cluster = Context(), Cluster(a0=(0, 9))
     made = enumerator(context, cluster)
     assert context.look is not None
@@ -202,14 +202,16 @@ def test_what_waits_for_its_reader_is_in_the_state() -> None:
     ],
     ids=["committed", "offsets of b", "offsets of a"],
 )
-def test_offsets(initializer: KafkaOffsetsInitializer, a: int, b: int) -> None:
+def test_offsets_initializer_resolves_offsets(
+    initializer: KafkaOffsetsInitializer, a: int, b: int
+) -> None:
     cluster = Cluster(a0=(0, 9), b0=(1, 7))
     cluster.group = {partition("a0"): 5}
     found = initializer.resolve([partition("a0"), partition("b0")], cluster)  # type: ignore[arg-type]
     assert found == {partition("a0"): a, partition("b0"): b}
 
 
-def test_a_group_without_offsets_is_an_error_unless_said_otherwise() -> None:
+def test_missing_committed_offset_fails_without_reset_strategy() -> None:
     with pytest.raises(InputError, match="no committed offset for a-0"):
         KafkaOffsetsInitializer.committed_offsets().resolve(
             [partition("a0")],

@@ -59,7 +59,9 @@ SCRAM = 'org.apache.kafka.common.security.scram.ScramLoginModule required userna
     ],
     ids=lambda value: next(iter(value), "nothing"),
 )
-def test_translated(java: dict[str, object], ours: dict[str, str]) -> None:
+def test_java_properties_are_translated_to_librdkafka(
+    java: dict[str, object], ours: dict[str, str]
+) -> None:
     assert client_properties(java) == ours
 
 
@@ -76,10 +78,10 @@ def test_translated(java: dict[str, object], ours: dict[str, str]) -> None:
     ],
     ids=lambda value: next(iter(value)),
 )
-def test_refused(java: dict[str, str], hint: str) -> None:
+def test_unsupported_properties_are_rejected(java: dict[str, str], hint: str) -> None:
     with pytest.raises(ConfigurationError, match=hint):
         client_properties(java)
 
 
-def test_what_the_connector_has_read_is_left_out() -> None:
+def test_dropped_properties_are_not_passed_to_client() -> None:
     assert client_properties({"a": "1", "b": "2"}, drop=["a"]) == {"b": "2"}

@@ -141,7 +141,7 @@ def taken(polled: Any) -> Any:
     return (polled.split_id[-1], *rows, *(["end"] if polled.finished else []))
 
 
-def test_the_state_is_the_offset_after_what_was_emitted() -> None:
+def test_snapshot_stores_offset_after_last_emitted_record() -> None:
     reader, fetcher = reader_of(KafkaPartitionSplit("t", 0, 5))
     fetcher.fetched = [messages(0, 5, 6, 9)]  # Transactions leave gaps in the offsets.
     assert taken(reader.poll_next(2)) == ("0", "5", "6")
@@ -153,7 +153,7 @@ def test_the_state_is_the_offset_after_what_was_emitted() -> None:
     assert reader.poll_next(2) is InputStatus.NOTHING_AVAILABLE
 
 
-def test_fetches_are_dealt_out_and_partitions_end_at_their_stops() -> None:
+def test_reader_groups_fetch_by_partition_and_ends_at_stopping_offset() -> None:
     reader, fetcher = reader_of(
         KafkaPartitionSplit("t", 0, 0, 2), KafkaPartitionSplit("t", 1, 0, 3)
     )
@@ -169,13 +169,13 @@ def test_fetches_are_dealt_out_and_partitions_end_at_their_stops() -> None:
     assert ("unassign", ("t", 0)) in fetcher.asked
 
 
-def test_an_end_that_is_not_the_stop_yet_is_waited_at() -> None:
+def test_partition_eof_before_stopping_offset_does_not_finish_split() -> None:
     reader, fetcher = reader_of(KafkaPartitionSplit("t", 0, 0, 5))
     fetcher.fetched = [[Message(0, 3, error="_PARTITION_EOF")]]
     assert reader.poll_next(1) is InputStatus.NOTHING_AVAILABLE
 
 
-def test_paused_partitions_keep_their_messages() -> None:
+def test_paused_partitions_buffer_messages_until_resumed() -> None:
     reader, fetcher = reader_of(KafkaPartitionSplit("t", 0, 0), KafkaPartitionSplit("t", 1, 0))
     reader.pause_or_resume_splits(["t-0"], [])
     fetcher.fetched = [messages(0, 0), [*messages(0, 1), *messages(1, 0)]]
@@ -186,7 +186,7 @@ def test_paused_partitions_keep_their_messages() -> None:
     assert fetcher.asked[-2:] == [("pause", [("t", 0)], True), ("pause", [("t", 0)], False)]
 
 
-def test_offsets_are_committed_when_a_checkpoint_is_complete() -> None:
+def test_offsets_are_committed_on_checkpoint_completion() -> None:
     reader, fetcher = reader_of(KafkaPartitionSplit("t", 0, 0, 2), KafkaPartitionSplit("t", 1, 0))
     fetcher.fetched = [[*messages(0, 0, 1, 2), *messages(1, 0)]]
     reader.snapshot_state(1)
@@ -199,7 +199,7 @@ def test_offsets_are_committed_when_a_checkpoint_is_complete() -> None:
     assert commits == [("commit", {("t", 0): 2, ("t", 1): 1})]
 
 
-def test_offsets_are_committed_by_time() -> None:
+def test_offsets_are_committed_periodically_and_on_close() -> None:
     reader, fetcher = reader_of(KafkaPartitionSplit("t", 0, 4), commit_interval_ms=100)
     Clock.now = 1
     reader.poll_next(1)
@@ -211,14 +211,14 @@ def test_offsets_are_committed_by_time() -> None:
     assert fetcher.asked[1:] == [("commit", {("t", 0): 4}), ("commit", {("t", 0): 4}), ("stop",)]
 
 
-def test_a_deleted_offset_is_an_error_with_the_number_of_lost_records() -> None:
+def test_deleted_offset_error_reports_number_of_lost_records() -> None:
     reader, fetcher = reader_of(KafkaPartitionSplit("t", 0, 5))
     fetcher.fetched = [[Message(0, 5, error="_AUTO_OFFSET_RESET")]]
     with pytest.raises(InputError, match="offset 5 of t, partition 0, is not .* 7 records are"):
         reader.poll_next(1)
 
 
-def test_errors_that_pass_are_waited_for_and_others_told() -> None:
+def test_reader_tolerates_transient_errors_and_raises_fatal_errors() -> None:
     reader, fetcher = reader_of(KafkaPartitionSplit("t", 0, 5))
     fetcher.fetched = [[Message(0, 5, error="_TRANSPORT")]]
     assert reader.poll_next(1) is InputStatus.NOTHING_AVAILABLE
@@ -235,7 +235,7 @@ def json_schema() -> JsonRowDeserializationSchema:
     return JsonRowDeserializationSchema.builder().type_info(ROW).build()
 
 
-def test_columns_are_cut_as_rows_are() -> None:
+def test_columnar_batches_respect_poll_limit_and_track_offset() -> None:
     reader, fetcher = reader_of(KafkaPartitionSplit("t", 0, 0), schema=json_schema())
     fetcher.fetched = [[Message(0, 2 * i, b'{"a": %d}' % i) for i in range(60)]]
     sizes = []
@@ -246,14 +246,14 @@ def test_columns_are_cut_as_rows_are() -> None:
     assert sizes == [25, 25, 10]
 
 
-def test_a_record_that_cannot_be_read_is_named() -> None:
+def test_deserialization_error_reports_partition_and_offset() -> None:
     reader, fetcher = reader_of(KafkaPartitionSplit("t", 3, 0), schema=json_schema())
     fetcher.fetched = [[Message(3, i, b"{}" if i != 30 else b"{") for i in range(60)]]
     with pytest.raises(InputError, match="offset 30 of t, partition 3, cannot be read: a JSON"):
         reader.poll_next(60)
 
 
-def test_errors_of_the_users_schema_keep_their_class() -> None:
+def test_user_schema_error_keeps_exception_type() -> None:
     class Schema(DeserializationSchema):
         def deserialize(self, message: bytes) -> Any:
             return {}[message]
@@ -274,7 +274,7 @@ class Whole(KafkaRecordDeserializationSchema):
 
 @pytest.mark.parametrize("schema", [json_schema(), Whole()])
 @pytest.mark.parametrize("tag", [None, "unreadable"])
-def test_records_that_cannot_be_read_are_left_out_and_counted(schema: Any, tag: str | None) -> None:
+def test_unreadable_records_are_skipped_and_counted(schema: Any, tag: str | None) -> None:
     settings = {"skips_unreadable": True, "unreadable_tag": tag}
     reader, fetcher = reader_of(KafkaPartitionSplit("t", 0, 0), schema=schema, **settings)
     fetcher.fetched = [[Message(0, i, b"{}" if i != 1 else b"{") for i in range(3)]]
@@ -295,7 +295,7 @@ def test_records_that_cannot_be_read_are_left_out_and_counted(schema: Any, tag: 
 
 
 @pytest.mark.parametrize("skips", [False, True])
-def test_a_server_that_does_not_answer_is_no_fault_of_the_record(skips: bool) -> None:
+def test_service_error_is_not_treated_as_unreadable_record(skips: bool) -> None:
     class Schema(DeserializationSchema):
         def deserialize(self, message: bytes) -> Any:
             raise ServiceError("the registry does not answer")
@@ -307,7 +307,7 @@ def test_a_server_that_does_not_answer_is_no_fault_of_the_record(skips: bool) ->
         reader.poll_next(1)
 
 
-def test_how_far_it_is_can_be_seen() -> None:
+def test_reader_reports_offset_and_lag_metrics() -> None:
     reader, fetcher = reader_of(KafkaPartitionSplit("t", 0, 90), KafkaPartitionSplit("t", 1, 0))
     assert metrics_of(reader)["pendingRecords"] == 10
     fetcher.fetched = [messages(0, 90, 91, 97)]
@@ -330,7 +330,7 @@ def test_how_far_it_is_can_be_seen() -> None:
     assert reader.snapshot_state(1)[0].offset == 100
 
 
-def test_an_end_behind_records_that_wait_is_no_position() -> None:
+def test_partition_eof_advances_offset_only_after_buffered_records() -> None:
     reader, fetcher = reader_of(KafkaPartitionSplit("t", 0, 0))
     fetcher.fetched = [[*messages(0, 0, 1), Message(0, 3, error="_PARTITION_EOF")]]
     reader.poll_next(1)
@@ -339,7 +339,7 @@ def test_an_end_behind_records_that_wait_is_no_position() -> None:
     assert reader.snapshot_state(2)[0].offset == 3
 
 
-def test_tombstones_are_left_out() -> None:
+def test_tombstones_are_skipped() -> None:
     reader, fetcher = reader_of(KafkaPartitionSplit("t", 0, 0))
     fetcher.fetched = [[Message(0, 0), *messages(0, 1), Message(0, 2)], [Message(0, 3)]]
     assert taken(reader.poll_next(9)) == ("0", "1")

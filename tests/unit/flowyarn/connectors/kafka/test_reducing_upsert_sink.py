@@ -45,7 +45,7 @@ def harness() -> Iterator[OperatorHarness]:
         yield made
 
 
-def test_the_last_row_of_a_key_is_written(harness: OperatorHarness) -> None:
+def test_sink_writes_last_row_per_key(harness: OperatorHarness) -> None:
     harness.process_elements((1, "a"), (2, "b"), (3, "a"), timestamps=[5, None, 6])
     assert seen() == []
     harness.process_elements((4, "c"), (5, "c"))
@@ -56,7 +56,7 @@ def test_the_last_row_of_a_key_is_written(harness: OperatorHarness) -> None:
     assert seen() == [(5, "c", None)]
 
 
-def test_nothing_is_held_back_over_a_checkpoint(harness: OperatorHarness) -> None:
+def test_checkpoint_flushes_buffer(harness: OperatorHarness) -> None:
     harness.process_elements((1, "a"), (2, "a"))
     harness.snapshot()
     assert seen() == [(2, "a", None), "flushed"]

@@ -56,7 +56,7 @@ class First(SimpleStringSchema):
         return element[:1].encode()
 
 
-def test_messages_have_what_was_asked_for() -> None:
+def test_messages_contain_keys_timestamps_and_headers() -> None:
     made = schema(
         key_serialization_schema=First(), header_provider=lambda one: {"size": b"%d" % len(one)}
     )
@@ -72,7 +72,7 @@ def test_messages_have_what_was_asked_for() -> None:
     ]
 
 
-def test_text_in_other_encodings_is_encoded_here() -> None:
+def test_non_utf8_strings_are_encoded_by_schema() -> None:
     made = schema(value_serialization_schema=SimpleStringSchema("latin-1"))
     assert made.messages(["é"], None) == [Messages("orders", ["é"], [b"\xe9"])]
 
@@ -83,7 +83,7 @@ class ByLength(KafkaTopicSelector):
 
 
 @pytest.mark.parametrize("selector", [ByLength(), lambda one: f"length-{len(one)}"])
-def test_topics_may_be_chosen(selector: Any) -> None:
+def test_topic_selector_routes_records(selector: Any) -> None:
     assert schema(topic_selector=selector).messages(["a", "bb", "c"], [1, 2, 3]) == [
         Messages("length-1", ["a", "c"], ["a", "c"], timestamps=[1, 3]),
         Messages("length-2", ["bb"], ["bb"], timestamps=[2]),
@@ -93,7 +93,7 @@ def test_topics_may_be_chosen(selector: Any) -> None:
 # ------------------------------------------------------------------------------------ configuration
 
 
-def test_what_is_missing_is_said() -> None:
+def test_builders_reject_missing_or_invalid_settings() -> None:
     with pytest.raises(ConfigurationError, match="need a topic"):
         KafkaRecordSerializationSchema.builder().build()
     with pytest.raises(ConfigurationError, match="schema for their values"):
@@ -108,7 +108,7 @@ def test_what_is_missing_is_said() -> None:
         exactly_once().set_property("transactional.id", "x").build()
 
 
-def test_checkpoints_must_come_before_transactions_time_out() -> None:
+def test_checkpoint_interval_too_long_for_transaction_timeout_is_rejected() -> None:
     def submit(interval_ms: int, sink: KafkaSink) -> None:
         env = StreamExecutionEnvironment.get_execution_environment()
         env.enable_checkpointing(interval_ms)
@@ -123,7 +123,7 @@ def test_checkpoints_must_come_before_transactions_time_out() -> None:
 
 
 @pytest.mark.parametrize("semantic", Semantic)
-def test_the_old_producer_is_the_same_sink(semantic: Semantic) -> None:
+def test_legacy_producer_maps_settings_to_kafka_sink(semantic: Semantic) -> None:
     producer = FlinkKafkaProducer("orders", SimpleStringSchema(), SERVERS, semantic=semantic)
     assert producer.two_phase == (semantic is Semantic.EXACTLY_ONCE)
     assert producer.set_log_failures_only(False) is producer
@@ -215,7 +215,7 @@ def write(writer: TransactionWriter, *rows: str) -> list[Transaction]:
     return writer.prepare_commit()
 
 
-def test_each_transaction_has_a_producer_and_ids_are_used_again(kafka: Kafka) -> None:
+def test_each_transaction_has_own_producer_and_ids_are_reused(kafka: Kafka) -> None:
     writer = writer_of(kafka)
     assert write(writer) == []  # An empty transaction cannot be committed.
     [first] = write(writer, "a", "b")
@@ -230,7 +230,7 @@ def test_each_transaction_has_a_producer_and_ids_are_used_again(kafka: Kafka) ->
     assert (again.generation, again.epoch) == (1, 1)
 
 
-def test_where_producers_come_late_more_are_made_ahead(kafka: Kafka) -> None:
+def test_factory_creates_more_producers_ahead_when_creation_is_slow(kafka: Kafka) -> None:
     admitted = Semaphore(0)
 
     def make(name: str, timeout_ms: int) -> Outlet:
@@ -255,7 +255,7 @@ def test_where_producers_come_late_more_are_made_ahead(kafka: Kafka) -> None:
     assert len(maker._coming) == 4
 
 
-def test_records_do_not_wait_for_a_producer(kafka: Kafka) -> None:
+def test_write_does_not_block_on_producer_creation(kafka: Kafka) -> None:
     admitted, make = Semaphore(0), kafka.make
 
     def make_late(name: str, timeout_ms: int) -> Outlet:
@@ -272,7 +272,7 @@ def test_records_do_not_wait_for_a_producer(kafka: Kafka) -> None:
     assert write(writer) == []
 
 
-def test_a_transaction_that_was_aborted_fails_at_the_barrier(kafka: Kafka) -> None:
+def test_aborted_transaction_fails_flush(kafka: Kafka) -> None:
     writer = writer_of(kafka)
     writer.write_batch(RecordBatch.from_rows(["a"]), NO_TIMESTAMP)
     kafka.change("mine-0a-12ef12ef12ef12ef-1-0", "CompleteAbort")
@@ -288,7 +288,7 @@ class ByFirst(KafkaPartitioner):
         return int(record[0])
 
 
-def test_a_partitioner_is_asked(kafka: Kafka) -> None:
+def test_custom_partitioner_selects_partition(kafka: Kafka) -> None:
     writer = writer_of(kafka, partitioner=ByFirst())
     write(writer, "0", "1")
     assert kafka.partitions == [0, 1]
@@ -296,7 +296,7 @@ def test_a_partitioner_is_asked(kafka: Kafka) -> None:
         write(writer, "7")
 
 
-def test_what_is_sent_is_counted(kafka: Kafka) -> None:
+def test_writer_counts_sent_records_and_bytes(kafka: Kafka) -> None:
     writer = writer_of(kafka)
     write(writer, "a", "bcd")
     write(writer, "ef")

@@ -65,12 +65,12 @@ def builder() -> KafkaSourceBuilder:
     ],
     ids=lambda value: value if isinstance(value, str) else "",
 )
-def test_refused(build: Callable[[], Any], message: str) -> None:
+def test_builder_rejects_invalid_configuration(build: Callable[[], Any], message: str) -> None:
     with pytest.raises(ConfigurationError, match=message):
         build()
 
 
-def test_without_the_client_the_command_that_installs_it_is_said(
+def test_missing_client_error_has_install_hint(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     monkeypatch.setattr(importlib.util, "find_spec", lambda name: None)
@@ -79,7 +79,7 @@ def test_without_the_client_the_command_that_installs_it_is_said(
             make()
 
 
-def test_the_old_consumer_is_a_source() -> None:
+def test_legacy_consumer_is_replaced_by_kafka_source() -> None:
     consumer = FlinkKafkaConsumer(["a", "b"], SimpleStringSchema(), PROPERTIES)
     consumer.set_start_from_earliest().set_commit_offsets_on_checkpoints(False)
     assert repr(consumer.replaced_by()) == "KafkaSource(a, b)"

@@ -72,7 +72,7 @@ def client(brokers: Brokers) -> TransactionClient:
 @pytest.mark.parametrize(
     "answers", [[0], [51, 51, 0], [14, 0], [15, 0], [16, 0], [Unavailable(), 0]]
 )
-def test_a_commit_is_asked_for_until_it_is_done(answers: list[int | Exception]) -> None:
+def test_commit_is_retried_until_it_succeeds(answers: list[int | Exception]) -> None:
     brokers = Brokers(*answers)
     client(brokers).commit(ONE)
     assert len(brokers.asked) == len(answers)
@@ -82,7 +82,9 @@ def test_a_commit_is_asked_for_until_it_is_done(answers: list[int | Exception]) 
 
 @pytest.mark.parametrize("answer", [47, 48, 49, 90])
 @pytest.mark.parametrize("state", ["CompleteAbort", "Empty", "Dead", None])
-def test_an_aborted_transaction_is_lost(answer: int, state: str | None) -> None:
+def test_commit_of_aborted_transaction_raises_lost_transaction_error(
+    answer: int, state: str | None
+) -> None:
     states = {ONE.id: replace(STATE, state=state, epoch=4)} if state else {}
     with pytest.raises(
         LostTransactionError, match="12 records for orders are lost: .*orders-1-a-0"
@@ -99,17 +101,17 @@ def test_an_aborted_transaction_is_lost(answer: int, state: str | None) -> None:
         replace(STATE, state="CompleteAbort", timeout_ms=timeout_of(0, 900_000)),
     ],
 )
-def test_a_transaction_whose_id_was_used_again_is_committed(later: TransactionState) -> None:
+def test_transaction_with_reused_id_counts_as_committed(later: TransactionState) -> None:
     client(Brokers(90, states={ONE.id: later})).commit(ONE)
 
 
-def test_a_missing_acl_is_named() -> None:
+def test_authorization_error_names_missing_acl() -> None:
     with pytest.raises(OutputError) as raised:
         client(Brokers(53)).commit(ONE)
     assert "ACL WRITE on the TransactionalIds" in str(raised.value)
 
 
-def test_what_cannot_be_committed_now_is_tried_later() -> None:
+def test_committer_returns_transactions_to_retry_when_broker_is_unavailable() -> None:
     others = [replace(ONE, id=f"other-{number}") for number in range(2)]
     brokers = Brokers(0, Unavailable("away"))
     committer = KafkaCommitter(client(brokers))
@@ -118,7 +120,7 @@ def test_what_cannot_be_committed_now_is_tried_later() -> None:
     assert committer.commit(others) == []
 
 
-def test_lost_transactions_may_be_ignored() -> None:
+def test_committer_can_ignore_lost_transactions() -> None:
     with pytest.raises(LostTransactionError):
         KafkaCommitter(client(Brokers(90))).commit([ONE])
     brokers = Brokers(90, 0)
@@ -126,7 +128,7 @@ def test_lost_transactions_may_be_ignored() -> None:
     assert len(brokers.asked) == 2
 
 
-def test_only_what_this_sink_left_open_is_cleared() -> None:
+def test_clear_aborts_only_open_transactions_of_same_sink() -> None:
     written = {
         "orders-0a-12ef-0-3": STATE,
         "orders-0a-12ef-1-0": replace(STATE, state="Empty"),
@@ -144,13 +146,13 @@ def test_only_what_this_sink_left_open_is_cleared() -> None:
     assert brokers.taken == {"orders-0a-12ef-0-3": 105, "orders-0a-12ef-1-0": 105}
 
 
-def test_timeouts_tell_generations_apart() -> None:
+def test_timeout_encodes_generation() -> None:
     timeouts = [timeout_of(generation, 900_000) for generation in range(100)]
     assert len({one % 100 for one in timeouts}) == 100
     assert min(timeouts) == 899_900 and max(timeouts) < 900_000
 
 
-def test_settings_are_translated_for_the_other_client() -> None:
+def test_settings_are_translated_to_coordinator_client_options() -> None:
     settings = {
         "bootstrap.servers": "a:1,b:2",
         "security.protocol": "sasl_ssl",

@@ -15,7 +15,7 @@ def configuration(**values: str) -> Configuration:
     return Configuration({f"kubernetes.{key}": value for key, value in values.items()})
 
 
-def test_pods_have_the_memory_and_cores_that_are_configured() -> None:
+def test_pods_use_configured_memory_and_cpu() -> None:
     values = Configuration(
         {
             "taskmanager.numberOfTaskSlots": "3",
@@ -37,7 +37,7 @@ def test_pods_have_the_memory_and_cores_that_are_configured() -> None:
     }
 
 
-def test_the_code_of_jobs_has_no_access_to_kubernetes_unless_somebody_gives_it() -> None:
+def test_task_manager_has_no_service_account_token_by_default() -> None:
     plain = task_manager_pod("mine", configuration())["spec"]
     assert plain["automountServiceAccountToken"] is False
     given = configuration(**{"taskmanager.service-account": "reader"})
@@ -46,7 +46,7 @@ def test_the_code_of_jobs_has_no_access_to_kubernetes_unless_somebody_gives_it()
     assert spec["serviceAccountName"] == "reader"
 
 
-def test_a_template_keeps_what_it_says_beside_what_flowyarn_needs(tmp_path: Path) -> None:
+def test_pod_template_is_merged_with_required_settings(tmp_path: Path) -> None:
     template = tmp_path / "pod.yaml"
     template.write_text(
         """
@@ -88,6 +88,6 @@ spec:
         ("pod-template-file.taskmanager", "/there/is/none.yaml", "cannot be used"),
     ],
 )
-def test_wrong_options_are_named(key: str, value: str, what: str) -> None:
+def test_invalid_options_are_rejected(key: str, value: str, what: str) -> None:
     with pytest.raises(ConfigurationError, match=what):
         task_manager_pod("mine", configuration(**{key: value}))

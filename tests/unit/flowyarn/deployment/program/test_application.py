@@ -39,7 +39,7 @@ def packed(work: Path, program: str, *, imports: tuple[str, ...] = (), **more: A
         return said, set(archive.namelist())
 
 
-def test_a_script_takes_along_what_it_imports(work: Path) -> None:
+def test_package_includes_transitive_local_imports_of_script(work: Path) -> None:
     said, names = packed(work, "job.py")
     assert said["program"]["target"] == "program/main/job.py"
     assert said["program"]["arguments"] == ["--x", "1"]
@@ -47,7 +47,7 @@ def test_a_script_takes_along_what_it_imports(work: Path) -> None:
     assert names == {f"main/{name}.py" for name in modules}
 
 
-def test_files_of_the_tasks_and_of_main(work: Path) -> None:
+def test_package_includes_task_files_and_driver_imports(work: Path) -> None:
     said, names = packed(
         work,
         "unused.py",
@@ -67,21 +67,21 @@ def test_files_of_the_tasks_and_of_main(work: Path) -> None:
     assert {"imports/0/near.py", "imports/1/lib/module.py", "files/near.py"} <= names
 
 
-def test_an_entry_in_a_module(work: Path) -> None:
+def test_package_includes_entry_module_and_its_imports(work: Path) -> None:
     said, names = packed(work, "near.py", entry="near:main")
     assert said["program"]["kind"] == "entry"
     assert said["program"]["search_paths"] == ["program/main"]
     assert "main/near.py" in names and "main/package/inner.py" in names
 
 
-def test_a_directory_without_init_beside_the_program(work: Path) -> None:
+def test_local_imports_include_namespace_package(work: Path) -> None:
     (work / "space").mkdir()
     (work / "space" / "inner.py").touch()
     (work / "uses.py").write_text("import space.inner, near")
     assert neighbours(work / "uses.py")[-1] == work / "space"
 
 
-def test_an_archive(work: Path) -> None:
+def test_package_includes_archive_unextracted(work: Path) -> None:
     with zipfile.ZipFile(work / "bundle.zip", "w") as bundle:
         bundle.writestr("m.py", "")
     said, names = packed(work, "bundle.zip", entry="m:main")
@@ -89,7 +89,7 @@ def test_an_archive(work: Path) -> None:
     assert names == {"main/bundle.zip"}
 
 
-def test_what_is_not_there(work: Path) -> None:
+def test_packaging_rejects_missing_file_and_invalid_python(work: Path) -> None:
     with pytest.raises(ProgramError, match="there is no file"):
         packed(work, "job.py", imports=("/none",))
     (work / "bad.py").write_text("import (")

@@ -60,7 +60,7 @@ def reported(job, attached=True):
     return ReportedJobClient(job, attached=attached, embedded=True)
 
 
-def test_the_end_of_an_attached_job_is_said_once_in_flinks_words(capsys):
+def test_attached_job_prints_flink_completion_message_once(capsys):
     client = reported(Job())
     future = client.get_job_execution_result()
     assert future.result().get_net_runtime() == 12
@@ -72,19 +72,19 @@ def test_the_end_of_an_attached_job_is_said_once_in_flinks_words(capsys):
     assert client.over
 
 
-def test_of_a_job_that_nobody_waits_for_nothing_is_said(capsys):
+def test_detached_job_prints_no_completion_message(capsys):
     reported(Job(), attached=False).get_job_execution_result().result()
     assert capsys.readouterr().out == ""
 
 
-def test_a_failure_is_over_and_passed_on(capsys):
+def test_job_failure_is_propagated_and_marks_job_ended(capsys):
     client = reported(Job(JobFailedError("no")))
     with pytest.raises(JobFailedError):
         client.get_job_execution_result().result()
     assert client.over and capsys.readouterr().out == ""
 
 
-def test_all_else_is_the_jobs_own():
+def test_reported_client_delegates_to_wrapped_client():
     job = Job()
     client = reported(job)
     assert client.get_job_id() == JOB
@@ -104,7 +104,7 @@ def test_all_else_is_the_jobs_own():
     assert client.over
 
 
-def test_a_job_whose_records_are_waited_for_tells_of_restarts(monkeypatch, capsys):
+def test_collect_reports_job_restarts(monkeypatch, capsys):
     monkeypatch.setattr(progress, "FIRST_DRAWN_S", 0.001)
     monkeypatch.setattr(progress, "INTERVAL_S", 0.001)
     asked = threading.Semaphore(0)
@@ -123,7 +123,7 @@ def test_a_job_whose_records_are_waited_for_tells_of_restarts(monkeypatch, capsy
     assert capsys.readouterr().err == "restarted from checkpoint 7 (1st time): ValueError\n"
 
 
-def test_a_job_that_the_program_cancelled_is_its_own_affair():
+def test_cancel_marks_job_ended():
     job = Job()
     client = reported(job)
     client.cancel()

@@ -38,18 +38,18 @@ def raising(error):
     return program
 
 
-def test_a_program_that_ran_jobs(ended, capsys):
+def test_driver_succeeds_if_program_ran_a_job(ended, capsys):
     assert ended(lambda: None, ["id"]) == 0
     assert capsys.readouterr().err == ""
 
 
-def test_a_program_that_never_calls_execute(ended, capsys):
+def test_driver_fails_if_program_never_calls_execute(ended, capsys):
     assert ended(lambda: None) == 1
     assert "error: the program job.py never called execute()" in capsys.readouterr().err
     assert ended(raising(SystemExit(None))) == 1
 
 
-def test_a_program_that_caught_why_its_job_was_refused(ended, capsys):
+def test_driver_reports_execute_error_caught_by_program(ended, capsys):
     set_context(ended.run.context)
 
     def program():
@@ -70,12 +70,12 @@ def test_a_program_that_caught_why_its_job_was_refused(ended, capsys):
 
 
 @pytest.mark.parametrize(("code", "expected"), [(0, 0), (3, 3), ("sorry", 1)])
-def test_a_program_that_exits_has_its_own_code(ended, capsys, code, expected):
+def test_driver_returns_exit_code_of_program(ended, capsys, code, expected):
     assert ended(raising(SystemExit(code))) == expected
     assert ("sorry" in capsys.readouterr().err) == (code == "sorry")
 
 
-def test_a_program_that_raises_shows_its_own_traceback(ended, capsys):
+def test_program_exception_prints_traceback_without_driver_frames(ended, capsys):
     code = compile("1 / 0", "job.py", "exec")
     assert ended(lambda: exec(code)) == 1
     said = capsys.readouterr().err
@@ -83,23 +83,23 @@ def test_a_program_that_raises_shows_its_own_traceback(ended, capsys):
     assert "deployment/driver" not in said
 
 
-def test_an_error_of_ours_names_the_programs_line(ended, capsys):
+def test_flowyarn_error_reports_program_line(ended, capsys):
     source = "from flowyarn.client.rest_client import parse_address\nparse_address('')"
     assert ended(lambda: exec(compile(source, "job.py", "exec"))) == 2
     assert "\nin job.py, line 2\n" in capsys.readouterr().err
 
 
-def test_a_failed_job_shows_the_tasks_traceback_and_no_line(ended, capsys):
+def test_failed_job_prints_task_traceback_without_program_line(ended, capsys):
     error = JobFailedError("job failed", cause_traceback="Traceback\nValueError: x")
     assert ended(raising(error), ["id"]) == 1
     assert capsys.readouterr().err == "Traceback\nValueError: x\nerror: job failed\n"
 
 
-def test_a_plan_that_was_shown_is_all(ended):
+def test_driver_succeeds_after_plan_is_captured(ended):
     assert ended(raising(PlanCaptured())) == 0
 
 
-def test_ctrl_c_before_the_program_began(ended):
+def test_pending_sigint_prevents_program_start(ended):
     begun = []
     signal.pthread_sigmask(signal.SIG_BLOCK, {signal.SIGINT})  # as `run_program` does
     signal.raise_signal(signal.SIGINT)
@@ -107,20 +107,20 @@ def test_ctrl_c_before_the_program_began(ended):
     assert not begun
 
 
-def test_ctrl_c(ended, monkeypatch):
+def test_ctrl_c_notifies_run_and_exits_with_130(ended, monkeypatch):
     told = []
     monkeypatch.setattr(ProgramRun, "interrupted", lambda self: told.append(True))
     assert ended(raising(KeyboardInterrupt())) == 130
     assert told == [True]
 
 
-def test_our_own_traceback_with_v(ended, capsys):
+def test_verbose_prints_traceback_of_flowyarn_error(ended, capsys):
     ended.run.verbose = True
     ended(raising(ProgramError("no")))
     assert capsys.readouterr().err.startswith("Traceback")
 
 
-def test_a_reader_that_leaves_is_no_error(ended, capsys, monkeypatch):
+def test_broken_pipe_is_silent_only_if_stdout_reader_closed(ended, capsys, monkeypatch):
     """Simulate `flow run job.py | head`."""
     reading, writing = os.pipe()
     with os.fdopen(writing, "w") as output:

@@ -48,7 +48,7 @@ def jobs(tmp_path, monkeypatch):
         ("flowjobs.nested:optional", None),
     ],
 )
-def test_what_can_be_named(jobs, name, found, monkeypatch):
+def test_find_entry_resolves_supported_name_forms(jobs, name, found, monkeypatch):
     monkeypatch.setattr(sys, "argv", [name, "--x"])
     assert find_entry(name)() == found
 
@@ -64,23 +64,23 @@ def test_what_can_be_named(jobs, name, found, monkeypatch):
         ("flowjobs.nested:number", "no function but a int"),
     ],
 )
-def test_what_is_not_there_is_named(jobs, name, reason):
+def test_find_entry_reports_why_name_is_invalid(jobs, name, reason):
     with pytest.raises(ProgramError, match=reason):
         find_entry(name)
 
 
-def test_what_is_there_is_listed(jobs):
+def test_missing_entry_error_lists_available_names(jobs):
     with pytest.raises(ProgramError) as caught:
         find_entry("flowjobs.nested:stop")
     assert caught.value.detail == "it has: App, Empty, Java, main, optional, start"
 
 
-def test_an_import_of_the_programs_own_that_fails_is_its_own_error(jobs):
+def test_find_entry_propagates_import_error_of_program(jobs):
     with pytest.raises(ModuleNotFoundError, match="not_there_at_all"):
         find_entry("flowjobs.broken:start")
 
 
-def test_modules_that_run(jobs, tmp_path):
+def test_check_module_accepts_only_runnable_modules(jobs, tmp_path):
     check_module("flowjobs.nested")
     with pytest.raises(ProgramError, match="-pym flowjobs: the package has no __main__"):
         check_module("flowjobs")

@@ -7,7 +7,7 @@ import pytest
 from flowyarn.deployment.program import interrupts
 
 
-def test_signals_at_once_are_one(monkeypatch):
+def test_signals_in_quick_succession_interrupt_once(monkeypatch):
     now = [10.0]
     monkeypatch.setattr(interrupts.time, "monotonic", lambda: now[0])
     handler = interrupts.Interrupts()
@@ -19,7 +19,7 @@ def test_signals_at_once_are_one(monkeypatch):
         handler._handle(2, None)
 
 
-def test_an_import_is_not_interrupted_where_it_holds_a_lock(monkeypatch):
+def test_interrupt_is_deferred_inside_import_machinery(monkeypatch):
     timers = []
 
     def timer(delay_s, function, arguments):
@@ -37,7 +37,7 @@ def test_an_import_is_not_interrupted_where_it_holds_a_lock(monkeypatch):
         handler._handle(signal.SIGINT, None)
 
 
-def test_an_import_that_never_ends_is_interrupted_all_the_same(monkeypatch):
+def test_import_is_interrupted_when_retries_are_exhausted(monkeypatch):
     monkeypatch.setattr(interrupts, "IMPORT_TRIES", 0)
     locking = SimpleNamespace(f_code=SimpleNamespace(co_filename=interrupts._IMPORT_MACHINERY))
     with pytest.raises(KeyboardInterrupt):

@@ -40,7 +40,7 @@ def run(kind, target, *search_paths, **said):
     )
 
 
-def test_a_script_is_the_real_main(tmp_path, out):
+def test_script_runs_as_main_module(tmp_path, out):
     script = tmp_path / "job.py"
     script.write_text(SHOW + "def mine(): pass\n")
     start_program(run("file", script))
@@ -49,7 +49,7 @@ def test_a_script_is_the_real_main(tmp_path, out):
     assert sys.modules["__main__"].__file__ == str(script)
 
 
-def test_a_directory_and_an_archive(tmp_path, out):
+def test_directory_and_archive_run_as_main_module(tmp_path, out):
     directory = tmp_path / "app"
     directory.mkdir()
     (directory / "__main__.py").write_text(SHOW)
@@ -61,7 +61,7 @@ def test_a_directory_and_an_archive(tmp_path, out):
     assert [one[2] for one in out] == [str(directory), str(tmp_path / "app.zip")]
 
 
-def test_a_module_and_an_entry(tmp_path, out, monkeypatch):
+def test_module_runs_as_main_and_entry_is_called(tmp_path, out, monkeypatch):
     (tmp_path / "flow_test_job.py").write_text(SHOW + "def main(): out.append('called')\n")
     start_program(run("module", "flow_test_job", tmp_path))
     monkeypatch.delitem(sys.modules, "flow_test_job", raising=False)
@@ -74,7 +74,7 @@ def test_a_module_and_an_entry(tmp_path, out, monkeypatch):
     ]
 
 
-def test_the_run_is_read_from_the_environment_and_taken_out_of_it(monkeypatch):
+def test_from_environment_reads_and_removes_program_variable(monkeypatch):
     said = {"kind": "file", "target": "j.py", "search_paths": ["a"], "arguments": ["b"]}
     monkeypatch.setenv("FLOWYARN_PROGRAM", json.dumps(said | {"plan_only": "json"}))
     monkeypatch.setattr(sys, "argv", ["driver.py", "-c", "d"])
@@ -97,7 +97,7 @@ def pipeline():
     return Pipeline(name="job", sinks=[sink], configuration={})
 
 
-def test_flow_info_draws_the_plan_and_shows_it_in_flinks_frame(capsys):
+def test_text_plan_prints_graph_and_flink_execution_plan(capsys):
     with pytest.raises(PlanCaptured):
         one = run("file", "x")
         one.plan_only = "text"
@@ -113,7 +113,7 @@ def test_flow_info_draws_the_plan_and_shows_it_in_flinks_frame(capsys):
     assert lines[end + 1 :] == ["", "No description provided."]
 
 
-def test_as_json_the_plan_stands_alone(capsys, monkeypatch, tmp_path):
+def test_json_plan_is_only_output_on_stdout(capsys, monkeypatch, tmp_path):
     monkeypatch.setattr(sys, "__stdout__", sys.stdout)
     (tmp_path / "job.py").write_text("print('of the program')")
     one = run("file", str(tmp_path / "job.py"))
@@ -127,7 +127,7 @@ def test_as_json_the_plan_stands_alone(capsys, monkeypatch, tmp_path):
     ]
 
 
-def test_a_submitted_job_is_announced(capsys):
+def test_submission_prints_and_records_job_id(capsys):
     one = run("file", "x")
     one.before(pipeline())
     one.submitted("ab" * 16)
@@ -154,7 +154,7 @@ class Client:
         return None
 
 
-def test_ctrl_c_leaves_a_job_on_a_cluster_and_says_how_to_get_back(capsys):
+def test_ctrl_c_detaches_from_cluster_job_and_prints_cancel_command(capsys):
     one, ended = run("file", "x"), Client(embedded=False, over=True)
     one.clients = [Client(embedded=False), ended]
     one.interrupted()
@@ -163,7 +163,7 @@ def test_ctrl_c_leaves_a_job_on_a_cluster_and_says_how_to_get_back(capsys):
     assert "goes on" in said and "flow cancel -m http://h:1 J" in said
 
 
-def test_ctrl_c_ends_embedded_jobs_and_with_sae_all(capsys):
+def test_ctrl_c_cancels_all_jobs_with_shutdown_on_attached_exit(capsys):
     one = run("file", "x", configuration={"execution.shutdown-on-attached-exit": "true"})
     one.clients = [Client(embedded=True), Client(embedded=False)]
     one.interrupted()
@@ -171,7 +171,7 @@ def test_ctrl_c_ends_embedded_jobs_and_with_sae_all(capsys):
     assert capsys.readouterr().err == "Cancelling job J.\nCancelled job J.\n"
 
 
-def test_a_program_that_is_told_to_end_cancels_nothing(capsys):
+def test_termination_cancels_no_jobs_and_suspension_prints_resume_command(capsys):
     one = run("file", "x", configuration={"execution.shutdown-on-attached-exit": "true"})
     one.clients = [Client(embedded=True), Client(embedded=False)]
     one.interrupted(wished=False)

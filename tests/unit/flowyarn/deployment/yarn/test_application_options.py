@@ -60,7 +60,7 @@ def test_option_is_honored(values: dict[str, str], field: str, expected: object)
         ("*", "*"),
     ],
 )
-def test_acl_has_hadoops_format(text: str, expected: str) -> None:
+def test_acl_uses_hadoop_format(text: str, expected: str) -> None:
     assert str(parsed({"yarn.view.acls": text}).view_acl) == expected
 
 

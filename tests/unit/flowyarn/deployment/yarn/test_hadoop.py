@@ -17,7 +17,7 @@ def _configuration(directory: Path, **files: dict[str, str]) -> HadoopConfigurat
     return HadoopConfiguration.load({"HADOOP_CONF_DIR": str(directory), "HADOOP_USER_NAME": "me"})
 
 
-def test_where_things_are(tmp_path: Path) -> None:
+def test_configuration_provides_default_fs_resource_manager_and_user(tmp_path: Path) -> None:
     found = _configuration(
         tmp_path,
         core_site={"fs.defaultFS": "hdfs://nn:9000/"},
@@ -28,7 +28,7 @@ def test_where_things_are(tmp_path: Path) -> None:
     assert found.user == "me" and not found.kerberos
 
 
-def test_variables_are_replaced(tmp_path: Path) -> None:
+def test_configuration_expands_variables(tmp_path: Path) -> None:
     found = _configuration(
         tmp_path,
         yarn_site={
@@ -42,7 +42,7 @@ def test_variables_are_replaced(tmp_path: Path) -> None:
     assert "loop" in found.get("loop")
 
 
-def test_a_pair_of_resource_managers(tmp_path: Path) -> None:
+def test_ha_configuration_lists_all_resource_manager_urls(tmp_path: Path) -> None:
     found = _configuration(
         tmp_path,
         yarn_site={
@@ -55,7 +55,7 @@ def test_a_pair_of_resource_managers(tmp_path: Path) -> None:
     assert found.resource_manager_urls == ["http://one:8088", "http://two:80"]
 
 
-def test_tls(tmp_path: Path) -> None:
+def test_https_only_policy_selects_https_url(tmp_path: Path) -> None:
     found = _configuration(
         tmp_path,
         yarn_site={"yarn.http.policy": "HTTPS_ONLY", "yarn.resourcemanager.hostname": "rm"},
@@ -64,12 +64,12 @@ def test_tls(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize("values", [{}, {"fs.defaultFS": "file:///"}])
-def test_a_local_file_system_is_refused(tmp_path: Path, values: dict[str, str]) -> None:
+def test_local_default_file_system_is_rejected(tmp_path: Path, values: dict[str, str]) -> None:
     with pytest.raises(ConfigurationError, match="not one that all nodes see"):
         _ = _configuration(tmp_path, core_site=values).default_fs
 
 
-def test_no_configuration(tmp_path: Path) -> None:
+def test_load_rejects_missing_or_malformed_configuration(tmp_path: Path) -> None:
     with pytest.raises(ConfigurationError, match="HADOOP_CONF_DIR is not set"):
         HadoopConfiguration.load({})
     with pytest.raises(ConfigurationError, match="does not exist"):
@@ -79,13 +79,13 @@ def test_no_configuration(tmp_path: Path) -> None:
         HadoopConfiguration.load({"HADOOP_CONF_DIR": str(tmp_path)})
 
 
-def test_the_configuration_of_an_installation(tmp_path: Path) -> None:
+def test_load_falls_back_to_hadoop_home(tmp_path: Path) -> None:
     (tmp_path / "etc" / "hadoop").mkdir(parents=True)
     found = HadoopConfiguration.load({"HADOOP_HOME": str(tmp_path)})
     assert found.directory == tmp_path / "etc" / "hadoop"
 
 
-def test_tools(tmp_path: Path) -> None:
+def test_check_tools_requires_yarn_and_java(tmp_path: Path) -> None:
     with pytest.raises(ConfigurationError, match="`yarn` command"):
         check_tools({"PATH": str(tmp_path)})
     (tmp_path / "yarn").touch(0o755)
@@ -98,7 +98,7 @@ def test_tools(tmp_path: Path) -> None:
     check_tools({"PATH": str(tmp_path), "JAVA_HOME": str(tmp_path)})
 
 
-def test_skein_hears_that_it_is_given_up_soon(tmp_path: Path) -> None:
+def test_master_site_file_shortens_liveness_expiry(tmp_path: Path) -> None:
     """The short expiry makes skein send heartbeats, with container requests, twice a second."""
     given = {"yarn.resourcemanager.hostname": "rm", "a": "${b}"}
     hadoop = _configuration(tmp_path, yarn_site=given)

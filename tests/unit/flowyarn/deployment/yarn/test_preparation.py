@@ -44,7 +44,7 @@ def _yarn_at_hand(yarn: Any, hadoop: HadoopConfiguration, monkeypatch: pytest.Mo
     monkeypatch.setattr(SkeinDriver, "start", lambda **_: Driver())
 
 
-def test_what_nobody_waits_for_any_more_ends_before_the_process_does(
+def test_failed_preparation_stops_background_upload(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     """The process aborts if Python shuts down while the upload is inside hdfs-native."""
@@ -64,7 +64,7 @@ def test_what_nobody_waits_for_any_more_ends_before_the_process_does(
     assert ended == ["upload"]
 
 
-def test_results_are_kept_for_a_week(tmp_path: Path) -> None:
+def test_sweep_removes_results_older_than_a_week(tmp_path: Path) -> None:
     results = tmp_path / "user/me/.flowyarn/results"
     results.mkdir(parents=True)
     for name, days in (("old", 8), ("young", 6)):
@@ -77,9 +77,7 @@ def test_results_are_kept_for_a_week(tmp_path: Path) -> None:
     assert [one.name for one in results.iterdir()] == ["young"]
 
 
-def test_directories_of_applications_that_were_killed_are_removed(
-    yarn: Any, tmp_path: Path
-) -> None:
+def test_sweep_removes_directories_of_killed_applications(yarn: Any, tmp_path: Path) -> None:
     for number, state in ((1, "KILLED"), (2, "RUNNING"), (4, "KILLED")):
         one = {"id": f"application_1_000{number}", "state": state, "user": "me", "queue": "root"}
         yarn.answers[f"/apps/{one['id']}"] = {"app": one}
@@ -101,7 +99,7 @@ def test_directories_of_applications_that_were_killed_are_removed(
     ]
 
 
-def test_an_application_that_yarn_takes_while_somebody_loses_patience_is_killed(
+def test_ctrl_c_during_submission_kills_application(
     yarn: Any, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     yarn.answers["/apps/application_1_0001/state"] = {"state": "KILLED"}
@@ -112,7 +110,7 @@ def test_an_application_that_yarn_takes_while_somebody_loses_patience_is_killed(
     assert ("PUT", killed, b'{"state": "KILLED"}') in yarn.requests
 
 
-def test_who_loses_patience_while_the_jvm_starts_does_not_wait_for_it(
+def test_ctrl_c_during_jvm_startup_aborts_before_submission(
     yarn: Any, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(YarnClusterDescriptor, "_request", lambda *_: None)

@@ -29,5 +29,5 @@ RULES = """
         ("a.b.c@X", "RULE:[1:$1]s/\\./_/g", "a_b_c"),
     ],
 )
-def test_names(principal: str, rules: str, name: str) -> None:
+def test_local_name_applies_auth_to_local_rules(principal: str, rules: str, name: str) -> None:
     assert local_name(principal, rules) == name

@@ -24,7 +24,7 @@ APP = {
 METRICS = {"clusterMetrics": {"totalMB": 10000, "availableMB": 3000}}
 
 
-def test_an_application(yarn: Any, hadoop: HadoopConfiguration) -> None:
+def test_application_reports_are_parsed(yarn: Any, hadoop: HadoopConfiguration) -> None:
     manager = ResourceManager(hadoop)
     assert manager.application("application_1_0001") is None
     yarn.answers["/apps/application_1_0001"] = {"app": APP}
@@ -39,7 +39,7 @@ def test_an_application(yarn: Any, hadoop: HadoopConfiguration) -> None:
     assert manager.applications() == []
 
 
-def test_diagnostics_are_for_people(yarn: Any, hadoop: HadoopConfiguration) -> None:
+def test_diagnostics_omit_process_tree_dump(yarn: Any, hadoop: HadoopConfiguration) -> None:
     said = (
         "Current usage: 1.3 GB of 1 GB physical memory used. Killing container.\n"
         "Dump of the process-tree for container_1_0001_01_000001 :\n"
@@ -54,14 +54,16 @@ def test_diagnostics_are_for_people(yarn: Any, hadoop: HadoopConfiguration) -> N
     assert [line for line in rest if line] == ["Container killed on request."]
 
 
-def test_containers_of_all_attempts(yarn: Any, hadoop: HadoopConfiguration) -> None:
+def test_containers_are_listed_from_application_attempts(
+    yarn: Any, hadoop: HadoopConfiguration
+) -> None:
     path = "/apps/a/appattempts"
     yarn.answers[path] = {"appAttempts": {"appAttempt": [{"appAttemptId": "x"}]}}
     yarn.answers[f"{path}/x/containers"] = {"container": [{"containerId": "c"}]}
     assert ResourceManager(hadoop).containers("a") == [{"containerId": "c"}]
 
 
-def test_queues_of_the_capacity_scheduler(yarn: Any, hadoop: HadoopConfiguration) -> None:
+def test_capacity_scheduler_queues_are_parsed(yarn: Any, hadoop: HadoopConfiguration) -> None:
     leaf = {
         "queueName": "small",
         "queuePath": "root.a.small",
@@ -82,7 +84,7 @@ def test_queues_of_the_capacity_scheduler(yarn: Any, hadoop: HadoopConfiguration
     assert manager.queue("other") is None
 
 
-def test_queues_of_the_fair_scheduler(yarn: Any, hadoop: HadoopConfiguration) -> None:
+def test_fair_scheduler_queues_are_parsed(yarn: Any, hadoop: HadoopConfiguration) -> None:
     leaf = {
         "queueName": "root.team",
         "usedResources": {"memory": 500, "vCores": 1},
@@ -96,7 +98,9 @@ def test_queues_of_the_fair_scheduler(yarn: Any, hadoop: HadoopConfiguration) ->
     assert (queue.name, queue.free_mib, queue.applications) == ("team", 500, 3)
 
 
-def test_a_fail_over(yarn: Any, hadoop: HadoopConfiguration) -> None:
+def test_client_fails_over_to_reachable_resource_manager(
+    yarn: Any, hadoop: HadoopConfiguration
+) -> None:
     """An unreachable ResourceManager is skipped, and later requests try it last."""
     yarn.answers["/metrics"] = METRICS
     manager = ResourceManager(pair(hadoop, yarn.address))
@@ -105,7 +109,7 @@ def test_a_fail_over(yarn: Any, hadoop: HadoopConfiguration) -> None:
 
 
 @pytest.mark.parametrize("meanwhile", ["standby", 307, b"no JSON"])
-def test_a_pair_of_which_none_is_active_is_waited_for(
+def test_client_waits_for_active_resource_manager(
     yarn: Any, hadoop: HadoopConfiguration, meanwhile: Any, capsys: pytest.CaptureFixture[str]
 ) -> None:
     yarn.answers["/metrics"] = 503 if isinstance(meanwhile, bytes) else meanwhile
@@ -123,7 +127,7 @@ def test_a_pair_of_which_none_is_active_is_waited_for(
     assert capsys.readouterr().err.count("waiting for one") == 1
 
 
-def test_nodes_that_register_again_are_waited_for(
+def test_running_nodes_waits_for_nodes_to_reregister(
     yarn: Any, hadoop: HadoopConfiguration, capsys: pytest.CaptureFixture[str]
 ) -> None:
     """NodeManagers register again after a ResourceManager failover."""
@@ -140,7 +144,7 @@ def test_nodes_that_register_again_are_waited_for(
         ResourceManager(hadoop, sleep=lambda _: None).running_nodes()
 
 
-def test_a_pair_is_not_waited_for_without_end(yarn: Any, hadoop: HadoopConfiguration) -> None:
+def test_wait_for_active_resource_manager_times_out(yarn: Any, hadoop: HadoopConfiguration) -> None:
     yarn.answers["/metrics"] = 307
     pauses: list[float] = []
     with pytest.raises(ClusterUnreachableError, match="became active within 60 s") as raised:
@@ -161,7 +165,9 @@ def pair(hadoop: HadoopConfiguration, address: str) -> HadoopConfiguration:
     return replace(hadoop, values=values)
 
 
-def test_nobody_answers(yarn: Any, hadoop: HadoopConfiguration, tmp_path: Path) -> None:
+def test_single_standby_or_unreachable_resource_manager_raises(
+    yarn: Any, hadoop: HadoopConfiguration, tmp_path: Path
+) -> None:
     yarn.answers["/metrics"] = "standby"
     with pytest.raises(ClusterUnreachableError) as raised:
         ResourceManager(hadoop).metrics()
@@ -172,13 +178,13 @@ def test_nobody_answers(yarn: Any, hadoop: HadoopConfiguration, tmp_path: Path) 
     assert "127.0.0.1:1" in str(raised.value) and str(tmp_path) in str(raised.value)
 
 
-def test_a_refusal(yarn: Any, hadoop: HadoopConfiguration) -> None:
+def test_http_error_raises_cluster_error(yarn: Any, hadoop: HadoopConfiguration) -> None:
     yarn.answers["/metrics"] = 500
     with pytest.raises(ClusterError, match="HTTP status 500"):
         ResourceManager(hadoop).metrics()
 
 
-def test_an_application_is_killed(yarn: Any, hadoop: HadoopConfiguration) -> None:
+def test_kill_sends_rest_request(yarn: Any, hadoop: HadoopConfiguration) -> None:
     yarn.answers["/apps/a/state"] = {"state": "KILLED"}
     ResourceManager(hadoop).kill("a")
     method, path, body = yarn.requests[-1]
@@ -186,7 +192,7 @@ def test_an_application_is_killed(yarn: Any, hadoop: HadoopConfiguration) -> Non
     assert path.endswith("/apps/a/state?user.name=me")
 
 
-def test_an_application_is_killed_by_command_where_rest_may_not(
+def test_kill_falls_back_to_yarn_command_if_rest_is_forbidden(
     yarn: Any, hadoop: HadoopConfiguration, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     yarn.answers["/apps/a/state"] = 403
@@ -200,7 +206,7 @@ def test_an_application_is_killed_by_command_where_rest_may_not(
         ResourceManager(hadoop).kill("b")
 
 
-def test_what_it_is_set_to_is_asked_of_itself(yarn: Any, hadoop: HadoopConfiguration) -> None:
+def test_setting_is_read_from_conf_endpoint(yarn: Any, hadoop: HadoopConfiguration) -> None:
     manager = ResourceManager(hadoop)
     assert manager.setting("a.key") is None
     yarn.answers["/conf"] = {"property": {"key": "a.key", "value": "true", "isFinal": False}}

@@ -58,7 +58,7 @@ def submitter(yarn: Any, hadoop: HadoopConfiguration) -> RestSubmitter:
     return RestSubmitter(hadoop, ResourceManager(hadoop), security)
 
 
-def test_an_application_is_described_to_yarn_and_to_skein(
+def test_submit_sends_yarn_request_and_writes_skein_spec(
     yarn: Any, submitter: RestSubmitter, request_: ApplicationRequest, tmp_path: Path
 ) -> None:
     import skein
@@ -98,7 +98,7 @@ def test_an_application_is_described_to_yarn_and_to_skein(
     assert script.read_text() == "exec b"
 
 
-def test_what_yarn_refuses_leaves_nothing(
+def test_rejected_submission_removes_uploaded_files(
     yarn: Any, submitter: RestSubmitter, request_: ApplicationRequest, tmp_path: Path
 ) -> None:
     yarn.answers["/apps"] = 400
@@ -117,7 +117,7 @@ def test_what_yarn_refuses_leaves_nothing(
         (403, False),
     ],
 )
-def test_whether_yarn_believes_who_asks(
+def test_client_detects_whether_yarn_accepts_user_name(
     yarn: Any, hadoop: HadoopConfiguration, answer: Any, believed: bool
 ) -> None:
     yarn.answers["/userinfo"] = answer

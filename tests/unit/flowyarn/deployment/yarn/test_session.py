@@ -8,7 +8,7 @@ from flowyarn.deployment.yarn import session
 from flowyarn.errors import AuthenticationError, ClusterError, ClusterUnreachableError
 
 
-def test_a_session_is_attended_while_yarn_does_not_tell_of_it(
+def test_attached_session_tolerates_report_errors_and_prints_each_once(
     monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
     over = SimpleNamespace(ended=True, final_status="KILLED", diagnostics="by somebody")
@@ -40,7 +40,7 @@ def test_a_session_is_attended_while_yarn_does_not_tell_of_it(
 
 
 @pytest.mark.parametrize("how", [signal.SIGINT, signal.SIGTERM, signal.SIGHUP])
-def test_a_signal_ends_the_session(monkeypatch: pytest.MonkeyPatch, how: signal.Signals) -> None:
+def test_signal_stops_session(monkeypatch: pytest.MonkeyPatch, how: signal.Signals) -> None:
     """Uses a fake cluster; tests/e2e/test_yarn_session.py stops a real session."""
     done: list[object] = []
 

@@ -9,7 +9,7 @@ from flowyarn.deployment.yarn.shipped_files import ShippedFiles, shipped_files
 from flowyarn.errors import ConfigurationError
 
 
-def test_files_directories_and_archives(tmp_path: Path) -> None:
+def test_shipped_files_include_files_directories_and_archives(tmp_path: Path) -> None:
     (tmp_path / "one.txt").write_text("1")
     (tmp_path / "data").mkdir()
     (tmp_path / "data" / "words.txt").write_text("w")
@@ -38,13 +38,15 @@ def test_files_directories_and_archives(tmp_path: Path) -> None:
         ({"yarn.ship-files": "hdfs://h/a/x;hdfs://h/b/x"}, "two shipped files are called x"),
     ],
 )
-def test_mistakes(tmp_path: Path, values: dict[str, str], words: str) -> None:
+def test_shipped_files_rejects_invalid_options(
+    tmp_path: Path, values: dict[str, str], words: str
+) -> None:
     with pytest.raises(ConfigurationError, match=words):
         shipped_files(Configuration(values), tmp_path)
 
 
 @pytest.mark.parametrize("name", ["secret", "tmp", ".skein.sh"])
-def test_names_that_are_taken_in_containers_are_refused(name: str) -> None:
+def test_reserved_container_file_names_are_rejected(name: str) -> None:
     shipped = ShippedFiles({"words.txt": "/data/words.txt", name: "/data/x"})
     with pytest.raises(ConfigurationError, match=f"^{re.escape(name)} cannot be shipped"):
         shipped.check_names({"env", "secret"})

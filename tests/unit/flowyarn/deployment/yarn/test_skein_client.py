@@ -54,7 +54,7 @@ def _closed_here() -> Iterator[None]:
     gc.collect()
 
 
-def test_a_request_in_skeins_words() -> None:
+def test_request_is_converted_to_skein_specification() -> None:
     import skein
 
     security = skein.Security(cert_bytes=b"c", key_bytes=b"k")
@@ -87,12 +87,14 @@ def test_a_request_in_skeins_words() -> None:
         ("no\n\tat org.x", "YARN did not take the application", "no"),
     ],
 )
-def test_refusals_are_told_in_a_line(said: str, words: str, detail: str) -> None:
+def test_submission_errors_are_summarized_in_one_line(said: str, words: str, detail: str) -> None:
     error = refusal(said, REQUEST)
     assert words in error.message and error.detail == detail
 
 
-def test_a_jvm_that_cannot_be_started(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_submit_reports_missing_or_failing_yarn_command(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     monkeypatch.setenv("PATH", str(tmp_path))
     with (
         SkeinDriver.start() as driver,
@@ -108,9 +110,7 @@ def test_a_jvm_that_cannot_be_started(tmp_path: Path, monkeypatch: pytest.Monkey
         driver.submit(REQUEST)
 
 
-def test_a_jvm_that_ends_at_once_shows_its_log(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_jvm_startup_failure_includes_log(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     for name, script in (("yarn", "echo /x"), ("bin/java", "echo it broke >&2; exit 1")):
         path = tmp_path / name
         path.parent.mkdir(exist_ok=True)
@@ -123,14 +123,14 @@ def test_a_jvm_that_ends_at_once_shows_its_log(
     assert raised.value.detail == "it broke"
 
 
-def test_closing_twice_is_fine(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_close_is_idempotent(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("PATH", str(tmp_path))
     driver = SkeinDriver.start()
     driver.close()
     driver.close()
 
 
-def test_the_jar_that_is_uploaded_leads_to_skeins(tmp_path: Path) -> None:
+def test_uploaded_jar_references_skein_jar_in_manifest(tmp_path: Path) -> None:
     path = _leading_jar(tmp_path)
     assert path.stat().st_size < 1_000
     with zipfile.ZipFile(path) as jar:

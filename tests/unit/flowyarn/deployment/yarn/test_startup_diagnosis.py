@@ -77,13 +77,13 @@ QUEUE = Queue(
         (replace(REPORT, state="RUNNING", host="h:1"), None, "the JobManager is starting on h"),
     ],
 )
-def test_every_wait_has_a_reason(
+def test_wait_reason_describes_each_startup_phase(
     report: ApplicationReport | None, queue: Queue | None, text: str
 ) -> None:
     assert reason(report, queue, WANTED) == text
 
 
-def test_what_was_asked_and_what_there_is() -> None:
+def test_diagnosis_reports_requested_and_free_resources() -> None:
     assert asked_and_free(WANTED, QUEUE, "default") == (
         "asked 1024 MiB for the JobManager and 3 x 2048 MiB for TaskManagers; "
         "queue default has 512 MiB free, 7680 MiB used"
@@ -98,7 +98,7 @@ def test_what_was_asked_and_what_there_is() -> None:
     )
 
 
-def test_more_than_a_queue_ever_has_is_not_waited_for() -> None:
+def test_request_exceeding_queue_limit_is_detected() -> None:
     started = replace(REPORT, state="RUNNING", containers=3)
     small = replace(QUEUE, limit_mib=6144)
     assert beyond_queue(2, started, small, WANTED) == (
@@ -112,7 +112,7 @@ def test_more_than_a_queue_ever_has_is_not_waited_for() -> None:
     assert not beyond_queue(2, started, None, WANTED)
 
 
-def test_the_telling_line() -> None:
+def test_first_line_skips_blank_lines_and_strips_timestamp() -> None:
     assert first_line("\n[2026] [x] said") == "[x] said"
     assert first_line("") == ""
 
@@ -122,7 +122,7 @@ class Terminal(io.StringIO):
         return True
 
 
-def test_a_line_is_drawn_on_a_terminal_only() -> None:
+def test_status_line_is_redrawn_only_on_terminal() -> None:
     plain, terminal = io.StringIO(), Terminal()
     for stream in (plain, terminal):
         line = StatusLine(stream)
@@ -133,7 +133,7 @@ def test_a_line_is_drawn_on_a_terminal_only() -> None:
     assert terminal.getvalue() == "\r\x1b[K1 of 12\r\x1b[K10 of 12\r\x1b[Ktwo\r\x1b[K"
 
 
-def test_sizes_come_from_the_configuration() -> None:
+def test_cluster_specification_reads_sizes_from_configuration() -> None:
     found = ClusterSpecification.from_configuration(
         Configuration(
             {
@@ -147,7 +147,7 @@ def test_sizes_come_from_the_configuration() -> None:
     assert (found.slots, found.task_manager_vcores, found.minimum_task_managers) == (3, 3, 2)
 
 
-def test_too_small_a_cluster_is_refused() -> None:
+def test_memory_below_minimum_is_rejected() -> None:
     for values in (
         {"jobmanager.memory.process.size": "511m"},
         {"taskmanager.memory.process.size": "255m"},
@@ -156,7 +156,7 @@ def test_too_small_a_cluster_is_refused() -> None:
             ClusterSpecification.from_configuration(Configuration(values))
 
 
-def test_a_cluster_fits_what_a_queue_gives() -> None:
+def test_cluster_specification_respects_container_limits() -> None:
     assert WANTED.fitted(0, 0) == WANTED
     assert WANTED.fitted(2048, 1).task_manager_vcores == 1
     with pytest.raises(NoResourceError, match="2048 MiB, which the TaskManager"):
@@ -165,7 +165,7 @@ def test_a_cluster_fits_what_a_queue_gives() -> None:
         WANTED.fitted(1000, 0)
 
 
-def test_memory_grows_with_the_slots_unless_somebody_says_how_much() -> None:
+def test_task_manager_memory_scales_with_slots_unless_configured() -> None:
     ten = {"taskmanager.numberOfTaskSlots": "10"}
     wanted = ClusterSpecification.from_configuration(Configuration(ten))
     assert wanted.task_manager_mib == 256 + 10 * 384
@@ -175,7 +175,7 @@ def test_memory_grows_with_the_slots_unless_somebody_says_how_much() -> None:
         ClusterSpecification.from_configuration(Configuration(ten)).fitted(3000, 0)
 
 
-def test_resources_as_text() -> None:
+def test_resources_text_lists_running_nodes_and_totals() -> None:
     node = Node(
         host="h",
         web_address="h:1",

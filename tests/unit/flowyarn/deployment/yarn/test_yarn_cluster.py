@@ -83,12 +83,14 @@ def job_manager() -> Iterator[JobManager]:
     server.close()
 
 
-def test_only_ids_are_ids(hadoop: HadoopConfiguration) -> None:
+def test_malformed_application_id_is_rejected(hadoop: HadoopConfiguration) -> None:
     with pytest.raises(UsageError, match="is not the id"):
         YarnCluster({}, "application_1", hadoop=hadoop)
 
 
-def test_a_cluster_is_found_by_its_directory(cluster: YarnCluster, job_manager: JobManager) -> None:
+def test_rest_client_uses_address_and_token_from_application_directory(
+    cluster: YarnCluster, job_manager: JobManager
+) -> None:
     cluster.directory.create()
     cluster.directory.write_credentials(TOKEN, b"")
     cluster.directory.write_address(at(job_manager.url))
@@ -97,7 +99,7 @@ def test_a_cluster_is_found_by_its_directory(cluster: YarnCluster, job_manager: 
     assert job_manager.tokens == [f"Bearer {TOKEN}"]
 
 
-def test_what_there_is_not(cluster: YarnCluster, yarn: Any) -> None:
+def test_cluster_lookup_errors_name_the_cause(cluster: YarnCluster, yarn: Any) -> None:
     with pytest.raises(ClusterError, match="JobManager of application_1_0001 is not up"):
         cluster.address()
     with pytest.raises(AuthenticationError, match="the token of"):
@@ -118,7 +120,9 @@ def test_what_there_is_not(cluster: YarnCluster, yarn: Any) -> None:
         cluster.address()
 
 
-def test_what_a_killed_application_left_is_removed(cluster: YarnCluster, tmp_path: Path) -> None:
+def test_remove_files_cleans_up_after_killed_application(
+    cluster: YarnCluster, tmp_path: Path
+) -> None:
     cluster.directory.create()
     skein = tmp_path / "user/me/.skein" / ID
     skein.mkdir(parents=True)
@@ -137,7 +141,9 @@ def client_of(cluster: YarnCluster, url: str) -> YarnJobClient:
     return YarnJobClient(cluster, cluster.rest_at(at(url)), JOB, sleep=lambda s: None)
 
 
-def test_the_client_follows_the_job_manager(cluster: YarnCluster, job_manager: JobManager) -> None:
+def test_job_client_reconnects_to_new_job_manager_attempt(
+    cluster: YarnCluster, job_manager: JobManager
+) -> None:
     client = client_of(cluster, "http://127.0.0.1:1")
     cluster.directory.write_address(at(job_manager.url, attempt=2))
     job_manager.answers[f"/jobs/{JOB}/execution-result"] = {
@@ -154,7 +160,7 @@ def ended(yarn: Any, status: str = "FAILED") -> None:
     }
 
 
-def test_a_result_outlives_its_application(cluster: YarnCluster, yarn: Any) -> None:
+def test_job_result_is_available_after_application_ends(cluster: YarnCluster, yarn: Any) -> None:
     client = client_of(cluster, "http://127.0.0.1:1")
     ended(yarn)
     cause = {"class": "ValueError", "message": "bad", "stack-trace": "x"}
@@ -172,7 +178,9 @@ def test_a_result_outlives_its_application(cluster: YarnCluster, yarn: Any) -> N
     assert client.get_job_status().result(DEADLINE_S) is JobStatus.FAILED
 
 
-def test_an_application_that_ended_without_a_result(cluster: YarnCluster, yarn: Any) -> None:
+def test_job_client_raises_if_application_ended_without_result(
+    cluster: YarnCluster, yarn: Any
+) -> None:
     client = client_of(cluster, "http://127.0.0.1:1")
     ended(yarn)
     with pytest.raises(ClusterError, match=r"has ended \(FAILED\)"):
@@ -181,7 +189,9 @@ def test_an_application_that_ended_without_a_result(cluster: YarnCluster, yarn: 
         client.get_job_status().result(DEADLINE_S)
 
 
-def test_an_application_that_yarn_has_forgotten(cluster: YarnCluster, yarn: Any) -> None:
+def test_job_client_raises_if_application_is_unknown_to_yarn(
+    cluster: YarnCluster, yarn: Any
+) -> None:
     """Simulate a ResourceManager that restarted without recovering its state."""
     client = client_of(cluster, "http://127.0.0.1:1")
     del yarn.answers[f"/apps/{ID}"]
@@ -189,7 +199,7 @@ def test_an_application_that_yarn_has_forgotten(cluster: YarnCluster, yarn: Any)
         client.get_job_execution_result().result(DEADLINE_S)
 
 
-def test_a_job_manager_that_stays_away_is_given_up(cluster: YarnCluster) -> None:
+def test_job_client_raises_if_job_manager_stays_unreachable(cluster: YarnCluster) -> None:
     client = client_of(cluster, "http://127.0.0.1:1")
     with pytest.raises(ClusterUnreachableError, match="was lost while job"):
         client.get_job_execution_result().result(DEADLINE_S)
@@ -212,7 +222,9 @@ def start_up(cluster: YarnCluster, timeout: str) -> StartUp:
     return StartUp(cluster, configuration, WANTED, StatusLine())
 
 
-def test_a_job_manager_that_is_up(cluster: YarnCluster, job_manager: JobManager) -> None:
+def test_startup_wait_returns_when_cluster_is_ready(
+    cluster: YarnCluster, job_manager: JobManager
+) -> None:
     cluster.directory.create()
     cluster.directory.write_credentials(TOKEN, b"")
     cluster.directory.write_address(at(job_manager.url))
@@ -229,7 +241,7 @@ def full(yarn: Any) -> None:
     yarn.answers["/metrics"] = {"clusterMetrics": {"totalMB": 1100, "availableMB": 100}}
 
 
-def test_a_wait_is_given_up_and_says_what_is_free(
+def test_startup_timeout_reports_free_queue_memory(
     cluster: YarnCluster, yarn: Any, capsys: pytest.CaptureFixture[str]
 ) -> None:
     yarn.answers[f"/apps/{ID}"] = {"app": {**RUNNING, "state": "ACCEPTED"}}
@@ -241,7 +253,7 @@ def test_a_wait_is_given_up_and_says_what_is_free(
     assert "queue default is full" in capsys.readouterr().err
 
 
-def test_task_managers_that_do_not_come(
+def test_task_manager_wait_reports_insufficient_queue_capacity(
     cluster: YarnCluster, yarn: Any, job_manager: JobManager
 ) -> None:
     cluster.directory.create()
@@ -264,7 +276,7 @@ def test_task_managers_that_do_not_come(
     ("state", "words"),
     [("KILLED", "was killed while it was waited for"), ("FAILED", "ended before its JobManager")],
 )
-def test_an_application_that_ends_at_once(
+def test_startup_wait_raises_if_application_ends_early(
     cluster: YarnCluster, yarn: Any, state: str, words: str
 ) -> None:
     app = {**RUNNING, "state": state, "diagnostics": "it broke"}
@@ -275,7 +287,7 @@ def test_an_application_that_ends_at_once(
     assert raised.value.detail == "it broke"
 
 
-def test_the_last_words_of_a_job_manager(cluster: YarnCluster, yarn: Any) -> None:
+def test_startup_failure_includes_job_manager_log_tail(cluster: YarnCluster, yarn: Any) -> None:
     """The first non-empty log is used, without the header and footer that NodeManagers add."""
     container = "container_1_0001_01_000001"
     app = {**RUNNING, "state": "FAILED", "diagnostics": "it broke"}

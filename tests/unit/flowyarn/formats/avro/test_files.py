@@ -46,19 +46,19 @@ def file(tmp_path):
 
 
 @pytest.mark.parametrize("restore", [None, 1, 3])
-def test_files_are_read(file, read_all, restore):
+def test_reader_reads_all_records_across_restore(file, read_all, restore):
     source = AvroInputFormat(file, AvroSchema.parse_string(TEXT))
     assert read_all(source, parallelism=2, max_rows=7, restore_after=restore) == RECORDS
     assert "reading" in repr(source.get_produced_type())
 
 
-def test_not_an_avro_file(tmp_path, read_all):
+def test_reader_rejects_non_avro_file(tmp_path, read_all):
     (tmp_path / "a.avro").write_text("no avro at all")
     with pytest.raises(InputError, match="a.avro cannot be read as Avro"):
         read_all(AvroInputFormat(tmp_path / "a.avro", AvroSchema.parse_string(TEXT)))
 
 
-def test_files_are_written(tmp_path, writer_context):
+def test_file_sink_writes_avro_files(tmp_path, writer_context):
     schema = AvroSchema.parse_string(TEXT)
     builder = FileSink.for_bulk_format(str(tmp_path), AvroBulkWriters.for_generic_record(schema))
     builder.with_bucket_assigner(BucketAssigner.base_path_bucket_assigner())
@@ -76,7 +76,7 @@ def test_files_are_written(tmp_path, writer_context):
     assert written == [*RECORDS, {"id": "r", "value": None, "tags": []}]
 
 
-def test_rows_as_messages():
+def test_rows_round_trip_as_messages():
     writer = AvroRowSerializationSchema(avro_schema_string=TEXT)
     reader = pickle.loads(pickle.dumps(AvroRowDeserializationSchema(avro_schema_string=TEXT)))
     row = Row(id="a", value=0.5, tags=[1, 2])
@@ -89,7 +89,7 @@ def test_rows_as_messages():
         reader.deserialize(b"")
 
 
-def test_generic_records_as_messages():
+def test_generic_records_round_trip_as_messages():
     schema = AvroSchema(TEXT)
     writer = AvroSerializationSchema.for_generic(schema)
     reader = pickle.loads(pickle.dumps(AvroDeserializationSchema.for_generic(schema)))
@@ -101,7 +101,7 @@ def test_generic_records_as_messages():
         reader.deserialize_all([*messages, messages[0][:-2]])
 
 
-def test_a_subclass_sees_each_message():
+def test_subclass_overrides_are_called_for_each_message():
     class Marked(AvroRowDeserializationSchema):
         def deserialize(self, message):
             return super().deserialize(message[1:])
@@ -118,7 +118,7 @@ def test_a_subclass_sees_each_message():
     assert schema.deserialize_all(messages) == rows
 
 
-def test_flat_messages_as_columns():
+def test_flat_messages_are_deserialized_as_columns():
     fields = [("a", "long"), ("b", ["null", "string"]), ("c", "double"), ("d", "boolean")]
     text = json.dumps(
         {"type": "record", "name": "r", "fields": [{"name": n, "type": t} for n, t in fields]}
@@ -133,7 +133,7 @@ def test_flat_messages_as_columns():
     assert AvroRowDeserializationSchema(avro_schema_string=TEXT).deserialize_columns([]) is None
 
 
-def test_schemas(tmp_path):
+def test_avro_schemas_are_parsed_and_validated(tmp_path):
     (tmp_path / "s.avsc").write_text(TEXT)
     schema = AvroSchema.parse_file(str(tmp_path / "s.avsc"))
     assert GenericRecordAvroTypeInfo(schema) == GenericRecordAvroTypeInfo(AvroSchema(TEXT))
@@ -157,7 +157,7 @@ def test_schemas(tmp_path):
         ({"type": "map", "values": "int"}, {"a": 2**31}, r"in x\[\]"),
     ],
 )
-def test_a_number_too_large_for_the_schema_is_not_written(schema, value, words):
+def test_writers_reject_numbers_that_do_not_fit_schema(schema, value, words):
     text = json.dumps({"type": "record", "name": "r", "fields": [{"name": "x", "type": schema}]})
     for writers in (AvroBulkWriters, AvroParquetWriters):
         factory = writers.for_generic_record(AvroSchema.parse_string(text))

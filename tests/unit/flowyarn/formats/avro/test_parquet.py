@@ -52,7 +52,7 @@ def record(maybe, union):
 RECORDS = [record(1, 1), record(None, 2.5), record(2, None)]
 
 
-def test_there_and_back(tmp_path, writer_context, read_all):
+def test_generic_records_round_trip_through_parquet(tmp_path, writer_context, read_all):
     schema = AvroSchema.parse_string(json.dumps(SCHEMA))
     builder = FileSink.for_bulk_format(str(tmp_path), AvroParquetWriters.for_generic_record(schema))
     builder.with_bucket_assigner(BucketAssigner.base_path_bucket_assigner())
@@ -69,7 +69,7 @@ def test_there_and_back(tmp_path, writer_context, read_all):
     assert read_all(source, max_rows=1, restore_after=1) == RECORDS
 
 
-def test_what_has_no_form(tmp_path):
+def test_writer_rejects_recursive_schema(tmp_path):
     recursive = {
         "type": "record",
         "name": "node",

@@ -88,7 +88,7 @@ MOMENT = datetime.datetime(2026, 1, 2, 3, 4, 5, 678000)
         ),
     ],
 )
-def test_values_become_those_of_the_column(
+def test_decoder_converts_values_to_column_type(
     kind: Any, value: Any, column: DataType, found: Any
 ) -> None:
     made = read(kind, value, column)
@@ -104,25 +104,25 @@ def test_values_become_those_of_the_column(
         ("int", 1, DataTypes.BOOLEAN(), "1 is no bool"),
     ],
 )
-def test_values_that_do_not_fit_are_named(
+def test_decoder_reports_values_incompatible_with_column_type(
     kind: Any, value: Any, column: DataType, what: str
 ) -> None:
     with pytest.raises(InputError, match=what):
         read(kind, value, column)
 
 
-def test_missing_columns_are_null_where_they_may() -> None:
+def test_missing_field_is_null_only_if_column_is_nullable() -> None:
     assert read("int", 1, DataTypes.INT(), "y") is None
     with pytest.raises(InputError, match="'y' is NOT NULL"):
         read("int", 1, DataTypes.INT(False), "y")
 
 
-def test_names_that_avro_does_not_have() -> None:
+def test_invalid_avro_field_name_is_rejected() -> None:
     with pytest.raises(SqlError, match="Avro has no field 'a-b'"):
         schema_of([RowField("a-b", DataTypes.INT())])
 
 
-def test_times_are_written_in_utc() -> None:
+def test_timestamps_are_written_in_utc() -> None:
     fields = [RowField("t", DataTypes.TIMESTAMP(3)), RowField("p", DataTypes.TIMESTAMP_LTZ(6))]
     writing, reading = AvroRowEncoder(fields, None, ""), AvroRowDecoder(fields, None)
     writing.open()

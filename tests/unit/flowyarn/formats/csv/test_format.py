@@ -54,7 +54,7 @@ def blocks(monkeypatch):
     return use
 
 
-def test_rows_are_named_and_typed(tmp_path, read_all):
+def test_reader_emits_named_and_typed_rows(tmp_path, read_all):
     path = tmp_path / "a.csv"
     path.write_text("x,1\r\ny,\r\n,3")
     batches = []
@@ -72,14 +72,14 @@ def test_rows_are_named_and_typed(tmp_path, read_all):
         (DataTypes.DECIMAL(5, 2), "123456.78"),
     ],
 )
-def test_a_number_too_large_for_its_column_is_an_error(read, declared, text):
+def test_reader_rejects_number_too_large_for_column(read, declared, text):
     schema = CsvSchema.builder().add_number_column("a", declared).build()
     with pytest.raises(InputError, match=r"line 2 .*") as caught:
         read(schema, f"1\n{text}\n")
     assert text in str(caught.value)
 
 
-def test_every_kind_of_column(read):
+def test_reader_parses_all_column_types(read):
     schema = (
         CsvSchema.builder()
         .add_number_column("byte", DataTypes.TINYINT())
@@ -108,7 +108,7 @@ def test_every_kind_of_column(read):
     assert read(schema, ",,,,,,,,\n") == [(None, None, None, None, None, [], [], None, None)]
 
 
-def test_spaces_around_times(read):
+def test_reader_ignores_spaces_around_timestamps(read):
     at = CsvSchema.builder().add_string_column("a").add_column("at", Types.SQL_TIMESTAMP()).build()
     rows = read(at, "x, 2020-02-29 12:30:00.5\n,2020-02-29 12:30:00 \ny,\n")
     noon = datetime.datetime(2020, 2, 29, 12, 30)
@@ -117,7 +117,7 @@ def test_spaces_around_times(read):
         read(at, "x,2020-02-29 12:30:00\nx, noon\n")
 
 
-def test_moments_have_a_zone(read):
+def test_timestamp_ltz_requires_time_zone(read):
     at = CsvSchema.builder().add_column("at", DataTypes.TIMESTAMP_LTZ(3)).add_string_column("a")
     rows = read(at.build(), "1969-12-31 23:59:59.5Z,x\n 2020-02-29 12:30:00+01:00 ,y\n,z\n")
     assert rows == [(Instant(-1, 500_000_000), "x"), (Instant(1582975800, 0), "y"), (None, "z")]
@@ -125,7 +125,7 @@ def test_moments_have_a_zone(read):
         read(at.build(), "2020-02-29 12:30:00,x\n")
 
 
-def test_signs(read):
+def test_reader_honors_separator_quote_escape_null_and_comment_options(read):
     schema = (
         CsvSchema.builder()
         .add_columns_from(TEXTS)
@@ -142,7 +142,7 @@ def test_signs(read):
     assert read(unquoted, '"a,b"\n') == [('"a', 'b"')]
 
 
-def test_headers(read):
+def test_reader_skips_and_validates_headers(read):
     builder = CsvSchema.builder().add_columns_from(PAIR).set_use_header()
     assert read(builder.build(), "h1,h2\nx,1\n", restore_after=1) == [("x", 1)]
     assert read(builder.build(), "h1,h2\n") == []
@@ -156,7 +156,7 @@ def test_headers(read):
 
 @pytest.mark.parametrize("bad", ["y,z", "y", "y,1,2", "y,99999999999999999999"])
 @pytest.mark.parametrize("block", [10, 1 << 20])
-def test_a_corrupt_line_is_named(read, blocks, bad, block):
+def test_parse_error_reports_line_number_offset_and_content(read, blocks, bad, block):
     blocks(block)
     lines = [f"x{i},{i}" for i in range(100)]
     lines[41] = bad
@@ -171,7 +171,7 @@ def test_a_corrupt_line_is_named(read, blocks, bad, block):
 
 @pytest.mark.parametrize("block", [7, 64, 1 << 20])
 @pytest.mark.parametrize("seed", range(5))
-def test_corrupt_lines_are_left_out(tmp_path, read_all, blocks, block, seed):
+def test_ignore_parse_errors_skips_corrupt_lines(tmp_path, read_all, blocks, block, seed):
     rng = random.Random(seed)
     good = ["x,1\n", "y,\n", '"two\nlines",3\n', '"a ""quote""",4\n']
     bad = ["x,one\n", "x\n", "x,1,2\n", '"x\n",y\n']
@@ -186,7 +186,7 @@ def test_corrupt_lines_are_left_out(tmp_path, read_all, blocks, block, seed):
     assert list(map(tuple, rows)) == [values[line] for line in lines if line in values]
 
 
-def test_no_corrupt_line_at_a_split(tmp_path, drive, monkeypatch):
+def test_split_boundaries_do_not_corrupt_lines(tmp_path, drive, monkeypatch):
     monkeypatch.setattr(file_splits, "SPLIT_BYTES_MIN", 50)
     path = tmp_path / "a.csv"
     path.write_text("".join(f"x{i},{i}\n" for i in range(200)))
@@ -197,7 +197,7 @@ def test_no_corrupt_line_at_a_split(tmp_path, drive, monkeypatch):
     assert [row.b for row in rows] == list(range(200))
 
 
-def test_files_with_quotes_are_not_cut(tmp_path, drive, monkeypatch):
+def test_files_with_quotes_are_not_split(tmp_path, drive, monkeypatch):
     monkeypatch.setattr(file_splits, "SPLIT_BYTES_MIN", 50)
     path = tmp_path / "a.csv"
     path.write_text("".join(f'"x\n{i}",{i}\n' for i in range(200)))
@@ -218,7 +218,7 @@ FIELDS = st.text(st.sampled_from('ab,"\n\\'), max_size=6)
     block=st.integers(1, 60),
     restore=st.sampled_from([None, 1, 2]),
 )
-def test_what_python_writes_is_read(tmp_path_factory, drive, rows, block, restore):
+def test_reader_reads_output_of_python_csv_writer(tmp_path_factory, drive, rows, block, restore):
     # Arrow skips empty lines. Python never writes any, because it quotes a single empty field.
     path = tmp_path_factory.mktemp("any") / "a.csv"
     with path.open("w", newline="") as file:
@@ -245,7 +245,7 @@ def test_what_python_writes_is_read(tmp_path_factory, drive, rows, block, restor
         (b"abc", 0),
     ],
 )
-def test_record_ends(data, end):
+def test_last_record_end_ignores_quoted_newlines(data, end):
     assert last_record_end(data, TEXTS) == end
 
 
@@ -267,7 +267,7 @@ def written(schema, rows):
     return stream.getvalue().decode()
 
 
-def test_texts_are_quoted_as_flink_does():
+def test_writer_quotes_strings_like_flink():
     rows = [Row("x", "y"), Row("a b", 'say "hi"'), Row("a" * 25, ""), Row(None, "1-2")]
     lines = ["x,y", '"a b","say ""hi"""', "a" * 25 + ",", ",1-2"]
     lines[2] = '"' + "a" * 25 + '",'
@@ -276,7 +276,7 @@ def test_texts_are_quoted_as_flink_does():
     assert written(bar, [Row("string", "~")]) == '"string"|~\n'
 
 
-def test_numbers_are_written_as_in_java():
+def test_writer_formats_numbers_like_java():
     schema = (
         CsvSchema.builder()
         .add_number_column("f", Types.FLOAT())
@@ -292,7 +292,7 @@ def test_numbers_are_written_as_in_java():
     assert written(schema, rows) == "\n".join(["f,d,b,l", *lines, *lines[1:]]) + "\n"
 
 
-def test_schema_mistakes():
+def test_schema_builder_rejects_invalid_settings():
     with pytest.raises(ConfigurationError, match="at least one column"):
         CsvSchema.builder().build()
     with pytest.raises(ConfigurationError, match="'a' already"):
@@ -329,7 +329,7 @@ def row_schemas(field_info):
         (Types.BASIC_ARRAY(Types.INT()), "'1:2'", [1, 2]),
     ],
 )
-def test_row_schemas(field_info, text, value):
+def test_row_serialization_round_trips(field_info, text, value):
     serialization, deserialization = row_schemas(field_info)
     line = f"BEGIN;{text};END\n".encode()
     assert serialization.serialize(Row("BEGIN", value, "END")) == line
@@ -340,7 +340,7 @@ def test_row_schemas(field_info, text, value):
     )
 
 
-def test_corrupt_rows():
+def test_deserializer_rejects_or_ignores_corrupt_rows():
     _, schema = row_schemas(Types.INT())
     with pytest.raises(InputError, match="not a record of"):
         schema.deserialize(b"a;b;c")
@@ -351,7 +351,7 @@ def test_corrupt_rows():
     assert lenient.deserialize(b"x") is None
 
 
-def test_rows_without_quotes():
+def test_deserializer_preserves_quotes_if_quoting_is_disabled():
     info = Types.ROW([Types.STRING(), Types.INT()])
     schema = CsvRowDeserializationSchema.Builder(info).disable_quote_character().build()
     assert list(schema.deserialize(b'3" pipe,1')) == ['3" pipe', 1]
@@ -402,7 +402,7 @@ def _outcome(read):
 
 
 @pytest.mark.parametrize("field", ["STRING", "INT", "LONG", "DOUBLE"])
-def test_many_at_once_are_read_as_one_by_one(field):
+def test_vectorized_deserialization_matches_row_deserialization(field):
     type_info = Types.ROW([Types.INT(), getattr(Types, field)()])
     schema = CsvRowDeserializationSchema.Builder(type_info).build()
     by_columns = 0

@@ -29,13 +29,13 @@ def source(path, ignore_parse_errors=False):
 
 @pytest.mark.parametrize("columns", [True, False])
 @pytest.mark.parametrize("restore", [None, 2])
-def test_an_object_a_line(tmp_path, read_all, columns, restore):
+def test_reader_reads_one_object_per_line(tmp_path, read_all, columns, restore):
     (tmp_path / "a.json").write_text(f"\n{LINES}  \r\n")
     found = read_all(source(tmp_path), columns=columns, max_rows=700, restore_after=restore)
     assert found == EXPECTED
 
 
-def test_large_files_are_shared_by_readers(tmp_path, drive, monkeypatch):
+def test_large_file_is_divided_into_splits(tmp_path, drive, monkeypatch):
     monkeypatch.setattr(file_splits, "SPLIT_BYTES_MIN", 1000)
     (tmp_path / "a.json").write_text(LINES)
     driver = drive(source(tmp_path), parallelism=2, batch=True)
@@ -44,7 +44,7 @@ def test_large_files_are_shared_by_readers(tmp_path, drive, monkeypatch):
     assert [row for split in splits for row in driver.read([split])] == EXPECTED
 
 
-def test_a_corrupt_line_is_named_or_skipped(tmp_path, read_all):
+def test_corrupt_line_is_reported_or_skipped(tmp_path, read_all):
     path = tmp_path / "a.json"
     path.write_text(LINES + "\n{\n" + LINES)
     with pytest.raises(InputError, match=r"a\.json: line 3002 \(at byte \d+\) is not a record"):
@@ -52,7 +52,7 @@ def test_a_corrupt_line_is_named_or_skipped(tmp_path, read_all):
     assert read_all(source(path, ignore_parse_errors=True)) == EXPECTED * 2
 
 
-def test_what_is_written():
+def test_writer_writes_one_object_per_line():
     schema = JsonRowSerializationSchema.builder().with_type_info(READING).build()
     stream = io.BytesIO()
     writer = JsonBulkWriters.for_schema(schema).create(stream, READING)

@@ -45,7 +45,7 @@ def reader(type_info, *options):
 
 
 @pytest.mark.parametrize("name", EVERYTHING)
-def test_there_and_back(name):
+def test_field_types_round_trip(name):
     field_type, value, plain = EVERYTHING[name]
     type_info = Types.ROW_NAMED(["f"], [field_type])
     writer = JsonRowSerializationSchema.builder().with_type_info(type_info).build()
@@ -79,7 +79,7 @@ def outcome(read):
 
 
 @pytest.mark.parametrize("name", FIELDS)
-def test_many_at_once_are_read_as_one_by_one(name):
+def test_vectorized_deserialization_matches_row_deserialization(name):
     schema = reader(Types.ROW_NAMED(["other", name], [Types.INT(), FIELDS[name]]))
     plain = [f'{{"{name}": null}}'.encode()] * 60
     by_columns = 0
@@ -106,7 +106,7 @@ def test_many_at_once_are_read_as_one_by_one(name):
     assert by_columns
 
 
-def test_columns_are_for_those_who_can_have_them():
+def test_deserialize_columns_returns_none_for_unsupported_input():
     messages = [b'{"f": 1}'] * 60
     plain = Types.ROW_NAMED(["f"], [Types.INT()])
     assert reader(plain).deserialize_columns(messages).num_rows == 60
@@ -136,7 +136,7 @@ def written(write):
         return str(error)
 
 
-def test_many_at_once_are_written_as_one_by_one():
+def test_serialize_all_matches_serialize():
     names = ["a%s", 'ä"']
     schema = JsonRowSerializationSchema(Types.ROW_NAMED(names, [Types.STRING(), Types.LONG()]))
     several = [[Row(value, 1), Row("x", 2)] for value in WRITTEN]
@@ -168,7 +168,7 @@ def test_missing_and_unknown_fields():
 @pytest.mark.parametrize(
     "text", ["{", "[]", '{"a": "x"}', '{"a": 1.5}', '{"a": true}', '{"a": 3000000000}', '{"a": []}']
 )
-def test_corrupt_texts(text):
+def test_corrupt_messages_raise_unless_parse_errors_are_ignored(text):
     type_info = Types.ROW_NAMED(["a"], [Types.INT()])
     with pytest.raises(InputError) as raised:
         reader(type_info).deserialize(text.encode())
@@ -176,7 +176,7 @@ def test_corrupt_texts(text):
     assert reader(type_info, "ignore_parse_errors").deserialize(text.encode()) is None
 
 
-def test_decimals_are_written_with_all_their_digits():
+def test_serialization_preserves_decimal_precision():
     row_type = Types.ROW_NAMED(["n", "text"], [Types.BIG_DEC(), Types.STRING()])
     schema = JsonRowSerializationSchema.builder().with_type_info(row_type).build()
     for text in (
@@ -188,12 +188,12 @@ def test_decimals_are_written_with_all_their_digits():
         assert json.loads(made, parse_float=Decimal) == {"n": Decimal(text), "text": '"0.1"'}
 
 
-def test_decimals_keep_their_digits():
+def test_deserialization_preserves_decimal_scale():
     type_info = Types.ROW_NAMED(["a"], [Types.BIG_DEC()])
     assert reader(type_info).deserialize(b'{"a": 0.10}')["a"].as_tuple().exponent == -2
 
 
-def test_json_schema():
+def test_json_schema_defines_produced_type():
     schema = {
         "type": "object",
         "properties": {
@@ -220,12 +220,12 @@ def test_json_schema():
 
 
 @pytest.mark.parametrize("schema", ["{", '{"type": "string"}', '{"type": "object"}', "[]"])
-def test_wrong_schemas(schema):
+def test_invalid_json_schema_is_rejected(schema):
     with pytest.raises(ConfigurationError):
         JsonRowDeserializationSchema.builder().json_schema(schema)
 
 
-def test_builders_need_a_row_type():
+def test_builders_reject_missing_row_type_and_conflicting_options():
     with pytest.raises(ConfigurationError, match="needs a row type"):
         JsonRowDeserializationSchema.builder().type_info(Types.INT()).build()
     with pytest.raises(ConfigurationError, match="needs a row type"):
@@ -238,7 +238,7 @@ def test_builders_need_a_row_type():
 @pytest.mark.parametrize(
     "text", ["0.1", "-12345678901234567890.123456", "100", "1.234567890123456789E-30", "0.000001"]
 )
-def test_a_decimal_keeps_its_digits(text):
+def test_decimals_round_trip_without_loss(text):
     type_info = Types.ROW_NAMED(["a", "more"], [Types.BIG_DEC(), Types.LIST(Types.BIG_DEC())])
     number = Decimal(text)
     written = JsonRowSerializationSchema(type_info).serialize(Row(number, [number]))
@@ -247,7 +247,7 @@ def test_a_decimal_keeps_its_digits(text):
     assert tuple(reading.deserialize(written)) == (number, [number])
 
 
-def test_a_map_has_keys():
+def test_null_map_key_is_rejected():
     type_info = Types.ROW_NAMED(["a"], [Types.MAP(Types.STRING(), Types.INT())])
     schema = JsonRowSerializationSchema(type_info)
     assert schema.serialize(Row({"x": 1})) == b'{"a":{"x":1}}'

@@ -44,7 +44,7 @@ def _sent(value: Struct) -> bytes:
     return bytes(out)
 
 
-def test_fields_that_are_not_known_survive_a_change() -> None:
+def test_unknown_fields_survive_modification() -> None:
     table = Table("t", "d", storage=Storage([Column("a", "int")], "/t"), parameters={"k": "v"})
     answer = b"\x0c\0\0" + _sent(table)
     older = thrift.call(_Answering(2, answer), "f", result=struct_of(_Older))
@@ -54,7 +54,7 @@ def test_fields_that_are_not_known_survive_a_change() -> None:
     assert newer == table
 
 
-def test_a_call_as_thrift_has_it() -> None:
+def test_call_is_encoded_in_binary_protocol() -> None:
     channel = _Answering(2, b"")
     thrift.call(channel, "f", (TEXT, "a"), (list_of(I32), [7]), result=None)
     assert channel.sent == (
@@ -65,7 +65,7 @@ def test_a_call_as_thrift_has_it() -> None:
     )
 
 
-def test_answers_that_are_errors() -> None:
+def test_error_replies_raise_exceptions() -> None:
     refusal = b"\x0c\0\x02" + _text(1, b"no such table") + b"\0"
     with pytest.raises(thrift.RefusedError, match="no such table") as refused:
         thrift.call(_Answering(2, refusal), "f", result=TEXT)
@@ -75,7 +75,7 @@ def test_answers_that_are_errors() -> None:
         thrift.call(_Answering(3, unknown), "f", result=TEXT)
 
 
-def test_a_server_of_another_kind() -> None:
+def test_non_thrift_reply_raises_thrift_error() -> None:
     class Web(_Answering):
         def receive(self) -> bytes:
             return b"HTTP/1.1 400 Bad Request\r\n"

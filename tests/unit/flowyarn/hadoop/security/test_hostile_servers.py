@@ -151,7 +151,7 @@ def test_gssapi_rejects_an_incomplete_or_weak_handshake(messages: Iterable[Any])
         SaslChannel(Server(messages), GssapiMechanism("hive", "host", None, "privacy"))
 
 
-def test_metastore_protection_comes_from_core_site(
+def test_metastore_protection_is_read_from_core_site(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setenv("HADOOP_CONF_DIR", str(tmp_path))

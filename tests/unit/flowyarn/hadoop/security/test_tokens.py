@@ -22,7 +22,7 @@ def token(service: str, kind: str = HDFS_KIND, size: int = 4) -> Token:
     return Token(service.encode(), b"i" * size, b"password", kind, service)
 
 
-def test_a_file_is_read_and_written_alike() -> None:
+def test_token_file_round_trips() -> None:
     credentials = Credentials.from_bytes(WRITTEN)
     address = "10.0.0.7:8020"
     assert credentials.tokens == (
@@ -32,18 +32,18 @@ def test_a_file_is_read_and_written_alike() -> None:
 
 
 @pytest.mark.parametrize("size", [0, 127, 128, 255, 256, 70_000])
-def test_lengths_of_any_size(size: int) -> None:
+def test_identifiers_of_any_length_round_trip(size: int) -> None:
     credentials = Credentials((token("a:1", size=size),))
     assert Credentials.from_bytes(credentials.to_bytes()) == credentials
 
 
 @pytest.mark.parametrize("data", [b"", b"HDTS\1", WRITTEN[:6], WRITTEN[:60]])
-def test_what_is_no_such_file_is_refused(data: bytes) -> None:
+def test_invalid_token_file_is_rejected(data: bytes) -> None:
     with pytest.raises(ValueError):
         Credentials.from_bytes(data)
 
 
-def test_a_name_node_is_found_by_its_name_and_by_its_address() -> None:
+def test_hdfs_token_is_available_by_host_name_and_ip_address() -> None:
     credentials = Credentials((token("10.0.0.7:8020"), token("10.0.0.7:8020", "OTHER")))
     named = credentials.named({"nn:8020": "10.0.0.7:8020", "other:8020": "10.0.0.8:8020"})
     assert [(one.kind, one.service) for one in named.tokens] == [
@@ -53,17 +53,17 @@ def test_a_name_node_is_found_by_its_name_and_by_its_address() -> None:
     ]
 
 
-def test_one_that_is_called_by_its_address_has_its_token_once() -> None:
+def test_token_is_not_duplicated_when_name_is_ip_address() -> None:
     credentials = Credentials((token("10.0.0.7:8020"),))
     assert credentials.named({"10.0.0.7:8020": "10.0.0.7:8020"}) == credentials
 
 
-def test_addresses_of_unknown_hosts_are_left_out() -> None:
+def test_addresses_omits_unresolvable_hosts() -> None:
     assert addresses(["localhost:9000", "no.such.host.invalid:1"]) == {
         "localhost:9000": "127.0.0.1:9000"
     }
 
 
-def test_a_token_survives_its_way_through_a_url() -> None:
+def test_token_round_trips_through_url_string() -> None:
     one = token("10.0.0.7:8020", "WEBHDFS delegation", size=200)
     assert Token.from_url_string(one.url_string) == one

@@ -52,7 +52,7 @@ def strategy_of(time: str, watermark: str = "ts", options: str = CONNECTORS["fil
 
 
 @pytest.mark.parametrize("options", CONNECTORS.values(), ids=CONNECTORS)
-def test_every_source_makes_watermarks_itself(options: str) -> None:
+def test_watermark_strategy_is_pushed_into_source(options: str) -> None:
     strategy = strategy_of("TO_TIMESTAMP_LTZ(ms, 3)", "ts - INTERVAL '5' SECOND", options)
     assert strategy.batch_times.fields == {1}
     assert strategy.max_out_of_orderness_ms == 4999, "5 s behind, and no more"
@@ -72,7 +72,9 @@ def test_every_source_makes_watermarks_itself(options: str) -> None:
         ),
     ],
 )
-def test_what_watermarks_follow(time: str, watermark: str, expected: list[int]) -> None:
+def test_watermark_times_follow_watermark_expression(
+    time: str, watermark: str, expected: list[int]
+) -> None:
     times = strategy_of(time, watermark).batch_times
     rows = [
         Row(id=1, ms=2000, text="1970-01-01 00:01:00"),
@@ -85,7 +87,7 @@ def test_what_watermarks_follow(time: str, watermark: str, expected: list[int]) 
     assert not columns.has_rows, "rows were made of all columns"
 
 
-def test_a_watermark_that_is_none_is_refused() -> None:
+def test_invalid_watermark_expression_is_rejected() -> None:
     with pytest.raises(SqlError, match="the watermark of a TIMESTAMP_LTZ"):
         strategy_of("TO_TIMESTAMP_LTZ(ms, 3)", "ms")
     with pytest.raises(SqlError, match="filesystem has no watermarks of its own"):

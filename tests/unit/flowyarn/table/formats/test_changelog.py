@@ -45,11 +45,13 @@ def changes(name: str, message: Any, ignores: bool = False, **options: str) -> l
         ("canal-json", {"data": None, "type": "CREATE"}, []),
     ],
 )
-def test_changes_are_understood(name: str, message: Any, expected: list[Any]) -> None:
+def test_cdc_message_is_deserialized_to_changelog_rows(
+    name: str, message: Any, expected: list[Any]
+) -> None:
     assert changes(name, message) == expected
 
 
-def test_only_some_tables_are_read() -> None:
+def test_canal_include_options_filter_tables_and_databases() -> None:
     message = {"data": [NEW], "type": "INSERT", "database": "shop", "table": "orders_1"}
     assert len(changes("canal-json", message, **{"table.include": r"orders_\d+"})) == 1
     assert changes("canal-json", message, **{"table.include": "orders"}) == []
@@ -63,7 +65,7 @@ def test_only_some_tables_are_read() -> None:
         ({"before": None, "after": NEW, "op": "u"}, "REPLICA IDENTITY FULL"),
     ],
 )
-def test_what_is_no_change(message: Any, reason: str) -> None:
+def test_invalid_change_event_raises_unless_errors_are_ignored(message: Any, reason: str) -> None:
     with pytest.raises(InputError) as caught:
         changes("debezium-json", message)
     assert reason in str(caught.value)
@@ -71,7 +73,7 @@ def test_what_is_no_change(message: Any, reason: str) -> None:
 
 
 @pytest.mark.parametrize("name", ["debezium-json", "canal-json", "maxwell-json", "ogg-json"])
-def test_what_is_written_can_be_read(name: str) -> None:
+def test_cdc_format_round_trips(name: str) -> None:
     schema = message_format(FormatDescriptor(name)).writing({}, FIELDS, row_type(FIELDS), "")
     schema.open()
     for kind, expected in zip(RowKind, ("+I", "-D", "+I", "-D"), strict=True):

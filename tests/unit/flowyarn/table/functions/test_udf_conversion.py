@@ -45,7 +45,7 @@ TOKYO = datetime.timezone(datetime.timedelta(hours=9))
         ("ROW<a INT, b STRING>", Row(1, None), (1, None)),
     ],
 )
-def test_a_value_becomes_one_of_the_declared_type(kind, value, result):
+def test_udf_result_is_converted_to_declared_type(kind, value, result):
     found = declared(parse_type(kind), "f")(value)
     assert found == result
     assert type(found) is type(result)
@@ -68,6 +68,6 @@ def test_a_value_becomes_one_of_the_declared_type(kind, value, result):
         ("ROW<a INT>", Row(b=1)),
     ],
 )
-def test_what_has_no_such_form_is_an_error(kind, value):
+def test_inconvertible_udf_result_raises_type_mismatch(kind, value):
     with pytest.raises(TypeMismatchError, match="f returned .* which is no "):
         declared(parse_type(kind), "f")(value)

@@ -61,7 +61,7 @@ def tables() -> StreamTableEnvironment:
          "{}", ""),
     ],
 )  # fmt: skip
-def test_what_relations_promise(
+def test_relation_derives_order_and_key_traits(
     tables: StreamTableEnvironment, query: str, order: str, keys: str
 ) -> None:
     assert str(tables.sql_query(query)._relation.traits) == f"order=[{order}], keys=[{keys}]"
@@ -78,7 +78,7 @@ def test_what_relations_promise(
         (f"SELECT y, x, ts FROM {NEAR} JOIN t ON y = ts", {0, 2}),
     ],
 )
-def test_rows_that_wait_for_a_time_are_late_by_others(
+def test_buffering_on_one_time_attribute_invalidates_others(
     tables: StreamTableEnvironment, query: str, times: set[int]
 ) -> None:
     assert set(tables.sql_query(query)._relation.times) == times
@@ -96,7 +96,7 @@ def test_rows_that_wait_for_a_time_are_late_by_others(
         ("SELECT id, k FROM t", [0], False, None),
     ],
 )
-def test_a_table_keeps_rows_only_where_its_key_does_not_tell_them_apart(
+def test_sink_materializes_upserts_only_if_primary_key_is_not_unique(
     tables: StreamTableEnvironment, query: str, key: list[int], materializes: bool, by: set[int]
 ) -> None:
     written = found_by(TableConfig().settings, tables.sql_query(query)._relation, key)
@@ -104,7 +104,7 @@ def test_a_table_keeps_rows_only_where_its_key_does_not_tell_them_apart(
     assert written.needs == RequiredTraits(by and frozenset(by)) and written.keys == key
 
 
-def test_each_relation_states_its_own_traits() -> None:
+def test_every_relation_class_defines_traits() -> None:
     found = [
         one for module in (relations, joins, ordering, row_windows) for one in vars(module).values()
     ]
@@ -125,7 +125,7 @@ def test_each_relation_states_its_own_traits() -> None:
         "SELECT id + 1 FROM (SELECT * FROM t ORDER BY v LIMIT 3)",
     ],
 )
-def test_no_row_is_dealt_out(tables: StreamTableEnvironment, query: str) -> None:
+def test_plan_does_not_rebalance_rows(tables: StreamTableEnvironment, query: str) -> None:
     """A change that is sent to a different subtask can overtake earlier changes."""
     plan = tables.sql_query(query).explain(ExplainDetail.JSON_EXECUTION_PLAN)
     nodes = json.loads(plan.partition("== Physical Execution Plan ==")[2])["nodes"]
@@ -135,7 +135,7 @@ def test_no_row_is_dealt_out(tables: StreamTableEnvironment, query: str) -> None
     assert len(nodes) > 3
 
 
-def test_tables_with_other_keys_share_what_they_are_made_of() -> None:
+def test_sinks_with_different_keys_share_upstream_operators() -> None:
     env = StreamExecutionEnvironment.get_execution_environment()
     tables = StreamTableEnvironment.create(env)
     tables.execute_sql("CREATE TABLE t (k INT NOT NULL) WITH ('connector' = 'datagen')")
@@ -152,7 +152,7 @@ def test_tables_with_other_keys_share_what_they_are_made_of() -> None:
     assert kinds.count("GroupAggregate") == 1 and kinds.count("Upserts") == 1
 
 
-def test_a_union_may_have_null_where_one_part_may(tables: StreamTableEnvironment) -> None:
+def test_union_column_is_nullable_if_any_input_is_nullable(tables: StreamTableEnvironment) -> None:
     for parts in (("COUNT(*)", "MIN(k)"), ("MIN(k)", "COUNT(*)")):
         query = " UNION ALL ".join([f"SELECT {part} FROM t" for part in parts])
         (field,) = tables.sql_query(query)._relation.fields

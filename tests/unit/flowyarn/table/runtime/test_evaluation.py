@@ -84,7 +84,7 @@ def outcome(make) -> str:
 
 @settings(max_examples=60, deadline=None)
 @given(rows=rows)
-def test_columns_give_what_rows_give(rows: list[tuple]) -> None:
+def test_vectorized_evaluation_matches_row_evaluation(rows: list[tuple]) -> None:
     batch = columns_from_rows(rows, record_type(TYPES.values()))
     rows = rows_from_columns(batch, record_type(TYPES.values()))
     for text, calculation in (CALCULATIONS | FILTERS).items():
@@ -118,7 +118,9 @@ def check(text: str, calculation: Calculation, rows: list[tuple], batch: pa.Reco
     ),
     times=st.lists(st.none() | st.integers(-(10**8), 10**8)),
 )
-def test_windows_of_columns(windows: Windows, times: list[int | None]) -> None:
+def test_vectorized_window_assignment_matches_row_assignment(
+    windows: Windows, times: list[int | None]
+) -> None:
     epoch = datetime.datetime(1970, 1, 1)
     rows = [
         (n, None if one is None else epoch + datetime.timedelta(microseconds=one), 0)
@@ -134,5 +136,5 @@ def test_windows_of_columns(windows: Windows, times: list[int | None]) -> None:
     assert rows_from_columns(columns, made_type) == assignment.project(rows)
 
 
-def test_rows_without_columns_are_counted() -> None:
+def test_empty_projection_is_not_vectorized() -> None:
     assert not Calculation(None, ()).knows_columns, "a batch without columns has no length"

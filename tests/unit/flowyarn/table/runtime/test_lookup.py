@@ -40,7 +40,7 @@ class Asked:
         (LookupCache(1), [2, 3, 2, 3, 2, 3, 2, 3]),
     ],
 )
-def test_keys_are_asked_for_again(
+def test_cache_settings_determine_repeated_lookups(
     cache: LookupCache, expected: list[int], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     now = [0.0]
@@ -59,7 +59,7 @@ def test_keys_are_asked_for_again(
 
 
 @pytest.mark.parametrize(("found_at", "asked"), [(1, 1), (3, 3), (9, 4)])
-def test_a_table_is_asked_again_for_what_it_has_not(found_at: int, asked: int) -> None:
+def test_lookup_is_retried_on_miss(found_at: int, asked: int) -> None:
     class Later(Asked):
         def rows(self, keys: Sequence[Record]) -> dict[Record, list[Record]]:
             super().rows(keys)
@@ -79,7 +79,7 @@ def cache_of(**options: str) -> LookupCache:
     return JdbcTable()._cache(builder.build())
 
 
-def test_its_options_are_flinks() -> None:
+def test_lookup_cache_accepts_flink_options() -> None:
     assert cache_of() == LookupCache()
     assert cache_of(cache__max_rows="7", cache__ttl="1 min") == LookupCache(7, 60.0)
     new = {"partial_cache__max_rows": "7", "partial_cache__expire_after_access": "1 s"}

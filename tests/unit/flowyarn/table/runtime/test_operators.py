@@ -136,7 +136,9 @@ GROUPED = [(128, "hashmap"), (1, "hashmap"), (1, "rocksdb")]
 @pytest.mark.parametrize(("together_min", "backend"), GROUPED)
 @settings(max_examples=25, deadline=None)
 @given(records=records, seed=st.integers(0, 500))
-def test_groups(together_min: int, backend: str, records: list[tuple[Any, ...]], seed: int) -> None:
+def test_group_aggregate_matches_reference_result(
+    together_min: int, backend: str, records: list[tuple[Any, ...]], seed: int
+) -> None:
     make = operator(f"SELECT k, {AGGREGATES} FROM c GROUP BY k", "GroupAggregate")
     on_backend = partial(make, configuration={"state.backend.type": backend})
     rescaled = check.RESCALED_SHARE if together_min > 1 else 0  # compares individual changes
@@ -161,7 +163,7 @@ def test_groups(together_min: int, backend: str, records: list[tuple[Any, ...]],
 
 @settings(max_examples=25, deadline=None)
 @given(records=records, each=st.integers(1, 9))
-def test_combined_records_count_as_if_they_came_one_by_one(
+def test_combined_records_aggregate_like_individual_records(
     records: list[tuple[Any, ...]], each: int
 ) -> None:
     aggregates = "COUNT(*), COUNT(v), SUM(v), MIN(v), MAX(ts), AVG(v)"
@@ -181,7 +183,7 @@ def test_combined_records_count_as_if_they_came_one_by_one(
 
 
 @pytest.mark.parametrize("backend", ["hashmap", "rocksdb"])
-def test_groups_that_nobody_uses_are_forgotten(backend: str) -> None:
+def test_idle_groups_expire_after_state_ttl(backend: str) -> None:
     TABLES.get_config().set("table.exec.state.ttl", "10 s")
     try:
         make = operator("SELECT k, SUM(v) FROM c GROUP BY k", "GroupAggregate")
@@ -223,7 +225,7 @@ def left(script: Script) -> list[tuple[Any, ...]]:
 )
 @settings(max_examples=25, deadline=None)
 @given(records=records, seed=st.integers(0, 500))
-def test_tables_that_change(
+def test_rank_and_distinct_on_updating_input_are_independent_of_batching(
     query: str, name: str, records: list[tuple[Any, ...]], seed: int
 ) -> None:
     check_operator(
@@ -249,7 +251,9 @@ def as_texts(emitted: list[Emitted]) -> Counter[tuple[Any, ...]]:
 @pytest.mark.parametrize("backend", ["hashmap", "rocksdb"])
 @settings(max_examples=10, deadline=None)
 @given(records=records, seed=st.integers(0, 500))
-def test_nan_is_the_greatest_value(backend: str, records: list[tuple[Any, ...]], seed: int) -> None:
+def test_nan_sorts_as_greatest_value(
+    backend: str, records: list[tuple[Any, ...]], seed: int
+) -> None:
     rows = list(table_of([Emitted("record", one) for one in left(changes(records))]).elements())
     script = with_nan(changes(records))
     groups = {key: [value for k, value, _ in rows if k == key] for key in {k for k, _, _ in rows}}
@@ -286,7 +290,9 @@ def test_nan_is_the_greatest_value(backend: str, records: list[tuple[Any, ...]],
 @pytest.mark.parametrize("kind", ["JOIN", "LEFT JOIN", "RIGHT JOIN", "FULL JOIN"])
 @settings(max_examples=25, deadline=None)
 @given(records=records, seed=st.integers(0, 500))
-def test_joins_of_tables_that_change(kind: str, records: list[tuple[Any, ...]], seed: int) -> None:
+def test_regular_join_of_updating_tables_matches_reference_result(
+    kind: str, records: list[tuple[Any, ...]], seed: int
+) -> None:
     make = operator(f"SELECT * FROM c {kind} c AS d ON c.k = d.k AND c.v <= d.v", "Join")
     script = with_keys(changes(records, inputs=2))
     emitted = check_operator(make, script, seed, watermarks=False, compare=table_of)
@@ -328,7 +334,9 @@ WINDOWS = {
 @pytest.mark.parametrize("kind", list(WINDOWS))
 @settings(max_examples=40, deadline=None)
 @given(records=records, seed=st.integers(0, 500))
-def test_windows(kind: str, records: list[tuple[Any, ...]], seed: int) -> None:
+def test_window_aggregate_matches_reference_result(
+    kind: str, records: list[tuple[Any, ...]], seed: int
+) -> None:
     call, slide_s, size_s = WINDOWS[kind]
     make = operator(
         f"SELECT k, window_start, {AGGREGATES} FROM TABLE({call}) "
@@ -382,7 +390,9 @@ SAME_WINDOW = "x.window_start = y.window_start AND x.window_end = y.window_end"
 )
 @settings(max_examples=25, deadline=None)
 @given(records=records, seed=st.integers(0, 500))
-def test_window_joins(kind: str, backend: str, records: list[tuple[Any, ...]], seed: int) -> None:
+def test_window_join_matches_reference_result(
+    kind: str, backend: str, records: list[tuple[Any, ...]], seed: int
+) -> None:
     left, right = IN_WINDOWS.format("a"), IN_WINDOWS.format("b")
     query = f"SELECT * FROM ({left}) x {kind} JOIN ({right}) y ON x.k = y.k AND {SAME_WINDOW}"
     if "IN" in kind:
@@ -444,7 +454,9 @@ def rows_of(emitted: list[Emitted]) -> Counter[tuple[Any, ...]]:
 )
 @settings(max_examples=25, deadline=None)
 @given(records=records, seed=st.integers(0, 500))
-def test_event_time(query: str, name: str, records: list[tuple[Any, ...]], seed: int) -> None:
+def test_event_time_operators_are_independent_of_batching(
+    query: str, name: str, records: list[tuple[Any, ...]], seed: int
+) -> None:
     in_time = sorted(records, key=lambda one: one[2])
     make = operator(query, name)
     check_operator(make, as_given(new_rows(in_time), make), seed, compare=rows_of)
@@ -452,7 +464,7 @@ def test_event_time(query: str, name: str, records: list[tuple[Any, ...]], seed:
 
 @settings(max_examples=40, deadline=None)
 @given(records=records, seed=st.integers(0, 500))
-def test_interval_joins(records: list[tuple[Any, ...]], seed: int) -> None:
+def test_interval_join_emits_pairs_within_bounds(records: list[tuple[Any, ...]], seed: int) -> None:
     make = operator(
         "SELECT a.v, b.v FROM a JOIN b ON a.k = b.k AND b.ts BETWEEN a.ts - INTERVAL '4' SECOND "
         "AND a.ts + INTERVAL '2' SECOND",

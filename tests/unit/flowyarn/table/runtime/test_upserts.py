@@ -40,7 +40,7 @@ LATEST = """(SELECT id, customer, price FROM (
         (f"SELECT * FROM {LATEST} UNION ALL SELECT * FROM {LATEST}", [0], False),
     ],
 )
-def test_whether_one_subtask_tells_the_changes_of_a_key(
+def test_order_trait_holds_only_if_one_subtask_emits_all_changes_of_key(
     query: str, key: list[int], expected: bool
 ) -> None:
     tables = StreamTableEnvironment.create()
@@ -52,7 +52,7 @@ def test_whether_one_subtask_tells_the_changes_of_a_key(
     assert holds_for(tables.sql_query(query)._relation.traits.order, key) is expected
 
 
-def test_the_end_of_a_row_may_come_after_the_next_row() -> None:
+def test_upsert_materializer_handles_out_of_order_retraction() -> None:
     changes = ChangelogSpec(input_has_row_kind=True, output_has_row_kind=True, upsert_key=(0,))
     old, new = (1, "old", math.nan), (1, "new", 2.0)
     steps: list[tuple[tuple[Any, ...], int, list[Any]]] = [

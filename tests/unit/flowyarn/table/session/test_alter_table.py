@@ -40,7 +40,7 @@ def shown(tables: TableEnvironment, statement: str) -> list[str]:
         ("RENAME id TO key", ["key INT FALSE PRI(key)", "name", "ts"]),
     ],
 )
-def test_a_table_gets_other_columns(
+def test_alter_table_changes_schema(
     tables: TableEnvironment, change: str, expected: list[str]
 ) -> None:
     tables.execute_sql(f"ALTER TABLE t {change}")
@@ -67,7 +67,9 @@ def test_a_table_gets_other_columns(
         ("DATABASE default_database SET ('a' = 'b')", "ALTER DATABASE is not supported"),
     ],
 )
-def test_what_is_refused(tables: TableEnvironment, statement: str, message: str) -> None:
+def test_invalid_alter_is_rejected_and_leaves_table_unchanged(
+    tables: TableEnvironment, statement: str, message: str
+) -> None:
     before = described(tables)
     with pytest.raises(FlowyarnError) as caught:
         tables.execute_sql(f"ALTER {statement}")
@@ -75,7 +77,7 @@ def test_what_is_refused(tables: TableEnvironment, statement: str, message: str)
     assert described(tables) == before
 
 
-def test_options_and_names(tables: TableEnvironment) -> None:
+def test_alter_changes_options_and_renames_tables_and_views(tables: TableEnvironment) -> None:
     tables.execute_sql("ALTER TABLE t SET ('rows-per-second' = '7', 'fields.id.min' = '1')")
     tables.execute_sql("ALTER TABLE t RESET ('fields.id.min')")
     tables.execute_sql("ALTER TABLE t RENAME TO u")
@@ -102,19 +104,21 @@ def test_options_and_names(tables: TableEnvironment) -> None:
         ("CATALOGS NOT LIKE 'default%'", []),
     ],
 )
-def test_some_are_shown(tables: TableEnvironment, statement: str, expected: list[str]) -> None:
+def test_show_filters_by_pattern_and_database(
+    tables: TableEnvironment, statement: str, expected: list[str]
+) -> None:
     tables.execute_sql("CREATE DATABASE other")
     assert shown(tables, statement) == expected
 
 
-def test_jars_are_known_and_not_needed(tables: TableEnvironment) -> None:
+def test_show_jars_reflects_add_and_remove_jar(tables: TableEnvironment) -> None:
     tables.execute_sql("ADD JAR '/a.jar'")
     tables.execute_sql("ADD JAR '/b.jar'")
     tables.execute_sql("REMOVE JAR '/a.jar'")
     assert shown(tables, "JARS") == ["/b.jar"]
 
 
-def test_a_table_is_shown_as_the_statement_that_makes_it(tables: TableEnvironment) -> None:
+def test_show_create_table_round_trips(tables: TableEnvironment) -> None:
     tables.execute_sql("""CREATE TABLE orders (
         id INT NOT NULL COMMENT 'it''s a number', millis BIGINT, `a day` STRING,
         offset_ BIGINT METADATA FROM 'offset' VIRTUAL,

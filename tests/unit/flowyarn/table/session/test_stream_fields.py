@@ -38,7 +38,7 @@ def columns(fields, *given):
         ([col("x"), col("y"), col("ts").rowtime], ["x a", "y b", "ts $timestamp"]),
     ],
 )
-def test_fields_are_found_by_name_or_renamed_in_order(given, found):
+def test_fields_are_mapped_by_name_or_by_position(given, found):
     if found is None:
         with pytest.raises(ProgramError):
             columns(FIELDS, *given)
@@ -46,7 +46,7 @@ def test_fields_are_found_by_name_or_renamed_in_order(given, found):
         assert columns(FIELDS, *given) == found
 
 
-def test_a_value_has_any_name():
+def test_atomic_type_accepts_any_column_name():
     given = col("t").rowtime, col("n"), col("p").proctime
     assert columns(VALUE, *given) == ["t $timestamp", "n f0", "p PROCTIME()"]
     with pytest.raises(ProgramError, match="no field for 'm'"):
@@ -69,6 +69,6 @@ def test_a_value_has_any_name():
         ([col("*")], "one of its fields, or a time"),
     ],
 )
-def test_what_is_wrong_with_fields_is_said(given, message):
+def test_invalid_field_mapping_raises_descriptive_error(given, message):
     with pytest.raises(ProgramError, match=f"(?s){message}"):
         columns(FIELDS, *given)

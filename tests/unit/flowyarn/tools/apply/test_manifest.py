@@ -10,7 +10,7 @@ from flowyarn.errors import ConfigurationError
 from flowyarn.tools.apply.manifest import JobSpec, read_manifest
 
 
-def test_a_directory_of_jobs(tmp_path: Path) -> None:
+def test_manifest_is_parsed_into_job_specs(tmp_path: Path) -> None:
     (tmp_path / "jobs.yaml").write_text(
         "target: yarn-session\n"
         "configuration: {execution.checkpointing.interval: 10s, state: {backend.type: rocksdb}}\n"
@@ -56,7 +56,9 @@ def test_a_directory_of_jobs(tmp_path: Path) -> None:
         ("configuration: {execution.checkpointing.intervall: 1s}\njobs: {a: a.py}", "intervall"),
     ],
 )
-def test_what_is_wrong_is_said_with_its_line(tmp_path: Path, text: str, error: str) -> None:
+def test_invalid_manifest_error_includes_file_and_line(
+    tmp_path: Path, text: str, error: str
+) -> None:
     (tmp_path / "jobs.yaml").write_text(text)
     with pytest.raises(ConfigurationError) as raised:
         read_manifest(tmp_path)
@@ -64,7 +66,7 @@ def test_what_is_wrong_is_said_with_its_line(tmp_path: Path, text: str, error: s
     assert "jobs.yaml" in raised.value.message
 
 
-def test_a_directory_without_jobs(tmp_path: Path) -> None:
+def test_missing_manifest_raises_with_hint(tmp_path: Path) -> None:
     with pytest.raises(ConfigurationError, match=r"jobs.yaml cannot be read") as raised:
         read_manifest(tmp_path)
     assert raised.value.hint is not None

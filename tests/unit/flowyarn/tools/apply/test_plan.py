@@ -75,24 +75,24 @@ def found(
         ),
     ],
 )
-def test_a_job_of_the_directory(
+def test_action_depends_on_observed_status_and_version(
     there: list[ObservedJob], action: Action, why: str, begins_from: str | None
 ) -> None:
     (change,) = decide([wanted()], there)
     assert (change.action, change.why, change.begins_from) == (action, why, begins_from)
 
 
-def test_a_new_job_begins_where_the_directory_says() -> None:
+def test_new_job_starts_from_initial_savepoint() -> None:
     (change,) = decide([wanted(initial_savepoint_path="first")], [])
     assert change.begins_from == "first"
 
 
-def test_without_state_a_job_begins_anew() -> None:
+def test_stateless_job_restarts_without_state() -> None:
     (change,) = decide([wanted(upgrade_mode="stateless")], [found(JobStatus.FAILED, kept="chk-7")])
     assert (change.why, change.begins_from) == ("was failed; it begins anew", None)
 
 
-def test_a_suspended_job_is_stopped_and_stays_so() -> None:
+def test_suspended_job_is_stopped_and_not_restarted() -> None:
     running = found(JobStatus.RUNNING)
     (change,) = decide([wanted(state="suspended")], [running])
     assert (change.action, change.job) == (Action.STOP, running)
@@ -100,13 +100,13 @@ def test_a_suspended_job_is_stopped_and_stays_so() -> None:
     assert change.action is Action.KEEP
 
 
-def test_jobs_that_left_the_directory_are_stopped_only_if_asked_for() -> None:
+def test_jobs_removed_from_manifest_are_stopped_only_with_prune() -> None:
     running = found(JobStatus.RUNNING)
     assert [one.action for one in decide([], [running])] == [Action.KEEP]
     assert [one.action for one in decide([], [running], prune=True)] == [Action.STOP]
     assert decide([], [found(JobStatus.FINISHED, kept="savepoint")], prune=True) == []
 
 
-def test_two_jobs_for_one_entry_are_refused() -> None:
+def test_two_running_jobs_for_one_entry_are_rejected() -> None:
     with pytest.raises(ClusterError, match="2 jobs run for job"):
         decide([wanted()], [found(JobStatus.RUNNING), found(JobStatus.RUNNING, start_ms=2)])

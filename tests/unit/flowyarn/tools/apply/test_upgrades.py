@@ -87,7 +87,7 @@ def runs(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(RestJobClient, "progress", lambda self: progress)
 
 
-def test_a_job_whose_checkpoints_fail_does_not_come_up(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_start_times_out_if_no_checkpoint_completes(monkeypatch: pytest.MonkeyPatch) -> None:
     runs(monkeypatch)
     cluster = Cluster()
     monkeypatch.setattr(Upgrades, "_cancel", lambda self, job_id: None)
@@ -96,7 +96,7 @@ def test_a_job_whose_checkpoints_fail_does_not_come_up(monkeypatch: pytest.Monke
     assert 1 < cluster.checkpoints_begun < 10
 
 
-def test_who_gives_up_waiting_leaves_the_old_version(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_interrupted_upgrade_rolls_back_to_old_version(monkeypatch: pytest.MonkeyPatch) -> None:
     runs(monkeypatch)
     cluster = Cluster()
     monkeypatch.setattr(Upgrades, "_cancel", lambda self, job_id: None)
@@ -110,7 +110,7 @@ def test_who_gives_up_waiting_leaves_the_old_version(monkeypatch: pytest.MonkeyP
     assert new.savepoint_path == again.savepoint_path == "/savepoint-1"
 
 
-def test_a_command_that_is_ended_during_the_stop_starts_the_old_version_again() -> None:
+def test_sigterm_during_stop_restarts_old_version() -> None:
     class Terminating(Cluster):
         def post(self, path: str, body: Any = None) -> Any:
             if path.endswith("/stop"):
@@ -125,7 +125,7 @@ def test_a_command_that_is_ended_during_the_stop_starts_the_old_version_again() 
     assert (again.name, again.savepoint_path) == ("job", "/savepoint-1")
 
 
-def test_a_job_that_never_came_up_is_still_where_it_began() -> None:
+def test_job_that_never_started_retains_its_initial_savepoint() -> None:
     """Killing `flow apply` or a cluster crash must not lose the state."""
     cluster = Cluster()
     upgrades_of(cluster)._submit(submission(), "/savepoint-1")

@@ -21,7 +21,7 @@ def told(old: list[str], again: list[str], new: list[str], *by: str) -> str:
     return "\n".join(Differences([old, again, new], by).describe("sink"))
 
 
-def test_rows_about_the_same_are_shown_together() -> None:
+def test_rows_with_same_key_are_shown_together() -> None:
     old = lines({"shop": "a", "sales": 1}, {"shop": "b", "sales": 2}, {"shop": "c", "sales": 3})
     new = lines({"shop": "a", "sales": 1}, {"shop": "b", "sales": 5}, {"shop": "d", "sales": 3})
     text = told(old, old, new, "shop")
@@ -35,23 +35,23 @@ def test_rows_about_the_same_are_shown_together() -> None:
     [{"at": 7, "n": 1}, Row(at=7, n=1), '{"at": 7, "n": 1}', b'{"at": 7, "n": 1}'],
     ids=["dict", "Row", "text", "bytes"],
 )
-def test_fields_of_all_kinds_of_rows(row: Any) -> None:
+def test_key_fields_are_read_from_dict_row_and_json(row: Any) -> None:
     assert "  at 7" in told(lines(row), lines(row), [], "at")
 
 
-def test_rows_without_names_have_numbers() -> None:
+def test_unnamed_fields_are_addressed_by_position() -> None:
     for row in ((7, 1), [7, 1], Row(7, 1)):
         assert "  0 7" in told(lines(row), lines(row), [], "0")
 
 
-def test_what_differs_in_the_old_version_is_noise() -> None:
+def test_rows_differing_between_old_version_runs_are_ignored() -> None:
     old, again, new = (lines(("a", 1), ("now", time)) for time in (1, 2, 3))
     assert not Differences([old, again, new], ["0"])
     text = told(old, again, new)
     assert "2 rows differ between two runs of the old version: --key FIELDS" in text
 
 
-def test_fields_that_no_row_has() -> None:
+def test_diff_tracks_key_fields_present_in_rows() -> None:
     assert Differences([lines({"a": 1}), lines({"a": 1}), []], ["a", "b"]).met == {"a"}
 
 

@@ -73,7 +73,7 @@ LOGS = [path.stem for path in sorted(TESTDATA.glob("*.events"))]
 
 
 @pytest.mark.parametrize("name", LOGS)
-def test_all_types(name: str) -> None:
+def test_all_column_types_are_decoded(name: str) -> None:
     log, changes = reader(name, BEGIN), list[Change]()
     for event in events(name):
         log.take(event, changes)
@@ -87,7 +87,7 @@ def test_all_types(name: str) -> None:
 
 
 @pytest.mark.parametrize("name", LOGS)
-def test_a_position_is_gone_on_from(name: str) -> None:
+def test_reader_resumes_from_any_position(name: str) -> None:
     """No change is lost or duplicated, regardless of where reading stops."""
     every = list(events(name))
     log, changes = reader(name, BEGIN), list[Change]()
@@ -114,21 +114,21 @@ def _place(every: Sequence[bytes], position: Position) -> int:
     return len(every)
 
 
-def test_only_wanted_columns_are_read() -> None:
+def test_only_selected_columns_are_read() -> None:
     log, changes = reader("mysql-9.7", BEGIN, ["c22", "c0"]), list[Change]()
     for event in events("mysql-9.7"):
         log.take(event, changes)
     assert [change.after for change in changes[:3]] == [("é€", 1), ("", 2), (None, 2**64 - 1)]
 
 
-def test_a_column_that_is_gone_ends_the_job() -> None:
+def test_missing_column_fails_job() -> None:
     log = reader("mysql-9.7", BEGIN, ["c0", "price"])
     with pytest.raises(InputLostError, match="has no column 'price' any more"):
         for event in events("mysql-9.7"):
             log.take(event, [])
 
 
-def test_a_commit_has_its_place_and_gtid() -> None:
+def test_commit_has_binlog_offset_and_gtid() -> None:
     log, changes = reader("mariadb-10.11", BEGIN), list[Change]()
     for event in events("mariadb-10.11"):
         log.take(event, changes)
@@ -174,7 +174,9 @@ def _statement(text: str, schema: str = "flow") -> bytes:
         ),
     ],
 )
-def test_statements_whose_rows_are_not_logged(statement: str, schema: str, is_lost: bool) -> None:
+def test_statements_that_change_rows_without_row_events_fail_job(
+    statement: str, schema: str, is_lost: bool
+) -> None:
     log = reader("mysql-9.7", BEGIN, ignores_truncate=False)
     event = _statement(statement, schema)
     if is_lost:
@@ -187,7 +189,7 @@ def test_statements_whose_rows_are_not_logged(statement: str, schema: str, is_lo
         assert log.position.offset == 1000 + len(event)
 
 
-def test_emptied_tables_may_be_passed_over() -> None:
+def test_truncate_can_be_ignored() -> None:
     reader("mysql-9.7", BEGIN, ignores_truncate=True).take(_statement("TRUNCATE recorded"), [])
 
 
@@ -205,5 +207,5 @@ def test_emptied_tables_may_be_passed_over() -> None:
         (-1.7976931348623157e308, "-1.7976931348623157e308"),
     ],
 )
-def test_numbers_in_json(value: float, text: str) -> None:
+def test_json_doubles_use_mysql_format(value: float, text: str) -> None:
     assert double_text(value) == text

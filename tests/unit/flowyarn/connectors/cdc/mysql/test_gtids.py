@@ -22,7 +22,7 @@ B = "93445ecc-fe19-11f1-a80a-02fc00000001"
         (f"{B}:1-5,\n{A}:1", (B, 6), f"{A}:1,{B}:1-6"),
     ],
 )
-def test_transactions_are_added(text: str, added: tuple[str, int], result: str) -> None:
+def test_gtid_set_merges_added_transactions(text: str, added: tuple[str, int], result: str) -> None:
     gtids = GtidSet(text)
     before = GtidSet(text)
     gtids.add(*added)
@@ -32,12 +32,12 @@ def test_transactions_are_added(text: str, added: tuple[str, int], result: str) 
     assert str(GtidSet.decoded(gtids.encoded())) == result
 
 
-def test_tags_are_refused() -> None:
+def test_tagged_gtids_are_rejected() -> None:
     with pytest.raises(ConfigurationError, match="cannot be followed"):
         GtidSet(f"{A}:nightly:1-5")
 
 
-def test_mariadb_has_the_last_of_each_domain() -> None:
+def test_mariadb_gtids_track_last_transaction_per_domain() -> None:
     gtids = MariaDbGtids("0-1-10,2-1-7")
     gtids.add(2, 3, 8)
     gtids.add(10, 1, 1)

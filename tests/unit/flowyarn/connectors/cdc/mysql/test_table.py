@@ -54,12 +54,12 @@ def table(**options: str) -> TableDescriptor:
         ({"scan.incremental.snapshot.enabled": "false"}, "is not possible"),
     ],
 )
-def test_wrong_options_are_refused(options: dict[str, str], message: str) -> None:
+def test_invalid_options_are_rejected(options: dict[str, str], message: str) -> None:
     with pytest.raises(FlowyarnError, match=message):
         MySqlCdc().check(table(**options))
 
 
-def test_options_say_what_is_read() -> None:
+def test_options_configure_startup_server_and_tables() -> None:
     options = {
         "scan.startup.mode": "specific-offset",
         "scan.startup.specific-offset.file": "binlog.000003",
@@ -80,13 +80,13 @@ def test_options_say_what_is_read() -> None:
     assert adjust("a,b") == ["a", "b"] and adjust("") == []
 
 
-def test_instants_become_wall_clocks() -> None:
+def test_instants_are_converted_to_local_time() -> None:
     noon = datetime.datetime(2024, 7, 1, 12)
     assert LocalTime("Europe/Berlin")(noon.replace(tzinfo=datetime.UTC)) == noon.replace(hour=14)
     assert LocalTime("Europe/Berlin")(noon) == noon
 
 
-def test_ranges_of_keys_use_an_index() -> None:
+def test_key_range_condition_can_use_index() -> None:
     orders = Table("shop", "orders", ("a", "b", "c"), (0, 1))
     condition, values = between(orders, (1, "x"), (2, "y"))
     assert condition == (
@@ -102,7 +102,7 @@ def builder() -> MySqlSourceBuilder:
     return source.table_list("shop.orders", "shop_[0-9]+\\.items_.*")
 
 
-def test_a_source_of_streams() -> None:
+def test_datastream_builder_validates_and_builds_source() -> None:
     source = builder().deserializer(JsonDebeziumDeserializationSchema())
     made: Any = source.startup_options(StartupOptions.latest()).build()
     names = made.database.selection.names
@@ -116,7 +116,7 @@ def test_a_source_of_streams() -> None:
         builder().table_list("orders").deserializer(JsonDebeziumDeserializationSchema()).build()
 
 
-def test_changes_as_debezium_writes_them() -> None:
+def test_changes_are_encoded_as_debezium_json() -> None:
     orders = Table("shop", "orders", ("id", "price", "at"), (0,))
     noon = datetime.datetime(2024, 7, 1, 12, tzinfo=datetime.UTC)
     old, new, moved = (1, Decimal("1.50"), noon), (1, None, None), (2, None, None)

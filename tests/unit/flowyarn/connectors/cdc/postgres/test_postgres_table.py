@@ -48,17 +48,17 @@ def table(*left_out: str, **options: str) -> TableDescriptor:
         ({"debezium.snapshot.mode": "never"}, "has no option 'debezium.snapshot.mode'"),
     ],
 )
-def test_wrong_options_are_refused(options: dict[str, str], message: str) -> None:
+def test_invalid_options_are_rejected(options: dict[str, str], message: str) -> None:
     with pytest.raises(FlowyarnError, match=message):
         PostgresCdc().check(table(**options))
 
 
-def test_a_slot_must_be_named() -> None:
+def test_slot_name_is_required() -> None:
     with pytest.raises(FlowyarnError, match=r"slot\.name"):
         PostgresCdc().check(table("slot.name"))
 
 
-def test_a_table_has_a_database_and_a_slot() -> None:
+def test_options_configure_database_and_slot() -> None:
     described = table(**{"debezium.database.sslmode": "require", "connect.timeout": "10 s"})
     PostgresCdc().check(described)
     made: Any = PostgresCdc().database(described)
@@ -74,7 +74,7 @@ def builder() -> PostgresSourceBuilder:
     return made.database("shop").slot_name("flow_shop")
 
 
-def test_a_source_of_streams() -> None:
+def test_datastream_builder_validates_and_builds_source() -> None:
     made = builder().deserializer(JsonDebeziumDeserializationSchema())
     with pytest.raises(ConfigurationError, match=r"PostgresSourceBuilder needs table_list\(\)"):
         made.build()

@@ -28,7 +28,7 @@ def install(
     return info
 
 
-def test_development_tools_and_what_only_they_need_stay(tmp_path: Path) -> None:
+def test_development_tools_and_their_exclusive_dependencies_are_excluded(tmp_path: Path) -> None:
     install(tmp_path, "pytest", "pluggy>=1", "packaging", "colors; extra == 'color'")
     install(tmp_path, "pluggy")
     install(tmp_path, "packaging")
@@ -40,7 +40,7 @@ def test_development_tools_and_what_only_they_need_stay(tmp_path: Path) -> None:
     assert str(tmp_path / "packaging.py") not in found.left_out_files
 
 
-def test_what_somebody_asked_for_or_needs_is_kept(tmp_path: Path) -> None:
+def test_requested_or_required_distributions_are_included(tmp_path: Path) -> None:
     install(tmp_path, "hypothesis", "sortedcontainers")
     install(tmp_path, "sortedcontainers", requested=True)
     install(tmp_path, "mypy", "librt")
@@ -49,7 +49,9 @@ def test_what_somebody_asked_for_or_needs_is_kept(tmp_path: Path) -> None:
     assert look_at([tmp_path]).left_out == ["hypothesis"]
 
 
-def test_what_flowyarn_needs_elsewhere_stays_unless_asked_for(tmp_path: Path) -> None:
+def test_dev_and_kubernetes_extras_are_excluded_unless_requested_or_required(
+    tmp_path: Path,
+) -> None:
     dev = [f"{one}; extra == 'dev'" for one in ("browser", "avro", "wanted", "shared")]
     pods = [f"{one}; extra == 'kubernetes'" for one in ("pods", "shared")]
     install(tmp_path, "flowyarn", *dev, *pods, 'avro; extra == "avro"', "core")
@@ -61,7 +63,7 @@ def test_what_flowyarn_needs_elsewhere_stays_unless_asked_for(tmp_path: Path) ->
     assert look_at([tmp_path]).left_out == ["browser", "driver", "pods"]
 
 
-def test_it_is_looked_at_again_when_something_was_installed(tmp_path: Path) -> None:
+def test_distribution_cache_is_refreshed_after_install(tmp_path: Path) -> None:
     site, cache = tmp_path / "site", tmp_path / "cache"
     cache.mkdir()
     install(site, "pytest")
@@ -73,14 +75,14 @@ def test_it_is_looked_at_again_when_something_was_installed(tmp_path: Path) -> N
     assert look_at_again([site], cache).left_out == ["mypy", "pytest"]
 
 
-def test_editable_ones_are_told_apart(tmp_path: Path) -> None:
+def test_editable_distributions_are_identified(tmp_path: Path) -> None:
     mine = install(tmp_path, "mine", editable=True)
     own = install(tmp_path, "flowyarn")
     install(tmp_path, "other")
     assert sorted(look_at([tmp_path]).editable_info) == sorted([str(mine), str(own)])
 
 
-def test_what_a_pth_file_leads_to(tmp_path: Path) -> None:
+def test_editable_sources_resolves_pth_file_paths(tmp_path: Path) -> None:
     project = tmp_path / "project"
     for file in ("package/__init__.py", "tests/data.txt", "my-data/x.py", "venv/pyvenv.cfg"):
         (project / file).parent.mkdir(parents=True, exist_ok=True)
@@ -95,7 +97,7 @@ def test_what_a_pth_file_leads_to(tmp_path: Path) -> None:
     assert code == ["import sys; sys.x = 1"]
 
 
-def test_what_setuptools_import_hooks_map(tmp_path: Path) -> None:
+def test_editable_sources_resolves_setuptools_finder_mapping(tmp_path: Path) -> None:
     (tmp_path / "src" / "package").mkdir(parents=True)
     finder = "__editable___mine_1_0_finder"
     (tmp_path / f"{finder}.py").write_text(

@@ -14,7 +14,9 @@ PROGRAMS = [PYTHON, Path(shutil.which("ls") or "/bin/ls").resolve()]
 
 
 @pytest.mark.parametrize("program", PROGRAMS, ids=lambda path: path.name)
-def test_a_program_gets_a_place_to_look(program: Path, tmp_path: Path) -> None:
+def test_with_rpath_sets_rpath_and_preserves_needed_libraries(
+    program: Path, tmp_path: Path
+) -> None:
     changed = tmp_path / "program"
     changed.write_bytes(with_rpath(program.read_bytes(), "$ORIGIN/../lib"))
     changed.chmod(0o755)
@@ -25,7 +27,7 @@ def test_a_program_gets_a_place_to_look(program: Path, tmp_path: Path) -> None:
     assert (after.rpath, after.runpath) == (("$ORIGIN/../lib",), ())
 
 
-def test_it_runs_and_looks_there(tmp_path: Path) -> None:
+def test_patched_program_runs_and_searches_rpath(tmp_path: Path) -> None:
     (tmp_path / "bin").mkdir()
     (tmp_path / "lib").mkdir()
     program = tmp_path / "bin" / "ls"
@@ -41,7 +43,7 @@ def test_it_runs_and_looks_there(tmp_path: Path) -> None:
     assert str(tmp_path) in failed.stderr
 
 
-def test_it_can_be_done_twice(tmp_path: Path) -> None:
+def test_with_rpath_replaces_previous_rpath(tmp_path: Path) -> None:
     once = with_rpath(PROGRAMS[1].read_bytes(), "/a")
     program = tmp_path / "program"
     program.write_bytes(with_rpath(once, "/b:/c"))
@@ -50,7 +52,7 @@ def test_it_can_be_done_twice(tmp_path: Path) -> None:
     assert dynamic.rpath == ("/b", "/c")
 
 
-def test_a_runpath_becomes_what_does_not_hide_the_programs(tmp_path: Path) -> None:
+def test_inheriting_converts_runpath_to_rpath(tmp_path: Path) -> None:
     import pyarrow
 
     library = next(Path(pyarrow.__file__).parent.glob("lib.*.so"))
@@ -65,7 +67,7 @@ def test_a_runpath_becomes_what_does_not_hide_the_programs(tmp_path: Path) -> No
     assert after.needed == before.needed
 
 
-def test_what_is_no_binary(tmp_path: Path) -> None:
+def test_read_dynamic_returns_none_for_invalid_elf_files(tmp_path: Path) -> None:
     for name, data in {"empty": b"", "script": b"#!/bin/sh\n", "magic": b"\x7fELF\x01\x01"}.items():
         (tmp_path / name).write_bytes(data)
         assert read_dynamic(tmp_path / name) is None

@@ -13,18 +13,18 @@ from flowyarn.deployment.yarn.environment.shared_libraries import LibrarySearch,
     "name",
     ["libc.so.6", "ld-linux-x86-64.so.2", "libm.so.6", "libnsl.so.1", "libcuda.so.1", "libGL.so.1"],
 )
-def test_what_every_node_has_of_its_own(name: str) -> None:
+def test_glibc_and_driver_libraries_are_provided_by_node(name: str) -> None:
     assert is_of_the_node(name)
 
 
 @pytest.mark.parametrize(
     "name", ["libcrypto.so.3", "libcrypt.so.1", "libnsl.so.2", "libstdc++.so.6", "libmd.so.0"]
 )
-def test_what_comes_along(name: str) -> None:
+def test_other_system_libraries_are_shipped(name: str) -> None:
     assert not is_of_the_node(name)
 
 
-def test_libraries_of_libraries_are_found_as_the_loader_does(
+def test_transitive_libraries_are_resolved_in_loader_order(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     python, packages, system = tmp_path / "python", tmp_path / "packages", tmp_path / "system"

@@ -16,12 +16,12 @@ from flowyarn.deployment.yarn.logs.containers import ContainerNames, ContainerNu
         ("container_e17_1795475686483_12345_02_000007", "taskmanager", "tm-7#2"),
     ],
 )
-def test_names(container: str, role: str, short: str) -> None:
+def test_container_id_determines_role_and_short_name(container: str, role: str, short: str) -> None:
     process = ContainerNames().process(container, "node-1")
     assert (process.id, process.role, process.short) == (container, role, short)
 
 
-def test_no_two_share_a_name_after_a_resource_manager_took_over() -> None:
+def test_short_names_stay_unique_after_resource_manager_failover() -> None:
     names = ContainerNames()
     ids = [
         f"container_{epoch}1795475686483_0042_{attempt:02}_{number:06}"
@@ -42,7 +42,7 @@ def test_no_two_share_a_name_after_a_resource_manager_took_over() -> None:
     ]
 
 
-def test_what_an_id_says() -> None:
+def test_container_id_is_parsed_into_attempt_epoch_and_number() -> None:
     found = ContainerNumbers.of("container_e17_1795475686483_0042_03_000012")
     assert found == ContainerNumbers(attempt=3, epoch=17, number=12)
     assert ContainerNumbers.of("something else") == ContainerNumbers()

@@ -30,7 +30,9 @@ class JobManager:
         return SimpleNamespace(body=b"text", headers={"x-flow-log-size": "4"})
 
 
-def test_a_hidden_application_is_asked_itself(yarn: Any, hadoop: HadoopConfiguration) -> None:
+def test_logs_of_hidden_application_are_fetched_from_job_manager(
+    yarn: Any, hadoop: HadoopConfiguration
+) -> None:
     yarn.answers[f"/apps/{ID}"] = {"app": HIDDEN}
     said: list[str] = []
     logs = YarnLogs(hadoop, ID, said.append, rest=lambda: JobManager())  # type: ignore[arg-type,return-value]
@@ -41,7 +43,7 @@ def test_a_hidden_application_is_asked_itself(yarn: Any, hadoop: HadoopConfigura
     assert said == [f"{ID} has ended; `flow logs` shows its last lines"]
 
 
-def test_a_hidden_application_that_has_ended_is_looked_for_on_hdfs(
+def test_logs_of_ended_hidden_application_are_searched_on_hdfs(
     yarn: Any, hadoop: HadoopConfiguration, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     yarn.answers[f"/apps/{ID}"] = {"app": {**HIDDEN, "state": "FINISHED"}}

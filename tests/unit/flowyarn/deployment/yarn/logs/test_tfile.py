@@ -80,7 +80,7 @@ def log_value(files: dict[str, bytes]) -> bytes:
 
 @pytest.mark.parametrize("compression", ["none", "gz"])
 @pytest.mark.parametrize(("chunk", "block"), [(1, 1), (7, 10_000), (1 << 20, 300), (1000, 5000)])
-def test_records_are_those_that_were_written(compression: str, chunk: int, block: int) -> None:
+def test_tfile_records_round_trip(compression: str, chunk: int, block: int) -> None:
     chance = random.Random(chunk)
     records = [
         (f"key {n}".encode(), chance.randbytes(chance.choice((0, 1, 900)))) for n in range(9)
@@ -90,7 +90,7 @@ def test_records_are_those_that_were_written(compression: str, chunk: int, block
     assert [(key, value.read(10_000)) for key, value in file.records()] == records
 
 
-def test_values_are_read_from_anywhere() -> None:
+def test_tfile_values_are_readable_from_any_offset() -> None:
     data = random.Random(1).randbytes(300_000)
     ((_, value),) = opened(tfile([(b"k", data)], chunk=65_536, block=1)).records()
     for start in (0, 1, 65_535, 65_536, 200_000, 299_999, 300_000):
@@ -104,7 +104,7 @@ def test_values_are_read_from_anywhere() -> None:
     [0, 127, -32, -33, 128, 5119, -5120, 5120, -5121, 1 << 20, -(1 << 20), -(1 << 20) - 1]
     + [1 << 27, -(1 << 27), (1 << 27) - 1, 1 << 31, -(1 << 40), (1 << 62) + 3],
 )
-def test_numbers_of_every_length(number: int) -> None:
+def test_vint_decodes_all_encoded_lengths(number: int) -> None:
     from flowyarn.deployment.yarn.logs.tfile import _Block, _Cursor
 
     data = vint(number)
@@ -121,12 +121,12 @@ def test_numbers_of_every_length(number: int) -> None:
         (tfile([(b"k", b"v")], compression="lzo", block=1), r"compression \(lzo\) is not known"),
     ],
 )
-def test_what_is_none_is_refused(data: bytes, what: str) -> None:
+def test_invalid_or_unsupported_tfile_is_rejected(data: bytes, what: str) -> None:
     with pytest.raises(TFileError, match=what):
         opened(data)
 
 
-def test_a_cut_file_is_noticed_wherever_it_ends() -> None:
+def test_tfile_truncated_at_any_offset_is_rejected() -> None:
     whole = tfile([(b"key", b"value" * 50)] * 3, chunk=20, block=100)
     for size in range(len(whole)):
         with pytest.raises(TFileError):
@@ -149,7 +149,7 @@ def collected(directory: Path, user: str = "anna", **settings: str) -> Aggregate
         "anna/logs/application_1795475686483_0042",
     ],
 )
-def test_logs_of_all_nodes_are_found(tmp_path: Path, place: str) -> None:
+def test_aggregated_logs_are_found_in_both_directory_layouts(tmp_path: Path, place: str) -> None:
     directory = tmp_path / place
     directory.mkdir(parents=True)
     files = {"taskmanager.log": b"line\n" * 1000, "empty.err": b"", "taskmanager.out": b"\xff\xfe"}
@@ -166,11 +166,11 @@ def test_logs_of_all_nodes_are_found(tmp_path: Path, place: str) -> None:
     assert b"".join(found[0].read(4990)) == b"line\nline\n"
 
 
-def test_nothing_collected_is_no_error(tmp_path: Path) -> None:
+def test_missing_aggregated_logs_return_no_files(tmp_path: Path) -> None:
     assert collected(tmp_path).files() == []
 
 
-def test_other_formats_are_named(tmp_path: Path) -> None:
+def test_unknown_log_format_error_names_file(tmp_path: Path) -> None:
     directory = tmp_path / "anna/logs/application_1795475686483_0042"
     directory.mkdir(parents=True)
     (directory / "node-1_8041").write_bytes(b"IndexedLogs are something else altogether" * 3)
@@ -179,7 +179,7 @@ def test_other_formats_are_named(tmp_path: Path) -> None:
     assert "node-1_8041: the file does not end as a TFile does" in (caught.value.detail or "")
 
 
-def test_directories_follow_the_configuration(tmp_path: Path) -> None:
+def test_log_directories_follow_configuration(tmp_path: Path) -> None:
     directories = collected(
         tmp_path,
         **{
@@ -194,7 +194,7 @@ def test_directories_follow_the_configuration(tmp_path: Path) -> None:
     ]
 
 
-def test_a_file_that_cannot_be_read_any_more_is_an_error_of_ours(tmp_path: Path) -> None:
+def test_log_truncated_after_listing_raises_cluster_error(tmp_path: Path) -> None:
     directory = tmp_path / "anna/logs/application_1795475686483_0042"
     directory.mkdir(parents=True)
     path = directory / "node-1_8041"

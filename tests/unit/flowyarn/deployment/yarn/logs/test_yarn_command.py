@@ -47,7 +47,7 @@ End of LogType:taskmanager.log
 """
 
 
-def test_files_by_their_lengths() -> None:
+def test_parse_splits_files_by_log_length() -> None:
     files = yarn_command.parse(io.BytesIO(OUTPUT))
     assert [(one.process.short, one.process.host, one.name, one.size) for one in files] == [
         ("jm", "node-1", "jobmanager.log", 27),
@@ -59,7 +59,7 @@ def test_files_by_their_lengths() -> None:
     assert b"".join(files[2].read(0)) == b"two\n"
 
 
-def test_where_the_command_cannot_help_both_reasons_are_told(
+def test_failed_yarn_logs_fallback_reports_both_errors(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     monkeypatch.setenv("PATH", "/nonexistent")

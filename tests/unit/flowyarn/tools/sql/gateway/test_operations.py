@@ -17,7 +17,7 @@ from flowyarn.tools.sql.gateway.operations import CANCELED, CLOSED, Operation
 FIELDS = [RowField("n", DataTypes.INT())]
 
 
-def test_a_statement_that_was_cancelled_in_the_queue_is_not_carried_out() -> None:
+def test_statement_canceled_while_queued_is_not_executed() -> None:
     before, ran = threading.Event(), threading.Event()
 
     def execute() -> TableResult:
@@ -32,7 +32,7 @@ def test_a_statement_that_was_cancelled_in_the_queue_is_not_carried_out() -> Non
     assert operation.status == CANCELED
 
 
-def test_a_page_that_two_requests_wait_for_is_given_to_both() -> None:
+def test_concurrent_requests_for_same_page_get_same_result() -> None:
     """A client may retry a slow request."""
     goes_on = threading.Event()
 
@@ -52,7 +52,7 @@ def test_a_page_that_two_requests_wait_for_is_given_to_both() -> None:
     gone_on.set()
 
 
-def test_a_cancelled_query_does_not_seem_complete() -> None:
+def test_fetching_page_of_closed_query_raises() -> None:
     operation = Operation(
         lambda: TableResult(FIELDS, iter(Row(n) for n in range(9))), is_query=True
     )
@@ -62,7 +62,7 @@ def test_a_cancelled_query_does_not_seem_complete() -> None:
         operation.page(1)
 
 
-def test_who_waits_for_a_statement_hears_that_it_was_cancelled() -> None:
+def test_wait_raises_when_statement_is_canceled() -> None:
     never = threading.Event()
     operation = Operation(TableResult, is_query=False, after=never)
     with ThreadPoolExecutor(1) as threads:
